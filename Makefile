@@ -68,6 +68,7 @@ fmt:
 bench:
 	@scripts/setup/setup.sh all rails
 	@FENCELOCK_PROFILE=release scripts/build/all.sh
+	@cargo build --locked --quiet -p fencelock-testserver
 	@.venv/bin/python bench/run.py
 
 docs:

@@ -176,7 +176,7 @@ class Trial:
         self.record(
             "waiting, µs of the clients per s and waiter", None, client_usage * 1e6 / load.active
         )
-        # The server keeps the last fencing token of each earlier lease for a week.
+        # The server keeps the last fencing token of a released lock for two minutes.
         records = load.active * costs.memory["record"]
         waiters = load.active * costs.waiter(load.active / len(locks))
         total = load.connected_bytes(costs) + load.buffers_bytes(costs, rate) + waiters + records

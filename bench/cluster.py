@@ -15,7 +15,7 @@ from cluster_messages import form_cluster, start
 from harness.connection import Connection
 from harness.contenders import CONTENDERS, build
 from harness.figures import row, table_header
-from harness.participant import Participant, start_participant
+from harness.participant import Participant, new_prefix, start_participant
 from harness.server import Server
 
 SERVER_CORE, CLIENT_CORE = 0, 1
@@ -61,8 +61,8 @@ def hand_off(participant: Participant) -> float:
 
 def flight(participant: Participant) -> float:
     """Returns the pairs per second of one process that uses 1,000 locks at once."""
-    participant.first.request(f"flight {participant.lock} {LOCKS} 1")
-    took = int(participant.first.request(f"flight {participant.lock} {LOCKS} {SECTIONS}")[0])
+    participant.first.request(f"flight {new_prefix()} {LOCKS} 1")
+    took = int(participant.first.request(f"flight {new_prefix()} {LOCKS} {SECTIONS}")[0])
     return LOCKS * SECTIONS * 1e9 / took
 
 

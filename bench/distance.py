@@ -24,7 +24,7 @@ from harness.server import Server
 
 PEERS = ("floor", "rslock", "redis-py", "redis-semaphore", "redislock", "redis-rb")
 DEFAULT_CONTENDERS = [
-    c.name for c in CONTENDERS if (c.is_fencelock and not c.local) or c.name in PEERS
+    c.name for c in CONTENDERS if (c.is_fencelock and c.backend == "redis") or c.name in PEERS
 ]
 Row = tuple[str, str]
 """A contender's name, and the request that is timed: `pair` or `scope`."""

@@ -244,8 +244,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", metavar="NAME", help=f"such as {RUST} or shedlock")
     options = parser.parse_args()
 
-    how = "cargo build -p fencelock-testserver"
-    testserver = contenders.find_latest_build("fencelock-testserver", how, ("debug", "release"))
+    testserver = contenders.find_testserver()
     locks = contenders.locks(options.quick)
     if unknown := set(options.only or ()) - {lock.name for lock in locks}:
         parser.error(f"{min(unknown)} is none of {', '.join(lock.name for lock in locks)}")

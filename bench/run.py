@@ -10,9 +10,11 @@ import random
 import shutil
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from harness import aims
 from harness.adapter_process import ContenderError
 from harness.contenders import BASELINES, CONTENDERS, Contender, build, find_missing_toolchains
 from harness.measure import Measure, Results, RoundLimits
@@ -24,8 +26,10 @@ from harness.measures.renewal import Load, Renewal
 from harness.measures.scope import Scope, ScopeOnOtherCore
 from harness.measures.throughput import Throughput
 from harness.measures.waiters import ManyWaiters
-from harness.participant import Participant, start_participant
+from harness.participant import FILES, Participant, start_participant
 from harness.pipelined import pipelined
+from harness.postgres.contenders import find_testserver
+from harness.postgres.server import Postgres
 from harness.report import MEASURE_TYPES, environment, publish, render, save
 from harness.server import Server
 
@@ -53,6 +57,8 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--only", type=parse_names, help=f"some of: {known} ({always} always run)")
     add("--measure", type=parse_names, default=MEASURES, help=",".join(MEASURES))
+    add("--aims", action="store_true", help="only the contenders and measures of the speed aims")
+    add("--build-only", action="store_true", help="build the adapters, and measure nothing")
     add("--minutes", type=float, default=10, help="approximate duration of all measures")
     add("--rounds", type=int, default=60, help="maximum rounds per measure")
     add("--pairs", type=int, default=500, help="M1, M10, M11: pairs per turn")
@@ -80,6 +86,9 @@ def parse_arguments() -> argparse.Namespace:
         if not args.publish.is_file():
             parser.error(f"no such file: {args.publish}")
         return args
+    if args.aims:
+        args.only = args.only or sorted(aims.CONTENDER_NAMES)
+        args.measure = [key for key in args.measure if key in aims.MEASURE_KEYS]
     if args.quick:
         args.minutes, args.pairs, args.handoffs, args.section_s = 0.5, 200, 5, 0.5
         args.leases, args.keep_s, args.waiters = [Load(1000, 3)], 3, 50
@@ -95,15 +104,32 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def start_all(
-    contenders: list[Contender], server: Server, core: int, failed: dict[str, str]
+    contenders: list[Contender],
+    server: Server,
+    cores: tuple[int, int],
+    failed: dict[str, str],
+    stack: ExitStack,
 ) -> list[Participant]:
-    participants = []
+    """Starts the contenders, and PostgreSQL if one needs it. `stack` stops them."""
+    server_core, client_core = cores
+    participants, postgres = [], None
+    if any(contender.backend == "postgres" for contender in contenders):
+        postgres = Postgres(find_testserver(), server_core)
+        stack.callback(postgres.stop)
     for contender in contenders:
-        if contender.name not in failed:
-            try:
-                participants.append(start_participant(contender, server.url, core))
-            except ContenderError as failure:
-                failed[contender.name] = str(failure)
+        url = (
+            postgres.new_database() if postgres and contender.backend == "postgres" else server.url
+        )
+        try:
+            participant = start_participant(contender, url, client_core)
+        except ContenderError as failure:
+            failed[contender.name] = str(failure)
+        else:
+            participants.append(participant)
+            stack.callback(participant.shrink, 0)
+    # This comes last, as Java's warm-up would take minutes if its commits waited for the disk.
+    if postgres:
+        postgres.make_durable()
     return participants
 
 
@@ -145,7 +171,8 @@ def measure_all(
         for participant in participants:
             participant.pin_to(measure.core)
         begun = time.monotonic()
-        measure.run(participants, args.rounds, seconds, rng)
+        wanted = [p for p in participants if not args.aims or aims.needs(measure.key, p.name)]
+        measure.run(wanted, args.rounds, seconds, rng)
         rounds = max(map(len, measure.turns.values()), default=0)
         took = time.monotonic() - begun
         print(f"took {took:.0f} s, rounds: {rounds}", file=sys.stderr)
@@ -163,27 +190,30 @@ def main() -> int:
     contenders = [c for c in CONTENDERS if not args.only or c.name in wanted]
     absent = find_missing_toolchains(contenders)
     failed = absent | build([c for c in contenders if c.name not in absent])
+    if args.build_only:
+        for name, reason in failed.items():
+            print(f"{name}: {reason}", file=sys.stderr)
+        return 1 if failed.keys() - absent.keys() else 0
+    contenders = [c for c in contenders if c.name not in failed]
     allowed = sorted(os.sched_getaffinity(0))
     client_core = min(set(allowed) - {args.core} or {args.core})
     # The runner stays off the measured cores if the machine has enough.
     rest = set(allowed) - {args.core, client_core} or {client_core}
     os.sched_setaffinity(0, rest)
     rng = random.Random(args.seed)
-    server = Server(args.server, args.core)
-    participants: list[Participant] = []
-    try:
+    with ExitStack() as stack:
+        # File locks leave a file for each name.
+        stack.callback(shutil.rmtree, FILES, ignore_errors=True)
+        server = Server(args.server, args.core)
+        stack.callback(server.stop)
         run: Results = {"environment": environment(server.version, args.core)}
-        participants = start_all(contenders, server, client_core, failed)
+        participants = start_all(contenders, server, (args.core, client_core), failed, stack)
         measures = create_measures(args, server, rng)
         measure_all(measures, participants, args, rng, client_core)
         for measure in measures:
             if isinstance(measure, Throughput):
                 calls = 50_000 if args.quick else 200_000
                 run["redis_benchmark"] = pipelined(server.port, measure.core, calls)
-    finally:
-        for participant in participants:
-            participant.shrink(0)
-        server.stop()
     run["environment"]["load_after"] = [round(n, 2) for n in os.getloadavg()]
     for measure in measures:
         for name, reason in measure.failed.items():

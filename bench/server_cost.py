@@ -63,7 +63,7 @@ def table(found: dict[str, dict[str, Any]]) -> str:
     prints: dict[str, Footprint] = {name: figures["memory"] for name, figures in found.items()}
     about_of = {
         "held": "a lock that is held",
-        "record": "a lock that was held: the last fence, 7 days",
+        "record": "a lock that was held: the last fence, two minutes",
         "connection": "a connection, idle for 10 s",
         "used_connection": "a connection, used just now",
         "subscription": "a subscription on top",

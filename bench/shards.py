@@ -27,7 +27,7 @@ def main() -> None:
     add("--waits", type=float, default=0.1, help="locks that each client waits for (w)")
     add("--free", type=float, default=0.1, help="free locks that each takes, per s (p)")
     add("--contended", type=float, default=0.1, help="contended locks that each takes, per s (g)")
-    add("--names", type=int, default=2_000_000, help="distinct lock names within a week (D)")
+    add("--names", type=int, default=2_000_000, help="distinct lock names in two minutes (D)")
     add("--ttl", type=float, default=10, help="the TTL in seconds (T)")
     add("--touched", type=float, default=1, help="shards that each client uses (s)")
     add("--connections", type=int, default=20_000, help="maximum connections per shard")
@@ -57,7 +57,7 @@ def main() -> None:
         ("free locks per s", clients * args.free, cores(clients * args.free, FREE, FREED), 0),
         ("hand-offs per s", clients * args.contended,
          cores(clients * args.contended, JOIN, HANDED_OVER), 0),
-        ("names of the week", args.names, 0, args.names * memory["record"]),
+        ("names of the last two minutes", args.names, 0, args.names * memory["record"]),
     ]  # fmt: skip
     for description, number, used, size in needs:
         lines.append(row(description, f"{number:,.0f}", f"{used:.2f}", f"{size / 1e9:.2f}"))

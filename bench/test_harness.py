@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import shutil
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 import run
 from harness import overview, pinned
 from harness.connection import Connection
 from harness.contenders import Contender
+from harness.measure import Results
+from harness.measures.pair import Pair
 from harness.measures.renewal import Load, Renewal
 from harness.participant import Participant
 from harness.server import Server
@@ -50,31 +54,78 @@ def test_connections_that_other_clients_close_are_not_counted() -> None:
     assert abs(kept.server_bytes) < 300_000
 
 
-def test_saved_results_are_published_as_page_overview_and_chart(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+Publish = Callable[[Results], tuple[str, str]]
+TIMES = {"p50_ns": 123_000, "p99_ns": 200_000, "mean_ns": 130_000, "ratio": None}
+HANDOFF = TIMES | {"per_section": {"requests": 2, "script_calls": 2}}
+
+
+@pytest.fixture
+def publish(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Publish:
+    """Publishes saved results into a temporary folder, and returns the two pages."""
     performance = Path(shutil.copy(overview.PERFORMANCE_PAGE, tmp_path))
     monkeypatch.setattr(overview, "PERFORMANCE_PAGE", performance)
     monkeypatch.setattr(overview, "RESULTS_PAGE", tmp_path / "results.md")
-    times = {"p50_ns": 123_000, "p99_ns": 200_000, "mean_ns": 130_000, "ratio": None}
-    handoff = times | {"per_section": {"requests": 2, "script_calls": 2}}
+
+    def publish_saved(results: Results) -> tuple[str, str]:
+        (saved := tmp_path / "results.json").write_text(json.dumps(results))
+        monkeypatch.setattr(sys, "argv", ["run.py", "--publish", str(saved)])
+        assert run.main() == 0
+        return overview.RESULTS_PAGE.read_text("utf-8"), performance.read_text("utf-8")
+
+    return publish_saved
+
+
+def results_of(commit: str, **measures: dict[str, Any]) -> Results:
     machine = {"cpu": "Test CPU", "cores": 4, "core_of_server": 3, "redis": "7.2.0"}
-    moment = {"at": "2026-01-02", "commit": "abc1234", "load_before": [0], "load_after": [0]}
-    results = {
+    moment = {"at": "2026-01-02", "commit": commit, "load_before": [0], "load_after": [0]}
+    return {
         "environment": machine | moment,
         "settings": {"quick": False, "pause": [5, 30]},
         "client_cores": {"m1": 3, "m2": 0},
-        "measures": {"m1": {"fencelock-go-wasm": times}, "m2": {"fencelock-go-wasm": handoff}},
+        "methods": {"m1": Pair.method},
+        "measures": measures,
         "failed": {},
     }
-    (saved := tmp_path / "results.json").write_text(json.dumps(results))
-    monkeypatch.setattr(sys, "argv", ["run.py", "--publish", str(saved)])
 
-    assert run.main() == 0
 
-    page, published = overview.RESULTS_PAGE.read_text("utf-8"), performance.read_text("utf-8")
+def test_saved_results_are_published_as_page_overview_and_chart(
+    publish: Publish, tmp_path: Path
+) -> None:
+    go = "fencelock-go-wasm"
+    page, published = publish(results_of("abc1234", m1={go: TIMES}, m2={go: HANDOFF}))
     assert "| fencelock-go-wasm | 123.0 | 200.0 | 130.0 | - |" in page
     assert "| **Go, default (WebAssembly)** | 123 | 0.12 |  |  |" in published
     assert "on 4 cores (Test CPU) with Redis 7.2.0" in published
     assert "| redis-py |" not in published, "a row of the earlier run is left"
     assert (tmp_path / "chart.png").read_bytes().startswith(b"\x89PNG")
+    assert Pair.method in published
+
+
+def test_aims_and_drop_ins_are_compared_round_by_round(publish: Publish) -> None:
+    rounds = {"redsync": [100, 400, 200], "redsync-drop-in": [150, 200, 400]}
+    rounds["fencelock-go-wasm"] = [90, 360, 400]
+    m1 = {name: TIMES | {"rounds": times} for name, times in rounds.items()}
+    page, published = publish(results_of("abc1234", m1=m1))
+    assert "| redsync | time of a pair | 0.90 (0.90 to 2.00) | 0.95 | yes |" in page
+    assert "| redsync | 123.0 | 123.0 | 1.50 (0.50 to 2.00) | no |" in page
+    assert "| redsync | 123 | 123 | 1.50 |" in published
+
+
+def test_a_measure_that_a_run_lacks_keeps_its_figures_and_their_date(publish: Publish) -> None:
+    publish(results_of("first", m2={"redsync": HANDOFF}))
+    publish(results_of("second", m1={"redsync": TIMES}))
+    _, published = publish(results_of("third", m1={"redsync": TIMES}))
+    assert "| redsync | 123 | 0.12 |  |  |" in published
+    assert "has the lock. This was measured on 2026-01-02 at commit first." in published
+
+
+def test_figures_of_another_method_are_never_published(
+    publish: Publish, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = results_of("first", m1={"redsync": TIMES})
+    publish(old)
+    monkeypatch.setattr(Pair, "method", "Each pair is different now.")
+    with pytest.raises(SystemExit, match="M1 was measured by another method"):
+        publish(old)
+    _, published = publish(results_of("second", m2={"redsync": HANDOFF}))
+    assert "| redsync |  | 0.12 |  |  |" in published

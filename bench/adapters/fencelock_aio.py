@@ -18,6 +18,10 @@ async def main() -> None:
         sys.exit("fencelock is a development install; pip install ./python makes a release build")
     client = await fencelock.aio.connect(sys.argv[1])
 
+    async def fresh(name: str) -> None:
+        async with client.lock(name):
+            pass
+
     @functools.cache
     def described(name: str) -> fencelock.aio.Lock:
         return client.lock(name, ttl=10)
@@ -38,7 +42,8 @@ async def main() -> None:
         return samples
 
     keep = Keep(take, fencelock.aio.Lease.is_held)
-    await serve("fencelock-aio", acquire, fencelock.aio.Lease.release, keep=keep, scopes=scopes)
+    release = fencelock.aio.Lease.release
+    await serve("fencelock-aio", fresh, acquire, release, keep=keep, scopes=scopes)
 
 
 asyncio.run(main())

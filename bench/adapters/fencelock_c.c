@@ -112,7 +112,7 @@ static int drop(void) {
 int main(int argc, char **argv) {
   static const struct contender contender = {.name = "fencelock-c",
                                              .operations =
-                                                 "pair,scope,handoff,loop,cycle,crowd,keep",
+                                                 "fresh,pair,scope,handoff,loop,cycle,crowd,keep",
                                              .hold = acquire,
                                              .wait = acquire,
                                              .release = release,

@@ -16,6 +16,10 @@ def main() -> None:
         sys.exit("fencelock is a development install; pip install ./python makes a release build")
     client = fencelock.connect(sys.argv[1])
 
+    def fresh(name: str) -> None:
+        with client.lock(name):
+            pass
+
     @functools.cache
     def described(name: str) -> fencelock.Lock:
         return client.lock(name, ttl=10)
@@ -36,7 +40,8 @@ def main() -> None:
         return samples
 
     keep = Keep(take, fencelock.Lease.is_held)
-    serve("fencelock-python", acquire, fencelock.Lease.release, keep=keep, scopes=scopes)
+    release = fencelock.Lease.release
+    serve("fencelock-python", acquire, release, keep=keep, scopes=scopes, fresh=fresh)
 
 
 main()

@@ -18,6 +18,10 @@ async def main() -> None:
     # A waiter keeps a connection of its own, and the default pool refuses a 101st.
     client = Redis.from_url(sys.argv[1], max_connections=10_000)
 
+    async def fresh(name: str) -> None:
+        lock = FifoLock(client, name)
+        await lock.release(await lock.acquire())
+
     @functools.cache
     def described(name: str, ttl: float = 10) -> FifoLock:
         return FifoLock(client, name, lease_ms=int(ttl * 1000))
@@ -38,7 +42,7 @@ async def main() -> None:
         return not held[1].lost.is_set()  # type: ignore[attr-defined]
 
     # Its waiters are woken by the server (BLPOP), and do not poll.
-    await serve("redis-fifo-lock", acquire, release, keep=Keep(take, is_held))
+    await serve("redis-fifo-lock", fresh, acquire, release, keep=Keep(take, is_held))
 
 
 asyncio.run(main())

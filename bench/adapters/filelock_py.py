@@ -16,6 +16,10 @@ POLL_MS = 50
 def main() -> None:
     folder = Path(sys.argv[1].removeprefix("file:")).parent
 
+    def fresh(name: str) -> None:
+        with FileLock(f"{folder}/{name}.filelock"):
+            pass
+
     @functools.cache
     def described(name: str) -> FileLock:
         return FileLock(folder / f"{name}.filelock")
@@ -25,7 +29,7 @@ def main() -> None:
         lock.acquire()
         return lock
 
-    serve("filelock", acquire, FileLock.release, POLL_MS)
+    serve("filelock", acquire, FileLock.release, POLL_MS, fresh=fresh)
 
 
 main()

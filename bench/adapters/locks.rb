@@ -1,8 +1,11 @@
 # frozen_string_literal: true
 
-# Ruby's locks as contenders: locks.rb fencelock|redis|advisory URL. The line protocol is in bench/README.md.
+# Ruby's locks as contenders: locks.rb fencelock|redis|advisory|advisory-drop-in URL. The line protocol is in
+# bench/README.md.
 
 require "securerandom"
+
+$LOAD_PATH.unshift(File.expand_path("../../bindings/ruby/lib", __dir__))
 
 def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
 
@@ -14,6 +17,12 @@ def samples(count)
     now - start
   end
   "ok #{times.join(" ")}"
+end
+
+# Times a pair on each of `count` new names.
+def fresh_samples(locks, prefix, count)
+  names = Array.new(count) { |number| "#{prefix}-#{number}" }
+  samples(count) { locks.fresh(names.shift) }
 end
 
 # redis-rb with the usual two commands: SET NX PX, and a script that compares and deletes. Polls every 10 ms.
@@ -31,19 +40,27 @@ class Bare
     sleep 0.01 until @redis.set(name, token, nx: true, px: 10_000)
     -> { @redis.evalsha(@release, [name], [token]) }
   end
+
+  def fresh(name)
+    token = SecureRandom.hex
+    sleep 0.01 until @redis.set(name, token, nx: true, px: 10_000)
+    @redis.evalsha(@release, [name], [token])
+  end
 end
 
 # The gem with_advisory_lock on ActiveRecord, at its defaults: its waiters retry after a random 50 to 150 ms.
 class Advisory
-  def initialize(url)
+  def initialize(url, gem = "with_advisory_lock")
     # ActiveSupport before 7.1 uses Logger without loading it.
-    %w[logger active_record with_advisory_lock].each { |library| require library }
+    ["logger", "active_record", gem].each { |library| require library }
     # The pool only limits the connections, of which each waiter needs one.
     ActiveRecord::Base.establish_connection(url:, pool: 250)
     @pool = ActiveRecord::Base.connection_pool
   end
 
   def synchronize(name, &) = @pool.with_connection { ActiveRecord::Base.with_advisory_lock(name, &) }
+
+  def fresh(name) = ActiveRecord::Base.with_advisory_lock(name) { nil }
 
   # The gem takes only a block, so a fiber stays in that block until the release.
   def acquire(name) = Fiber.new { synchronize(name) { Fiber.yield } }.tap(&:resume).method(:resume)
@@ -54,14 +71,20 @@ class Advisory
   end
 end
 
+# fencelock's drop-in for with_advisory_lock.
+class AdvisoryDropIn < Advisory
+  def initialize(url) = super(url, "fencelock/with_advisory_lock")
+end
+
 # fencelock's gem.
 class Ours
   def initialize(url)
-    $LOAD_PATH.unshift(File.expand_path("../../bindings/ruby/lib", __dir__))
     require "fencelock"
     @client = Fencelock.connect(url)
     @known = Hash.new { |known, name| known[name] = @client.lock(name) }
   end
+
+  def fresh(name) = @client.lock(name).synchronize { nil }
 
   def acquire(name) = @known[name].acquire.method(:release)
 
@@ -81,8 +104,10 @@ def section(locks, name)
   [requested, now, now].tap { release.call }
 end
 
-locks = {"fencelock" => Ours, "redis" => Bare, "advisory" => Advisory}.fetch(ARGV[0]).new(ARGV[1])
-ops = (%w[pair handoff flight cycle trickle] + %w[scope connections].select { |op| locks.respond_to?(op) }).join(",")
+kinds = {"fencelock" => Ours, "redis" => Bare, "advisory" => Advisory, "advisory-drop-in" => AdvisoryDropIn}
+locks = kinds.fetch(ARGV[0]).new(ARGV[1])
+optional = %w[scope connections].select { |op| locks.respond_to?(op) }
+ops = (%w[fresh pair handoff flight cycle trickle] + optional).join(",")
 poll_ms = {"redis" => 10, "advisory" => 100}.fetch(ARGV[0], 0)
 held = {}
 pass = ->(name) { locks.acquire(name).call }
@@ -94,6 +119,7 @@ $stdin.each_line do |line|
   puts(
     case request
     when "hello" then "ok name=#{ARGV[0]} ops=#{ops} poll_ms=#{poll_ms}"
+    when "fresh" then fresh_samples(locks, name, numbers[0])
     when "pair" then samples(numbers[0]) { pass[name] }
     when "scope" then locks.scope(name).then { |scope| samples(numbers[0]) { scope.call } }
     when "cycle"
@@ -102,7 +128,8 @@ $stdin.each_line do |line|
       "ok #{now - start}"
     when "flight"
       start = now
-      Array.new(numbers[0]) { |i| Thread.new { numbers[1].times { pass["#{name}:#{i}"] } } }.each(&:join)
+      task = ->(prefix) { numbers[1].times { |number| locks.fresh("#{prefix}-#{number}") } }
+      Array.new(numbers[0]) { |i| Thread.new("#{name}-#{i}", &task) }.each(&:join)
       "ok #{now - start}"
     when "trickle"
       waiters = Array.new(numbers[0]) do

@@ -26,13 +26,17 @@ def main() -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     backend = RedisBackend(redis.Redis.from_url(sys.argv[1], max_connections=10_000))
 
+    def fresh(name: str) -> None:
+        with Lock(name, backend=backend):
+            pass
+
     # A Lock object can be acquired only once.
     def acquire(name: str) -> Lock:
         lock = Lock(name, backend=backend, ttl=10, timeout=3600)
         lock.acquire()
         return lock
 
-    serve("mithril", acquire, Lock.release, POLL_MS)
+    serve("mithril", acquire, Lock.release, POLL_MS, fresh=fresh)
 
 
 main()

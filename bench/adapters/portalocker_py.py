@@ -17,6 +17,10 @@ POLL_MS = 250
 def main() -> None:
     folder = Path(sys.argv[1].removeprefix("file:")).parent
 
+    def fresh(name: str) -> None:
+        with Lock(f"{folder}/{name}.portalocker"):
+            pass
+
     @functools.cache
     def described(name: str) -> Lock:
         return Lock(folder / f"{name}.portalocker", timeout=3600)
@@ -30,7 +34,7 @@ def main() -> None:
         lock.release()
 
     # Its Lock has one open file, not one for each thread.
-    serve("portalocker", acquire, release, POLL_MS, threads=False)
+    serve("portalocker", acquire, release, POLL_MS, threads=False, fresh=fresh)
 
 
 main()

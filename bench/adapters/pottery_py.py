@@ -22,6 +22,10 @@ def main() -> None:
     # The default pool refuses a 101st connection, and a thread that waits takes one.
     client = redis.Redis.from_url(sys.argv[1], max_connections=10_000)
 
+    def fresh(name: str) -> None:
+        with Redlock(key=name, masters={client}):
+            pass
+
     # One lock object per thread, because an attempt overwrites the object's token.
     @functools.cache
     def described(name: str, thread: int) -> Redlock:
@@ -32,7 +36,7 @@ def main() -> None:
         lock.acquire()
         return lock
 
-    serve("pottery", acquire, Redlock.release, POLL_MS)
+    serve("pottery", acquire, Redlock.release, POLL_MS, fresh=fresh)
 
 
 main()

@@ -36,6 +36,28 @@ def say_sections(sections: list[Section]) -> None:
     say("ok", *(moment for section in sections for moment in section))
 
 
+def time_fresh_pairs(fresh: Callable[[str], None], prefix: str, count: int) -> list[int]:
+    samples = []
+    for number in range(count):
+        name = f"{prefix}-{number}"
+        start = now_ns()
+        fresh(name)
+        samples.append(now_ns() - start)
+    return samples
+
+
+def serve_fresh(name: str, fresh: Callable[[str], None]) -> None:
+    """Answer the runner for a contender that only takes part in M1."""
+    for line in sys.stdin:
+        match line.split():
+            case ["hello"]:
+                say(f"ok name={name} ops=fresh poll_ms=0")
+            case ["fresh", prefix, count]:
+                say("ok", *time_fresh_pairs(fresh, prefix, int(count)))
+            case _:
+                say("err not understood:", line.strip())
+
+
 def serve(
     name: str,
     acquire: Callable[[str], Held],
@@ -45,16 +67,19 @@ def serve(
     threads: bool = True,
     scopes: Callable[[str, int], list[int]] | None = None,
     connections: Callable[[int], None] | None = None,
+    fresh: Callable[[str], None] | None = None,
 ) -> None:
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit.
 
     ``threads``: whether many threads may call ``acquire`` for one lock.
     ``scopes``: times a number of scopes that don't wait for their release.
     ``connections``: sets the number of open connections, if each waiter needs its own.
+    ``fresh``: makes a lock object for a name, and acquires and releases it by its usual scope.
     """
     held: dict[str, Held] = {}
     ops = "pair,handoff,loop,cycle" + ",crowd,trickle" * threads + ",keep" * (keep is not None)
     ops += ",scope" * (scopes is not None) + ",connections" * (connections is not None)
+    ops += ",fresh" * (fresh is not None)
 
     def section(lock: str, hold_s: float) -> Section:
         requested = now_ns()
@@ -71,6 +96,8 @@ def serve(
             case ["hello"]:
                 most = f" leases={keep.most}" if keep and keep.most else ""
                 say(f"ok name={name} ops={ops} poll_ms={poll_ms}{most}")
+            case ["fresh", prefix, count] if fresh:
+                say("ok", *time_fresh_pairs(fresh, prefix, int(count)))
             case ["pair", lock, count]:
                 samples = []
                 for _ in range(int(count)):

@@ -12,6 +12,8 @@ from typing import Generic, TypeVar
 from py_serve import Section, now_ns, say, say_sections
 
 Held = TypeVar("Held")
+Fresh = Callable[[str], Awaitable[None]]
+"""Makes a lock object for a name, and acquires and releases it by its usual scope."""
 AT_ONCE = 1000
 
 
@@ -23,8 +25,31 @@ class Keep(Generic[Held]):
     is_held: Callable[[Held], bool]
 
 
+async def time_fresh_pairs(fresh: Fresh, prefix: str, count: int) -> list[int]:
+    samples = []
+    for number in range(count):
+        name = f"{prefix}-{number}"
+        start = now_ns()
+        await fresh(name)
+        samples.append(now_ns() - start)
+    return samples
+
+
+async def serve_fresh(name: str, fresh: Fresh) -> None:
+    """Answer the runner for a contender that only takes part in M1."""
+    for line in sys.stdin:
+        match line.split():
+            case ["hello"]:
+                say(f"ok name={name} ops=fresh poll_ms=0")
+            case ["fresh", prefix, count]:
+                say("ok", *await time_fresh_pairs(fresh, prefix, int(count)))
+            case _:
+                say("err not understood:", line.strip())
+
+
 async def serve(
     name: str,
+    fresh: Fresh,
     acquire: Callable[[str], Awaitable[Held]],
     release: Callable[[Held], Awaitable[None]],
     poll_ms: int = 0,
@@ -33,12 +58,12 @@ async def serve(
 ) -> None:
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit."""
     held: dict[str, Held] = {}
-    ops = "pair,handoff,loop,flight,cycle,crowd" + ",keep" * (keep is not None)
+    ops = "fresh,pair,handoff,loop,flight,cycle,crowd" + ",keep" * (keep is not None)
     ops += ",scope" * (scopes is not None)
 
-    async def sections(lock: str, count: int) -> None:
-        for _ in range(count):
-            await release(await acquire(lock))
+    async def fresh_pairs(prefix: str, count: int) -> None:
+        for number in range(count):
+            await fresh(f"{prefix}-{number}")
 
     async def section(lock: str, hold_s: float) -> Section:
         requested = now_ns()
@@ -63,6 +88,8 @@ async def serve(
         match line.split():
             case ["hello"]:
                 say(f"ok name={name} ops={ops} poll_ms={poll_ms}")
+            case ["fresh", prefix, count]:
+                say("ok", *await time_fresh_pairs(fresh, prefix, int(count)))
             case ["pair", lock, count]:
                 samples = []
                 for _ in range(int(count)):
@@ -83,15 +110,16 @@ async def serve(
                     await asyncio.sleep(0)
                     say("waiting")
                 say_sections([waiter.result() for waiter in waiting])
-            case ["flight", lock, tasks, count]:
+            case ["flight", prefix, tasks, count]:
                 start = now_ns()
                 async with asyncio.TaskGroup() as group:
                     for number in range(int(tasks)):
-                        group.create_task(sections(f"{lock}:{number}", int(count)))
+                        group.create_task(fresh_pairs(f"{prefix}-{number}", int(count)))
                 say("ok", now_ns() - start)
             case ["cycle", lock, count]:
                 start = now_ns()
-                await sections(lock, int(count))
+                for _ in range(int(count)):
+                    await release(await acquire(lock))
                 say("ok", now_ns() - start)
             case ["keep", lock, leases, ttl_ms, ms] if keep:
                 kept = await take_all(lock, int(leases), int(ttl_ms) / 1000, keep)

@@ -25,6 +25,10 @@ async def main() -> None:
     pool = BlockingConnectionPool.from_url(sys.argv[1], max_connections=100, timeout=None)
     client = Redis(connection_pool=pool)
 
+    async def fresh(name: str) -> None:
+        async with client.lock(name, timeout=10):
+            pass
+
     @functools.cache
     def described(name: str) -> Lock:
         return client.lock(name, timeout=10)
@@ -37,7 +41,7 @@ async def main() -> None:
     async def release(lock: Lock) -> None:
         await lock.release()
 
-    await serve("redis-aio", acquire, release, POLL_MS)
+    await serve("redis-aio", fresh, acquire, release, POLL_MS)
 
 
 asyncio.run(main())

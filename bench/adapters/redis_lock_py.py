@@ -24,6 +24,10 @@ def main() -> None:
     pool = redis.BlockingConnectionPool.from_url(sys.argv[1], max_connections=100, timeout=None)
     renewing = redis.Redis(connection_pool=pool)
 
+    def fresh(name: str) -> None:
+        with Lock(client, name, expire=10):
+            pass
+
     # One lock object per thread, because a held one can't be acquired again.
     @functools.cache
     def described(name: str, thread: int) -> Lock:
@@ -45,7 +49,7 @@ def main() -> None:
 
     # Its waiters are woken by the server (BLPOP), and do not poll.
     keep = Keep(take, is_held, most=1000)
-    serve("python-redis-lock", acquire, Lock.release, keep=keep)
+    serve("python-redis-lock", acquire, Lock.release, keep=keep, fresh=fresh)
 
 
 main()

@@ -20,6 +20,10 @@ def main() -> None:
     # The default pool refuses a 101st connection, and a thread that waits takes one.
     client = redis.Redis.from_url(sys.argv[1], max_connections=10_000)
 
+    def fresh(name: str) -> None:
+        with client.lock(name, timeout=10):
+            pass
+
     @functools.cache
     def described(name: str) -> Lock:
         lock: Lock = client.lock(name, timeout=10)
@@ -30,7 +34,7 @@ def main() -> None:
         lock.acquire()
         return lock
 
-    serve("redis-py", acquire, Lock.release, POLL_MS)
+    serve("redis-py", acquire, Lock.release, POLL_MS, fresh=fresh)
 
 
 main()

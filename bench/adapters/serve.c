@@ -46,12 +46,16 @@ static void pair(const struct contender *c, const char *lock) {
 
 static void scope(const struct contender *c, const char *lock) { c->scope(lock); }
 
+// Times `n` calls of `each`. If `is_fresh`, `lock` is a prefix, and each call gets a new name.
 static void time_each(void (*each)(const struct contender *, const char *),
-                      const struct contender *c, const char *lock, int n) {
+                      const struct contender *c, const char *lock, int n, int is_fresh) {
   long long *samples = room((size_t)n, sizeof *samples);
   for (int i = 0; i < n; i++) {
+    char name[300];
+    if (is_fresh)
+      snprintf(name, sizeof name, "%s-%d", lock, i);
     long long start = now_ns();
-    each(c, lock);
+    each(c, is_fresh ? name : lock);
     samples[i] = now_ns() - start;
   }
   printf("ok");
@@ -121,10 +125,12 @@ void serve(const struct contender *c) {
     int fields = sscanf(line, "%15s %255s %lld %lld %lld", op, lock, &n, &m, &ms);
     if (fields == 1 && strcmp(op, "hello") == 0) {
       printf("ok name=%s ops=%s poll_ms=0\n", c->name, c->operations);
+    } else if (fields == 3 && strcmp(op, "fresh") == 0 && n > 0) {
+      time_each(pair, c, lock, (int)n, 1);
     } else if (fields == 3 && strcmp(op, "pair") == 0 && n > 0) {
-      time_each(pair, c, lock, (int)n);
+      time_each(pair, c, lock, (int)n, 0);
     } else if (fields == 3 && strcmp(op, "scope") == 0 && c->scope != NULL) {
-      time_each(scope, c, lock, (int)n);
+      time_each(scope, c, lock, (int)n, 0);
     } else if (fields == 3 && strcmp(op, "cycle") == 0) {
       timed(c, op, lock, (int)n, 0);
     } else if (fields == 4 && strcmp(op, "flight") == 0 && c->flight != NULL) {

@@ -14,8 +14,8 @@ struct contender {
   // The functions below are NULL unless `operations` names them.
   // Runs one scope that does not wait for its release.
   void (*scope)(const char *lock);
-  // Runs `sections` pairs on each of `tasks` locks, concurrently.
-  void (*flight)(const char *lock, int tasks, int sections);
+  // Runs `tasks` tasks concurrently, each with `sections` pairs on new names.
+  void (*flight)(const char *prefix, int tasks, int sections);
   // Runs waiters on one lock, each for one section. Calls say_waiting when all have started.
   void (*crowd)(const char *lock, int waiters, struct section *sections);
   // Acquires `leases` leases, which are renewed until `drop`.

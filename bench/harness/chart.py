@@ -6,7 +6,7 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
-from harness.overview import format_figure, read_column, read_setup
+from harness.overview import format_figure, read_column, read_earlier_run, read_setup
 
 # Each group has fencelock's client for one language, and the library to compare it with.
 GROUPS = [
@@ -50,5 +50,8 @@ def draw(page: str, path: Path) -> None:
         axes.invert_yaxis()
         axes.spines[["top", "right", "bottom"]].set_visible(False)
     setup = read_setup(page).partition(". ")[0].rstrip(".")
+    for title, measure, *_ in PANELS:
+        if earlier := read_earlier_run(page, measure):
+            setup += f".\n{title}: measured on {earlier}"
     figure.supxlabel(f"{METHOD}\n{setup}.", fontsize=9)
     figure.savefig(path, dpi=110, metadata={"Software": None})

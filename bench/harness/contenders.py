@@ -6,8 +6,10 @@ import os
 import shlex
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Literal
 
 from harness.tools import Tool, parse
 
@@ -24,6 +26,9 @@ PIPELINED_OURS = "pipelined-ours"
 TRIP = "trip"
 BASELINES = (FLOOR, PUSH, PIPELINED_OURS)
 
+# Java's warm-up on PostgreSQL, where the default of 20,000 pairs would take minutes.
+POSTGRES_WARM_PAIRS = 6_000
+
 
 @dataclass(frozen=True)
 class Contender:
@@ -31,9 +36,12 @@ class Contender:
     description: str
     command: list[str]
     build: list[str] | None = None
-    local: bool = False
-    """Whether it locks in a file instead of on the server."""
+    backend: Literal["redis", "file", "postgres"] = "redis"
     needs: tuple[Tool, ...] = ()
+    replaces: str | None = None
+    """For a drop-in, the contender that runs its old library."""
+    only: str | None = None
+    """The key of the only measure in which it takes part, if its adapter supports more."""
 
     @property
     def is_fencelock(self) -> bool:
@@ -64,8 +72,9 @@ def _fencelock_c(description: str) -> Contender:
     return Contender("fencelock-c", description, [str(OUT / "fencelock_c")], build)
 
 
-def python(name: str, description: str, adapter: str) -> Contender:
-    return Contender(name, description, [VENV_PYTHON, str(BENCH / "adapters" / adapter)])
+def python(name: str, description: str, adapter: str, *arguments: str) -> Contender:
+    command = [VENV_PYTHON, str(BENCH / "adapters" / adapter), *arguments]
+    return Contender(name, description, command)
 
 
 def _python_in_own_venv(name: str, description: str, adapter: str, *packages: str) -> Contender:
@@ -79,13 +88,18 @@ def _python_in_own_venv(name: str, description: str, adapter: str, *packages: st
     )
 
 
-def _node(name: str, description: str, adapter: str) -> Contender:
+def _has_node_modules() -> bool:
+    """Whether npm has installed the adapters' libraries since their list last changed."""
+    installed, wanted = NODE / "node_modules/.package-lock.json", NODE / "package-lock.json"
+    return installed.exists() and installed.stat().st_mtime >= wanted.stat().st_mtime
+
+
+def _node(name: str, description: str, adapter: str, *arguments: str) -> Contender:
     program = os.environ.get("FENCELOCK_NODE", "node")
     install = ["npm", "ci", "--prefix", str(NODE), "--ignore-scripts", "--loglevel=error"]
-    installed = (NODE / "node_modules").is_dir() or adapter == "fencelock.mjs"
-    return Contender(
-        name, description, [program, str(NODE / adapter)], None if installed else install
-    )
+    installed = _has_node_modules() or adapter == "fencelock.mjs"
+    command = [program, str(NODE / adapter), *arguments]
+    return Contender(name, description, command, None if installed else install)
 
 
 def rust(mode: str, description: str) -> Contender:
@@ -101,9 +115,18 @@ def _rslock(description: str) -> Contender:
     return Contender("rslock", description, [str(CARGO_TARGET / "release" / "rslock-bench")], build)
 
 
-def _go(name: str, description: str) -> Contender:
+def _go(name: str, description: str, argument: str | None = None) -> Contender:
+    """A contender in a program without cgo, where fencelock runs its WebAssembly module."""
     program, folder = OUT / "go-peers", BENCH / "adapters/go"
-    # The fencelock adapter links the C library.
+    build = ["env", "GOTOOLCHAIN=local", "GOFLAGS=-mod=readonly", "CGO_ENABLED=0"]
+    build += ["go", "build", "-C", str(folder), "-o", str(program), "."]
+    required_version = (folder / "go.mod").read_text().partition("\ngo ")[2].splitlines()[0]
+    go = Tool("go", ("env", "GOVERSION"), parse(required_version))
+    return Contender(name, description, [str(program), argument or name], build, needs=(go,))
+
+
+def _go_with_c_library(name: str, description: str) -> Contender:
+    program, folder = OUT / "go-native", BENCH / "adapters/go"
     installed = OUT / "c"
     install = f"PREFIX={shlex.quote(str(installed))} scripts/install/c-library.sh >&2"
     flags = f"GOTOOLCHAIN=local GOFLAGS=-mod=readonly PKG_CONFIG_PATH={installed}/lib/pkgconfig"
@@ -114,9 +137,7 @@ def _go(name: str, description: str) -> Contender:
     )
     relink_flag = f"-ldflags=-X=main.library=$(stat -c %Y {installed}/lib/libfencelock.a)"
     build = ["sh", "-c", f"{install} && {flags} {go_build} {relink_flag} ."]
-    required_version = (folder / "go.mod").read_text().partition("\ngo ")[2].splitlines()[0]
-    go = Tool("go", ("env", "GOVERSION"), parse(required_version))
-    return Contender(name, description, [str(program), name], build, needs=(go,))
+    return replace(_go(name, description), command=[str(program), name], build=build)
 
 
 def _on_wasm(name: str, description: str, native: Contender) -> Contender:
@@ -142,7 +163,55 @@ def _ruby(name: str, description: str, which: str) -> Contender:
 
 
 def _on_file(name: str, description: str, same: Contender) -> Contender:
-    return Contender(name, description, same.command, same.build, local=True)
+    return replace(same, name=name, description=description, backend="file")
+
+
+def _on_postgres(contender: Contender) -> Contender:
+    """Only M1 runs on PostgreSQL: bench/postgres.py has the other measures."""
+    return replace(contender, backend="postgres", only="m1")
+
+
+def _python_side(library: str, side: str) -> Contender:
+    same = python(library, "", "drop_ins.py", library, side)
+    return replace(same, backend="file") if library.startswith("filelock") else same
+
+
+def _node_side(library: str, side: str) -> Contender:
+    return _node(library, "", "drop-ins.mjs", library, side)
+
+
+def _go_side(library: str, side: str) -> Contender:
+    return _go(library, "", library if side == "old" else f"{library}-drop-in")
+
+
+def _java_side(library: str, side: str) -> Contender:
+    main = ["Serve", library if side == "old" else f"{library}-drop-in"]
+    if library != "shedlock-jdbc":
+        return java(library, "", *main)
+    return _on_postgres(java(library, "", f"-Dwarm.pairs={POSTGRES_WARM_PAIRS}", *main))
+
+
+def _ruby_side(library: str, side: str) -> Contender:
+    ruby = _ruby(library, "", "advisory" if side == "old" else "advisory-drop-in")
+    install = shlex.join([str(ROOT / "scripts/setup/tool.sh"), "newer-gems"])
+    build = ["sh", "-c", f"{shlex.join(ruby.build or ())} && {install} >&2"]
+    # The colon at the end stands for the gems of the system.
+    command = ["env", f"GEM_PATH={CARGO_TARGET}/tools/newer-gems/gems:", *ruby.command]
+    return _on_postgres(replace(ruby, command=command, build=build))
+
+
+# Makes the contender for a library and a side, which is `old` or `drop-in`.
+Side = Callable[[str, str], Contender]
+
+
+def _drop_in(side: Side, library: str) -> Contender:
+    description = f"fencelock's drop-in for `{library}`"
+    made = side(library, "drop-in")
+    return replace(made, name=f"{library}-drop-in", description=description, replaces=library)
+
+
+def _old_and_drop_in(side: Side, library: str, description: str) -> tuple[Contender, Contender]:
+    return replace(side(library, "old"), description=description), _drop_in(side, library)
 
 
 CONTENDERS = [
@@ -160,7 +229,12 @@ CONTENDERS = [
     python("fencelock-python", "fencelock, Python, blocking", "fencelock_py.py"),
     python("fencelock-aio", "fencelock, Python, asyncio", "fencelock_aio.py"),
     python("redis-py", "redis-py's Lock with the hiredis parser", "redis_py.py"),
+    _drop_in(_python_side, "redis-py"),
     python("redis-aio", "redis.asyncio's Lock with the hiredis parser", "redis_aio.py"),
+    _drop_in(_python_side, "redis-aio"),
+    *_old_and_drop_in(_python_side, "valkey-py", "valkey-py's Lock"),
+    *_old_and_drop_in(_python_side, "valkey-aio", "valkey.asyncio's Lock"),
+    *_old_and_drop_in(_python_side, "django-redis", "django-redis's `cache.lock`"),
     python("python-redis-lock", "python-redis-lock: BLPOP; not renewed", "redis_lock_py.py"),
     python("pottery", "pottery's Redlock, one server; not renewed", "pottery_py.py"),
     _python_in_own_venv(
@@ -186,23 +260,37 @@ CONTENDERS = [
         "ioredis", "Node, by hand: SET NX PX + compare-and-delete, polls every 10 ms", "ioredis.mjs"
     ),
     _node("redlock", "redlock 5.0.0-beta.2 on ioredis", "redlock.mjs"),
+    _drop_in(_node_side, "redlock"),
+    *_old_and_drop_in(_node_side, "redlock4", "redlock 4.2.0 on ioredis"),
     _node("sesamecare-redlock", "@sesamecare-oss/redlock on ioredis", "sesamecare.mjs"),
+    _drop_in(_node_side, "sesamecare-redlock"),
     _node("redlock-universal", "redlock-universal's single lock on ioredis", "universal.mjs"),
     _node("redis-semaphore", "redis-semaphore's Mutex on ioredis", "semaphore.mjs"),
+    _drop_in(_node_side, "redis-semaphore"),
+    *_old_and_drop_in(_node_side, "redis-semaphore-slots", "redis-semaphore's Semaphore, 10 slots"),
     _rslock("Rust on Tokio, rslock, one server; not renewed"),
-    _go("fencelock-go", "fencelock, Go, with the optional C library"),
-    _on_wasm("fencelock-go-wasm", "fencelock, Go, default (WebAssembly)", _go("fencelock-go", "")),
+    _go_with_c_library("fencelock-go", "fencelock, Go, with the optional C library"),
+    _go("fencelock-go-wasm", "fencelock, Go, default (WebAssembly)", "fencelock-go"),
     _go("redsync", "Go, redsync on go-redis, one server; not renewed"),
+    _drop_in(_go_side, "redsync"),
+    *_old_and_drop_in(_go_side, "gocron", "Go, a locker for gocron on redsync"),
     _go("redislock", "Go, bsm/redislock on go-redis, polls every 100 ms; not renewed"),
     java("fencelock-jvm", "fencelock, Java", "Serve", "fencelock"),
     java("redisson", "Java, Redisson's RLock: lock(), renewed by its watchdog", "Serve"),
+    _drop_in(_java_side, "redisson"),
+    *_old_and_drop_in(_java_side, "spring-integration", "Java, RedisLockRegistry on Lettuce"),
+    *_old_and_drop_in(_java_side, "shedlock-redis", "Java, ShedLock's Redis provider on Lettuce"),
+    *_old_and_drop_in(_java_side, "shedlock-jdbc", "Java, ShedLock's JDBC provider on PostgreSQL"),
     _ruby("fencelock-ruby", "fencelock, Ruby", "fencelock"),
     _ruby("redis-rb", "Ruby, by hand: SET NX PX + compare-and-delete, polls every 10 ms", "redis"),
+    *_old_and_drop_in(_ruby_side, "with_advisory_lock", "Ruby, with_advisory_lock 5.1, PostgreSQL"),
     _on_file("fencelock-rust-file", "fencelock, Rust, blocking, on a file", rust("blocking", "")),
     _on_file(
         "fencelock-python-file", "fencelock, Python, on a file", python("", "", "fencelock_py.py")
     ),
     _on_file("filelock", "filelock's FileLock: flock", python("", "", "filelock_py.py")),
+    _drop_in(_python_side, "filelock"),
+    *_old_and_drop_in(_python_side, "filelock-aio", "filelock's AsyncFileLock"),
     _on_file("portalocker", "portalocker's Lock: flock", python("", "", "portalocker_py.py")),
 ]
 

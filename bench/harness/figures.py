@@ -25,6 +25,7 @@ def summary(rounds: Rounds, baseline: Rounds | None) -> dict[str, Any]:
         "p50_ns": percentile(samples, 50),
         "p99_ns": percentile(samples, 99),
         "mean_ns": round(statistics.fmean(samples)),
+        "rounds": times,
     } | ratio(times, floor)
 
 

@@ -28,6 +28,8 @@ class Measure(ABC, Generic[Turn]):
     key: ClassVar[str]
     """The name on the command line, such as ``m1``."""
     name: ClassVar[str]
+    method: ClassVar[str] = ""
+    """A sentence that is saved and published with the figures. A new one makes old figures void."""
     operation: ClassVar[str]
     """The request that an adapter must support to take part."""
     minutes: ClassVar[float]
@@ -56,7 +58,10 @@ class Measure(ABC, Generic[Turn]):
         """Returns the Markdown lines of the measure's section, from saved results alone."""
 
     def is_eligible(self, participant: Participant) -> bool:
-        return participant.supports(self.operation)
+        return participant.supports(self.operation) and participant.contender.only in {
+            None,
+            self.key,
+        }
 
     def run(
         self,

@@ -5,6 +5,7 @@ Run as a program, it checks that the published overview matches the published re
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 
@@ -13,6 +14,8 @@ PERFORMANCE_PAGE = ROOT / "docs/performance.md"
 RESULTS_PAGE = ROOT / "bench/results/results.md"
 BEGIN, END = "<!-- results: bench/run.py --publish -->", "<!-- end of results -->"
 CHART_DESCRIPTION = "The time to acquire and release, and to hand over, beside other libraries"
+# Begins a section that was kept when a run without its measure was published.
+EARLIER_RUN = "These figures are from an earlier run."
 
 # The rows of the table: a contender's name in the results, and its name for users.
 CLIENTS = {
@@ -49,12 +52,37 @@ COLUMNS = [
     ("longest wait, ms", "M3", "longest wait ms", 1.0),
     ("locks per second", "M4", "pairs per s", 1.0),
 ]
+LEGEND = {
+    "M1": "**Acquire and release** is the median time for a free lock. This is called a *pair*.",
+    "M2": "**Hand-over** is the median time from a release until a waiter in another process has "
+    "the lock.",
+    "M3": "**Longest wait** is that of eight processes which each hold one lock for 1 ms, again "
+    "and again.",
+    "M4": "**Locks per second** is the rate of one process that uses 1,000 locks at once.",
+}
+
+
+def read_section(page: str, measure: str) -> str:
+    """Returns the text below the heading that begins with `measure`. Empty if there is none."""
+    found = re.search(rf"^## {measure}\b.*?\n(.*?)(?=^## |\Z)", page, re.MULTILINE | re.DOTALL)
+    return found[1].strip() if found else ""
+
+
+def read_method(page: str, measure: str) -> str:
+    """Returns the sentence on the method that was published with a measure's figures, if any."""
+    found = re.search(r"^All clients on [^.]*\. (.*)", read_section(page, measure), re.MULTILINE)
+    return found[1] if found else ""
+
+
+def read_earlier_run(page: str, measure: str) -> str:
+    """Returns the date and commit of a measure that is older than its page. Empty if it is not."""
+    found = re.match(f"{EARLIER_RUN} Measured on ([^,]*)", read_section(page, measure))
+    return found[1] if found else ""
 
 
 def read_rows(page: str, measure: str) -> list[dict[str, str]]:
     """Returns the rows of a measure's table, each by column title. Empty if it wasn't measured."""
-    section = page.partition(f"\n## {measure}: ")[2].partition("\n## ")[0]
-    lines = [line for line in section.splitlines() if line.startswith("|")]
+    lines = [line for line in read_section(page, measure).splitlines() if line.startswith("|")]
     cells = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
     return [dict(zip(cells[0], row, strict=True)) for row in cells[2:]]
 
@@ -91,10 +119,35 @@ def render_overview(page: str) -> str:
         cells = [format_figure(column[name]) if name in column else "" for column in columns]
         if any(cells):
             lines.append("| " + " | ".join([client, *cells]) + " |")
+    lines.append("")
+    for measure, legend in LEGEND.items():
+        if read_section(page, measure):
+            lines.append(_join("-", legend, read_method(page, measure), _date(page, measure)))
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]
     if renewals:
-        lines += ["", _describe_renewal(renewals[0])]
-    return "\n".join(lines)
+        lines += ["", _join(_describe_renewal(renewals[0]), _date(page, "M6"))]
+    return "\n".join(lines + _drop_in_table(page))
+
+
+def _join(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def _date(page: str, measure: str) -> str:
+    earlier = read_earlier_run(page, measure)
+    return f"This was measured on {earlier}." if earlier else ""
+
+
+def _drop_in_table(page: str) -> list[str]:
+    rows = read_rows(page, "Drop-ins")
+    if not rows:
+        return []
+    lines = ["", "A pair by [a drop-in](migrating.md), and by the library that it replaces:", ""]
+    lines += ["| library | its own, µs | drop-in, µs | ratio |", "|---|---:|---:|---:|"]
+    for row in rows:
+        times = [format_figure(float(row[title])) for title in ("old µs", "drop-in µs")]
+        lines.append("| " + " | ".join([row["library"], *times, row["ratio"].split()[0]]) + " |")
+    return lines
 
 
 def _describe_renewal(row: dict[str, str]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -10,10 +11,17 @@ from harness.contenders import OUT, Contender
 
 FILES = OUT / "files"
 
+_prefix_numbers = itertools.count(1)
+
+
+def new_prefix() -> str:
+    """Returns a prefix for names that no contender has locked in this run."""
+    return f"order-{next(_prefix_numbers)}"
+
 
 @dataclass
 class Participant:
-    """A started contender: two processes for the whole run, and more if a measure needs them."""
+    """A started contender: one or two processes for the whole run, and more for some measures."""
 
     contender: Contender
     command: list[str]
@@ -57,6 +65,13 @@ class Participant:
             self.children.append(self.start())
         self.warm_up(self.children[before:])
 
+    def start_processes(self) -> None:
+        """Starts a process, and a second one if a measure will hand the lock to it."""
+        self.children.append(self.start())
+        if self.contender.only is None and (self.supports("handoff") or self.supports("crowd")):
+            self.children.append(self.start())
+        self.warm_up(self.children)
+
     def warm_up(self, children: Sequence[AdapterProcess]) -> None:
         """Warms the processes up concurrently, since part of a warm-up is waiting."""
         if self.supports("warm"):
@@ -73,7 +88,7 @@ class Participant:
         """Replaces the processes, whose state is unknown after a failure."""
         self.shrink(0)
         try:
-            self.grow(2)
+            self.start_processes()
         except ContenderError as failure:
             self.shrink(0)
             self.dropout_reason = str(failure)
@@ -82,10 +97,10 @@ class Participant:
 def start_participant(contender: Contender, url: str, core: int) -> Participant:
     # File-based contenders lock on the disk that holds the project.
     FILES.mkdir(exist_ok=True)
-    command = [*contender.command, f"file:{FILES}/locks.db" if contender.local else url]
+    command = [*contender.command, f"file:{FILES}/locks.db" if contender.backend == "file" else url]
     participant = Participant(contender, command, core, [])
     try:
-        participant.grow(2)
+        participant.start_processes()
     except ContenderError:
         participant.shrink(0)
         raise

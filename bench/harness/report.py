@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import subprocess
+import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from harness import overview
+from harness import aims, overview
 from harness.contenders import CONTENDERS, OUT, ROOT
 from harness.measure import Measure, Results
 from harness.measures.contention import Contention
@@ -59,6 +61,7 @@ def save(measures: Sequence[Measure[Any]], results: Results) -> None:
         results["measures"][measure.key] = {
             c.name: figures[c.name] for c in CONTENDERS if c.name in figures
         }
+    results["methods"] = {measure.key: measure.method for measure in measures}
     results["client_cores"] = {measure.key: measure.core for measure in measures}
     (OUT / "results.json").write_text(json.dumps(results, indent=2) + "\n")
     (OUT / "results.md").write_text(render(results), encoding="utf-8")
@@ -69,15 +72,24 @@ def publish(results: Results) -> None:
     # Imported here, so that only publishing needs matplotlib.
     from harness import chart
 
-    page = render(results, with_chart=True)
+    saved_methods = results.get("methods", {})
+    for measure in MEASURE_TYPES:
+        is_measured = measure.key in results["measures"]
+        if is_measured and saved_methods.get(measure.key, "") != measure.method:
+            sys.exit(f"{measure.key.upper()} was measured by another method; measure it again")
+    has_page = overview.RESULTS_PAGE.exists()
+    page = render(results, overview.RESULTS_PAGE.read_text(encoding="utf-8") if has_page else "")
     performance_page = overview.updated_performance_page(page)
     chart.draw(page, overview.RESULTS_PAGE.with_name("chart.png"))
     overview.RESULTS_PAGE.write_text(page, encoding="utf-8")
     overview.PERFORMANCE_PAGE.write_text(performance_page, encoding="utf-8")
 
 
-def render(results: Results, with_chart: bool = False) -> str:
-    """Returns the results page in Markdown."""
+def render(results: Results, published_page: str | None = None) -> str:
+    """Returns the results page in Markdown.
+
+    A page that replaces `published_page` has a chart, and keeps the measures that this run lacks.
+    """
     env = results["environment"]
     setup = (
         f"Measured on {env['at'][:10]} at commit {env['commit']}, on {env['cores']} cores "
@@ -87,21 +99,36 @@ def render(results: Results, with_chart: bool = False) -> str:
         setup += " This was a `--quick` run, so the figures are rough."
     load = f"The load average was {env['load_before'][0]} before and {env['load_after'][0]} after."
     lines = ["# Benchmark results", "", setup, "", f"{METHOD} {load}"]
-    if with_chart:
+    if published_page is not None:
         lines += ["", f"![{overview.CHART_DESCRIPTION}](chart.png)"]
+    lines += aims.section(results)
     for measure in MEASURE_TYPES:
+        heading = f"## {measure.key.upper()}: {measure.name}"
         if figures := results["measures"].get(measure.key):
             core = results["client_cores"][measure.key]
             where = "the server's core" if core == env["core_of_server"] else "a separate core"
-            lines += ["", f"## {measure.key.upper()}: {measure.name}", ""]
-            lines += [f"All clients on {where}.", "", *measure.table(figures, results)]
+            lines += ["", heading, "", f"All clients on {where}. {measure.method}".strip()]
+            lines += ["", *measure.table(figures, results)]
+        elif published_page and (kept := _earlier_section(published_page, measure)):
+            lines += ["", heading, "", kept]
     if failed := results["failed"]:
         lines += ["", "## Not measured", ""]
         lines += [f"- {name}: {_shorten(reason)}" for name, reason in failed.items()]
     lines += ["", "## Contenders", ""]
-    measured = {name for figures in results["measures"].values() for name in figures}
+    measured = set(re.findall(r"^\| (\S+) \|", "\n".join(lines), flags=re.MULTILINE))
     lines += [f"- `{c.name}`: {c.description}" for c in CONTENDERS if c.name in measured]
     return "\n".join(lines) + "\n"
+
+
+def _earlier_section(page: str, measure: type[Measure[Any]]) -> str:
+    """Returns a measure's text from a published page, dated. Empty if its method has changed."""
+    key = measure.key.upper()
+    text = overview.read_section(page, key)
+    if not text or overview.read_method(page, key) != measure.method:
+        return ""
+    if text.startswith(overview.EARLIER_RUN):
+        return text
+    return f"{overview.EARLIER_RUN} {overview.read_setup(page)}\n\n{text}"
 
 
 def _shorten(reason: str) -> str:

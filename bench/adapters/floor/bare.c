@@ -56,11 +56,11 @@ static void put_back(const char *lock) {
 static void nothing(const char *lock) { (void)lock; }
 
 const struct contender FLOOR = {.name = "floor",
-                                .operations = "pair,handoff,loop,cycle",
+                                .operations = "fresh,pair,handoff,loop,cycle",
                                 .hold = acquire,
                                 .wait = acquire,
                                 .release = release};
 const struct contender TRIP = {
-    .name = "trip", .operations = "pair", .hold = there_and_back, .release = nothing};
+    .name = "trip", .operations = "fresh,pair", .hold = there_and_back, .release = nothing};
 const struct contender WAKE = {
     .name = "wake", .operations = "handoff", .hold = take_away, .wait = take, .release = put_back};

@@ -87,4 +87,4 @@ static void release(const char *name) {
 }
 
 const struct contender COMMANDS = {
-    .name = "commands", .operations = "pair", .hold = acquire, .release = release};
+    .name = "commands", .operations = "fresh,pair", .hold = acquire, .release = release};

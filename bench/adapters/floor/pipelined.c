@@ -41,15 +41,20 @@ static redisReply *next_reply(void) {
   return reply;
 }
 
-static void flight(const struct commands *with, const char *lock, int tasks, int sections) {
+// Gives a task the name and the token of its next pair.
+static void begin_pair(struct task *task, const char *prefix, int number, int pair) {
+  char name[KEY_ROOM];
+  snprintf(name, sizeof name, "%s-%d-%d", prefix, number, pair);
+  name_keys(&task->lock, name);
+  new_token(task->token);
+}
+
+static void flight(const struct commands *with, const char *prefix, int tasks, int sections) {
   struct task *all = calloc((size_t)tasks, sizeof *all);
   if (all == NULL)
     die("out of memory");
   for (int i = 0; i < tasks; i++) {
-    char name[KEY_ROOM];
-    snprintf(name, sizeof name, "%s:%d", lock, i);
-    name_keys(&all[i].lock, name);
-    new_token(all[i].token);
+    begin_pair(&all[i], prefix, i, 0);
     append(with->acquire(&all[i]));
   }
   for (int round = 0; round < 2 * sections; round++) {
@@ -64,7 +69,7 @@ static void flight(const struct commands *with, const char *lock, int tasks, int
       if (!releasing) {
         append(with->release(&all[i]));
       } else if (round < 2 * sections - 1) {
-        new_token(all[i].token);
+        begin_pair(&all[i], prefix, i, round / 2 + 1);
         append(with->acquire(&all[i]));
       }
     }
@@ -72,14 +77,14 @@ static void flight(const struct commands *with, const char *lock, int tasks, int
   free(all);
 }
 
-static void flight_bare(const char *lock, int tasks, int sections) {
+static void flight_bare(const char *prefix, int tasks, int sections) {
   static const struct commands with = {acquire_bare, release_bare, bare_grant};
-  flight(&with, lock, tasks, sections);
+  flight(&with, prefix, tasks, sections);
 }
 
-static void flight_ours(const char *lock, int tasks, int sections) {
+static void flight_ours(const char *prefix, int tasks, int sections) {
   static const struct commands with = {acquire_ours, release_ours, our_grant};
-  flight(&with, lock, tasks, sections);
+  flight(&with, prefix, tasks, sections);
 }
 
 const struct contender PIPELINED = {

@@ -141,7 +141,7 @@ static void crowd_of_threads(const char *lock, int waiters, struct section *sect
 }
 
 const struct contender PUSH = {.name = "push",
-                               .operations = "pair,handoff,loop,cycle,crowd",
+                               .operations = "fresh,pair,handoff,loop,cycle,crowd",
                                .hold = acquire,
                                .wait = acquire,
                                .release = release,

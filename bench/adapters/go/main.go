@@ -11,6 +11,9 @@ import (
 	"time"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/gocronfencelock"
+	"github.com/go-redsync/redsync/v4"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -35,7 +38,7 @@ func connect(url string) (redis.UniversalClient, error) {
 
 func run(arguments []string) error {
 	if len(arguments) != 2 {
-		return errors.New("usage: go-peers fencelock-go|redsync|redislock URL")
+		return errors.New("usage: go-peers CONTENDER URL")
 	}
 	if arguments[0] == "fencelock-go" {
 		client, err := fencelock.Connect(context.Background(), arguments[1])
@@ -53,6 +56,16 @@ func run(arguments []string) error {
 	switch arguments[0] {
 	case "redsync":
 		return serve(newRedsync(client))
+	case "redsync-drop-in":
+		return serve(newRedsyncDropIn(client))
+	case "gocron":
+		return serve(newGocron(arguments[0], redsyncLocker{redsync.New(goredis.NewPool(client))}))
+	case "gocron-drop-in":
+		locker, err := gocronfencelock.NewRedisLocker(client)
+		if err != nil {
+			return err
+		}
+		return serve(newGocron(arguments[0], locker))
 	case "redislock":
 		farEnd, cancel := context.WithTimeout(context.Background(), 24*time.Hour)
 		defer cancel()

@@ -17,6 +17,13 @@ func newRedislock(farEnd context.Context, client redis.UniversalClient) contende
 	return contender{
 		name:   "redislock",
 		pollMs: int(pause.Milliseconds()),
+		fresh: func(name string) error {
+			held, err := locks.Obtain(context.Background(), name, ttl, nil)
+			if err != nil {
+				return err
+			}
+			return held.Release(context.Background())
+		},
 		describe: func(name string) lock {
 			return func() (release, error) {
 				held, err := locks.Obtain(farEnd, name, ttl, options)

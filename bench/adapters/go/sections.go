@@ -59,6 +59,19 @@ func pairs(wanted lock, count int64) (string, error) {
 	return listed(samples), nil
 }
 
+func (s *server) freshPairs(prefix string, count int64) (string, error) {
+	samples := make([]int64, count)
+	for i := range samples {
+		name := prefix + "-" + strconv.Itoa(i)
+		start := now()
+		if err := s.who.fresh(name); err != nil {
+			return "", err
+		}
+		samples[i] = now() - start
+	}
+	return listed(samples), nil
+}
+
 func cycles(wanted lock, count int64) (string, error) {
 	start := now()
 	for range count {
@@ -108,19 +121,16 @@ func (s *server) crowd(name string, waiters int64) (string, error) {
 	return listed(moments), err
 }
 
-// flight runs `tasks` goroutines at once, each with a lock of its own.
-func (s *server) flight(name string, tasks, count int64) (string, error) {
+// flight runs `tasks` goroutines at once, each with `count` pairs on new names.
+func (s *server) flight(prefix string, tasks, count int64) (string, error) {
 	failures := make(chan error, tasks)
-	locks := make([]lock, tasks)
-	for number := range locks {
-		locks[number] = s.described(fmt.Sprintf("%s:%d", name, number))
-	}
 	start := now()
-	for _, wanted := range locks {
+	for task := range tasks {
 		go func() {
 			var failure error
-			for range count {
-				failure = errors.Join(failure, wanted.pass())
+			own := fmt.Sprintf("%s-%d-", prefix, task)
+			for number := range count {
+				failure = errors.Join(failure, s.who.fresh(own+strconv.FormatInt(number, 10)))
 			}
 			failures <- failure
 		}()

@@ -19,7 +19,9 @@ type lock func() (release, error)
 type contender struct {
 	name   string
 	pollMs int
-	// describe makes a lock of this name, for one goroutine at a time.
+	// fresh makes a lock of this name with default options, and acquires and releases it.
+	fresh func(name string) error
+	// describe makes a lock of this name, for one goroutine at a time. It is nil if the contender only takes part in M1.
 	describe func(name string) lock
 	// scope makes a lock whose release waits for no reply. It is nil if the library has none.
 	scope func(name string) lock
@@ -59,7 +61,10 @@ func (s *server) described(name string) lock {
 
 func (s *server) answer(words []string) (string, error) {
 	if len(words) == 1 && words[0] == "hello" {
-		ops := "pair,handoff,loop,flight,cycle,crowd"
+		ops := "fresh"
+		if s.who.describe != nil {
+			ops += ",pair,handoff,loop,flight,cycle,crowd"
+		}
 		if s.who.scope != nil {
 			ops += ",scope"
 		}
@@ -72,6 +77,8 @@ func (s *server) answer(words []string) (string, error) {
 		}
 		name := words[1]
 		switch request := words[0]; {
+		case request == "fresh" && len(numbers) == 1:
+			return s.freshPairs(name, numbers[0])
 		case request == "pair" && len(numbers) == 1:
 			return pairs(s.described(name), numbers[0])
 		case request == "scope" && len(numbers) == 1 && s.who.scope != nil:

@@ -11,12 +11,48 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
+  <!-- Chooses versions of Spring Integration, Spring Data and Lettuce that work together. -->
+  <dependencyManagement>
+    <dependencies>
+      <dependency>
+        <groupId>org.springframework.boot</groupId>
+        <artifactId>spring-boot-dependencies</artifactId>
+        <version>4.2.0</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+    </dependencies>
+  </dependencyManagement>
+
   <dependencies>
     <!-- Installed by `mvn install` in bindings/jvm. -->
     <dependency>
       <groupId>io.github.fencelock</groupId>
       <artifactId>fencelock</artifactId>
       <version>0.1.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.fencelock</groupId>
+      <artifactId>fencelock-shedlock</artifactId>
+      <version>0.1.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.fencelock</groupId>
+      <artifactId>fencelock-spring-integration</artifactId>
+      <version>0.1.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.integration</groupId>
+      <artifactId>spring-integration-redis</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-provider-redis-spring</artifactId>
+      <version>6.6.1</version>
     </dependency>
     <dependency>
       <groupId>org.redisson</groupId>
@@ -63,7 +99,8 @@
         <version>3.16.0</version>
         <configuration>
           <compilerArgs>
-            <arg>-Xlint:all</arg>
+            <!-- The exclusions are warnings about libraries. -->
+            <arg>-Xlint:all,-classfile,-path</arg>
             <arg>-Werror</arg>
           </compilerArgs>
         </configuration>

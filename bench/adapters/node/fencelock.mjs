@@ -1,7 +1,7 @@
 // fencelock for Node, at its defaults (TTL 10 s, renewed).
 
 import { connect } from "../../../node/dist/index.mjs";
-import { described, serve, url } from "./serve.mjs";
+import { described, nothing, serve, url } from "./serve.mjs";
 
 const client = await connect(url);
 const lock = described((name) => client.lock(name, { ttl: 10_000 }));
@@ -11,6 +11,7 @@ await serve(
     (name) => lock(name).acquire(),
     (lease) => lease.release(),
     {
+        fresh: (name) => client.lock(name).using(nothing),
         keep: {
             take: (name, ttl) => client.lock(name, { ttl }).acquire(),
             isHeld: (lease) => lease.isHeld(),

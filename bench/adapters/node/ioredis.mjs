@@ -25,4 +25,5 @@ async function release({ name, token }) {
     }
 }
 
-await serve("ioredis", acquire, release, { pollMs: POLL_MS, end: () => redis.quit() });
+const fresh = async (name) => release(await acquire(name));
+await serve("ioredis", acquire, release, { fresh, pollMs: POLL_MS, end: () => redis.quit() });

@@ -2,7 +2,7 @@
 
 import { Redis } from "ioredis";
 import Redlock from "redlock";
-import { serve, url } from "./serve.mjs";
+import { nothing, serve, url } from "./serve.mjs";
 
 const redis = new Redis(url);
 const redlock = new Redlock([redis], { retryCount: -1 });
@@ -11,5 +11,5 @@ await serve(
     "redlock",
     (name) => redlock.acquire([name], 10_000),
     (lock) => lock.release(),
-    { pollMs: 200, end: () => redis.quit() },
+    { fresh: (name) => redlock.using([name], 10_000, nothing), pollMs: 200, end: () => redis.quit() },
 );

@@ -15,6 +15,11 @@ await serve(
     },
     (mutex) => mutex.release(),
     {
+        async fresh(name) {
+            const mutex = new Mutex(redis, name);
+            await mutex.acquire();
+            await mutex.release();
+        },
         pollMs: 10,
         keep: {
             async take(name, ttl) {

@@ -18,19 +18,54 @@ function sleep(ms) {
 
 const AT_ONCE = 1000;
 
-/**
- * Serves the runner's requests until stdin closes. `acquire` waits without limit. `keep.take` acquires a renewed lease
- * with a TTL in ms, and `keep.isHeld` checks that it is still held. `scope` runs one scope that doesn't wait for its
- * release.
- */
-export async function serve(name, acquire, release, { pollMs = 0, keep, scope, end = () => {} } = {}) {
-    const ops = `pair,handoff,loop,flight,cycle,crowd${keep ? ",keep" : ""}${scope ? ",scope" : ""}`;
-    const held = new Map();
-    const say = (answer) => process.stdout.write(`${answer}\n`);
+const say = (answer) => process.stdout.write(`${answer}\n`);
 
-    async function sections(lock, count) {
+/** The work of a scope. */
+export async function nothing() {}
+
+/** Answers each line of stdin by the function that its first word names. */
+async function answer(requests) {
+    for await (const line of createInterface({ input: process.stdin })) {
+        const [request, ...words] = line.trim().split(" ");
+        if (Object.hasOwn(requests, request)) {
+            await requests[request](...words);
+        } else {
+            say(`err not understood: ${line}`);
+        }
+    }
+}
+
+async function timeFreshPairs(fresh, prefix, count) {
+    const samples = [];
+    for (let i = 0; i < Number(count); i++) {
+        const name = `${prefix}-${i}`;
+        const start = now();
+        await fresh(name);
+        samples.push(now() - start);
+    }
+    say(`ok ${samples.join(" ")}`);
+}
+
+/** Serves a contender that only takes part in M1, until stdin closes. `fresh` is as in `serve`. */
+export function serveFresh(name, fresh) {
+    return answer({
+        hello: () => say(`ok name=${name} ops=fresh poll_ms=0`),
+        fresh: (prefix, count) => timeFreshPairs(fresh, prefix, count),
+    });
+}
+
+/**
+ * Serves the runner's requests until stdin closes. `acquire` waits without limit. `fresh` makes a lock object for a
+ * name, and acquires and releases it by its usual scope. `keep.take` acquires a renewed lease with a TTL in ms, and
+ * `keep.isHeld` checks that it is still held. `scope` runs one scope that doesn't wait for its release.
+ */
+export async function serve(name, acquire, release, { fresh, pollMs = 0, keep, scope, end = () => {} }) {
+    const ops = `fresh,pair,handoff,loop,flight,cycle,crowd${keep ? ",keep" : ""}${scope ? ",scope" : ""}`;
+    const held = new Map();
+
+    async function freshPairs(prefix, count) {
         for (let i = 0; i < count; i++) {
-            await release(await acquire(lock));
+            await fresh(`${prefix}-${i}`);
         }
     }
 
@@ -48,6 +83,7 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, scope, e
 
     const requests = {
         hello: () => say(`ok name=${name} ops=${ops} poll_ms=${pollMs}`),
+        fresh: (prefix, count) => timeFreshPairs(fresh, prefix, count),
         async pair(lock, count) {
             const samples = [];
             for (let i = 0; i < Number(count); i++) {
@@ -66,9 +102,10 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, scope, e
             }
             say(`ok ${samples.join(" ")}`);
         },
-        async flight(lock, tasks, count) {
+        async flight(prefix, tasks, count) {
             const start = now();
-            await Promise.all(Array.from({ length: Number(tasks) }, (_, i) => sections(`${lock}:${i}`, Number(count))));
+            const task = (_, i) => freshPairs(`${prefix}-${i}`, Number(count));
+            await Promise.all(Array.from({ length: Number(tasks) }, task));
             say(`ok ${now() - start}`);
         },
         async loop(lock, until, holdUs) {
@@ -85,7 +122,9 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, scope, e
         },
         async cycle(lock, count) {
             const start = now();
-            await sections(lock, Number(count));
+            for (let i = 0; i < Number(count); i++) {
+                await release(await acquire(lock));
+            }
             say(`ok ${now() - start}`);
         },
         async keep(lock, leases, ttlMs, ms) {
@@ -123,14 +162,7 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, scope, e
         },
     };
 
-    for await (const line of createInterface({ input: process.stdin })) {
-        const [request, ...words] = line.trim().split(" ");
-        if (Object.hasOwn(requests, request)) {
-            await requests[request](...words);
-        } else {
-            say(`err not understood: ${line}`);
-        }
-    }
+    await answer(requests);
     await end();
 }
 

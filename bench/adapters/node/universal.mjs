@@ -2,7 +2,7 @@
 
 import { Redis } from "ioredis";
 import { createLock, IoredisAdapter } from "redlock-universal";
-import { described, serve, url } from "./serve.mjs";
+import { described, nothing, serve, url } from "./serve.mjs";
 
 const redis = new Redis(url);
 const adapter = new IoredisAdapter(redis);
@@ -16,5 +16,5 @@ await serve(
             throw new Error("not held");
         }
     },
-    { pollMs: 100, end: () => redis.quit() },
+    { fresh: (key) => createLock({ adapter, key }).using(nothing), pollMs: 100, end: () => redis.quit() },
 );

@@ -75,7 +75,7 @@ class Renewal(Measure[list[RenewalResult]]):
         super().run(participants, RoundLimits(1, 1), seconds, rng)
 
     def is_eligible(self, participant: Participant) -> bool:
-        return super().is_eligible(participant) and not participant.contender.local
+        return super().is_eligible(participant) and participant.contender.backend == "redis"
 
     def turn(self, participant: Participant) -> list[RenewalResult]:
         kept: list[RenewalResult] = []

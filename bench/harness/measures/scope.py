@@ -10,6 +10,7 @@ from harness.participant import Participant
 class Scope(Pair):
     key = "m10"
     name = "a scope that does not wait for its release"
+    method = ""
     operation = "scope"
     minutes = 0.5
 

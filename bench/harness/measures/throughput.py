@@ -8,7 +8,7 @@ from typing import Any
 from harness.contenders import PIPELINED_OURS
 from harness.figures import ratio, ratio_cell, row, table_header
 from harness.measure import Measure, Results
-from harness.participant import Participant
+from harness.participant import Participant, new_prefix
 
 
 class Throughput(Measure[float]):
@@ -16,6 +16,7 @@ class Throughput(Measure[float]):
 
     key = "m4"
     name = "many locks in flight from one process"
+    method = "Each pair has a new name and a new lock object."
     operation = "flight"
     minutes = 1.0
 
@@ -25,11 +26,9 @@ class Throughput(Measure[float]):
         self._pairs = pairs
 
     def turn(self, participant: Participant) -> float:
-        participant.first.request(f"flight {participant.lock} {self._locks} 1")
-        took = int(
-            participant.first.request(f"flight {participant.lock} {self._locks} {self._pairs}")[0]
-        )
-        return self._locks * self._pairs * 1e9 / took
+        participant.first.request(f"flight {new_prefix()} {self._locks} 1")
+        (took,) = participant.first.request(f"flight {new_prefix()} {self._locks} {self._pairs}")
+        return self._locks * self._pairs * 1e9 / int(took)
 
     def figures(self) -> dict[str, dict[str, Any]]:
         baseline_turns = self.turns.get(PIPELINED_OURS)
@@ -37,6 +36,7 @@ class Throughput(Measure[float]):
             name: {
                 "pairs_per_s": round(statistics.median(turns)),
                 "pairs_per_s_range": [round(min(turns)), round(max(turns))],
+                "rounds": [round(turn) for turn in turns],
             }
             | ratio(turns, baseline_turns)
             for name, turns in self.turns.items()

@@ -9,7 +9,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from harness.contenders import BENCH, CARGO_TARGET, OUT, VENV_PYTHON, Contender
+from harness.contenders import BENCH, CARGO_TARGET, OUT, POSTGRES_WARM_PAIRS, VENV_PYTHON, Contender
 from harness.tools import Tool
 
 FLOOR = "empty"
@@ -23,8 +23,6 @@ PLATFORM = f"linux-{platform.machine().replace('_', '-')}"
 PSYCOPG = "3.3.11"
 # Later versions of the gem need a newer Ruby and ActiveRecord than Debian 12 has.
 GEMS = ("with_advisory_lock:5.3.0", "activerecord:6.1.7.10", "pg:1.4.5")
-# The default of 20,000 would take a quarter of the run.
-WARM_PAIRS = 6_000
 
 CHECKS = {
     "none": "without `check`",
@@ -42,6 +40,11 @@ def find_latest_build(
     if not found:
         sys.exit(f"{name} is not built; run: {how}")
     return max(found, key=lambda path: path.stat().st_mtime)
+
+
+def find_testserver() -> Path:
+    how = "cargo build -p fencelock-testserver"
+    return find_latest_build("fencelock-testserver", how, ("debug", "release"))
 
 
 def _python_profile() -> str:
@@ -90,7 +93,7 @@ def locks(quick: bool) -> list[Contender]:
     (NATIVE / PLATFORM).mkdir(parents=True, exist_ok=True)
     shutil.copy(library, NATIVE / PLATFORM)
     rust, python, others = adapter.parent.name, _python_profile(), library.parent.name
-    warm_pairs = 100 if quick else WARM_PAIRS
+    warm_pairs = 100 if quick else POSTGRES_WARM_PAIRS
     return [
         _psycopg(FLOOR, "two empty statements, libpq", "empty_statements_py.py"),
         Contender(RUST, f"fencelock, Rust ({rust})", [str(adapter), "--mode", "blocking"]),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::env;
 use std::error::Error;
 use std::io::{self, BufRead, Write};
+use std::iter::repeat_n;
 use std::time::Duration;
 
 use redis::IntoConnectionInfo;
@@ -74,11 +75,12 @@ impl Peer {
         Ok(self.runtime.block_on(work)?)
     }
 
-    fn pairs(&self, lock: &str, count: usize) -> Result<Vec<i64>> {
-        let (locks, lock) = (self.locks.clone(), lock.to_owned());
+    /// Times one pair on each name.
+    fn pairs(&self, names: impl ExactSizeIterator<Item = String>) -> Result<Vec<i64>> {
+        let locks = self.locks.clone();
         self.run(async move {
-            let mut samples = Vec::with_capacity(count);
-            for _ in 0..count {
+            let mut samples = Vec::with_capacity(names.len());
+            for lock in names {
                 let start = now();
                 locks.acquire(lock.as_str(), TTL).await?.release().await;
                 samples.push(now() - start);
@@ -123,16 +125,17 @@ impl Peer {
         running.into_iter().map(|one| Ok(self.runtime.block_on(one)??)).collect()
     }
 
-    fn flight(&self, lock: &str, tasks: usize, sections: usize) -> Result<i64> {
-        let names: Vec<String> = (0..tasks).map(|number| format!("{lock}:{number}")).collect();
+    fn flight(&self, prefix: &str, tasks: usize, sections: usize) -> Result<i64> {
+        let prefixes: Vec<String> = (0..tasks).map(|task| format!("{prefix}-{task}")).collect();
         let locks = self.locks.clone();
         self.run(async move {
             let start = now();
             let mut running: JoinSet<std::result::Result<(), LockError>> = JoinSet::new();
-            for name in names {
+            for prefix in prefixes {
                 let locks = locks.clone();
                 running.spawn(async move {
-                    for _ in 0..sections {
+                    for number in 0..sections {
+                        let name = format!("{prefix}-{number}");
                         locks.acquire(name.as_str(), TTL).await?.release().await;
                     }
                     Ok(())
@@ -175,11 +178,15 @@ fn main() -> Result<()> {
         let line = line?;
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["hello"] => {
-                let ops = "pair,handoff,loop,flight,cycle,crowd";
+                let ops = "fresh,pair,handoff,loop,flight,cycle,crowd";
                 writeln!(out, "ok name=rslock ops={ops} poll_ms={POLL_MS}")?;
             }
+            ["fresh", prefix, count] => {
+                let names = (0..count.parse::<usize>()?).map(|number| format!("{prefix}-{number}"));
+                say_all(&mut out, &peer.pairs(names)?)?;
+            }
             ["pair", lock, count] => {
-                say_all(&mut out, &peer.pairs(lock, count.parse()?)?)?;
+                say_all(&mut out, &peer.pairs(repeat_n(lock.to_owned(), count.parse()?))?)?;
             }
             ["cycle", lock, count] => writeln!(out, "ok {}", peer.cycle(lock, count.parse()?)?)?,
             ["loop", lock, until, hold_us] => {

@@ -54,19 +54,21 @@ impl Async {
 
 impl Contender for Async {
     fn ops(&self) -> &'static str {
-        "pair,scope,handoff,loop,flight,cycle,crowd,trickle,keep,hoard"
+        "fresh,pair,scope,handoff,loop,flight,cycle,crowd,trickle,keep,hoard"
     }
 
-    fn flight(&mut self, lock: &str, tasks: usize, sections: usize) -> Result<i64> {
-        let locks: Vec<Lock> =
-            (0..tasks).map(|number| self.lock(&format!("{lock}:{number}"))).collect();
+    fn flight(&mut self, prefix: &str, tasks: usize, sections: usize) -> Result<i64> {
+        let prefixes: Vec<String> = (0..tasks).map(|task| format!("{prefix}-{task}")).collect();
+        let client = self.client.clone();
         self.on_worker(async move {
             let start = now();
             let mut running = JoinSet::new();
-            for lock in locks {
+            for prefix in prefixes {
+                let client = client.clone();
                 running.spawn(async move {
-                    for _ in 0..sections {
-                        lock.acquire().await?.release().await?;
+                    for number in 0..sections {
+                        let name = format!("{prefix}-{number}");
+                        client.lock(name.as_str()).acquire().await?.release().await?;
                     }
                     Ok(())
                 });
@@ -142,6 +144,20 @@ impl Contender for Async {
                 lease.release().await?;
             }
             Ok(())
+        })
+    }
+
+    fn fresh_pairs(&mut self, prefix: &str, count: usize) -> Result<Vec<i64>> {
+        let (client, prefix) = (self.client.clone(), prefix.to_owned());
+        self.on_worker(async move {
+            let mut samples = Vec::with_capacity(count);
+            for number in 0..count {
+                let name = format!("{prefix}-{number}");
+                let start = now();
+                client.lock(name.as_str()).acquire().await?.release().await?;
+                samples.push(now() - start);
+            }
+            Ok(samples)
         })
     }
 

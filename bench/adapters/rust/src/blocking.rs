@@ -40,7 +40,17 @@ impl Blocking {
 
 impl Contender for Blocking {
     fn ops(&self) -> &'static str {
-        "pair,scope,handoff,loop,cycle,crowd,trickle,keep,hoard"
+        "fresh,pair,scope,handoff,loop,cycle,crowd,trickle,keep,hoard"
+    }
+
+    fn fresh_pairs(&mut self, prefix: &str, count: usize) -> Result<Vec<i64>> {
+        let pair = |number| {
+            let name = format!("{prefix}-{number}");
+            let start = now();
+            self.client.lock(name.as_str()).acquire()?.release()?;
+            Ok(now() - start)
+        };
+        (0..count).map(pair).collect()
     }
 
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>> {

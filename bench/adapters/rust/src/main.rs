@@ -17,7 +17,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 trait Contender {
     /// Returns the supported requests, for the reply to `hello`.
     fn ops(&self) -> &'static str;
-    /// Acquires and releases `count` times, and returns the duration of each pair.
+    /// Makes `count` locks with new names, and acquires and releases each. Returns the durations.
+    fn fresh_pairs(&mut self, prefix: &str, count: usize) -> Result<Vec<i64>>;
+    /// Acquires and releases one lock `count` times, and returns the duration of each pair.
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
     /// Like `pairs`, with scopes that don't wait for their release.
     fn scopes(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
@@ -33,8 +35,8 @@ trait Contender {
         gap: Duration,
         waiting: ReportWaiting<'_>,
     ) -> Result<Vec<Section>>;
-    /// Runs pairs on many locks concurrently, and returns the total duration.
-    fn flight(&mut self, _lock: &str, _tasks: usize, _sections: usize) -> Result<i64> {
+    /// Runs concurrent tasks, each with pairs on new names, and returns the total duration.
+    fn flight(&mut self, _prefix: &str, _tasks: usize, _sections: usize) -> Result<i64> {
         Err("not offered".into())
     }
     /// Acquires `leases` leases, which are renewed until [`Contender::drop_kept`].
@@ -88,8 +90,12 @@ fn serve(mode: &str, contender: &mut dyn Contender) -> Result<()> {
             ["hello"] => {
                 writeln!(out, "ok name=fencelock-rust-{mode} ops={} poll_ms=0", contender.ops())?;
             }
-            [request @ ("pair" | "scope"), lock, count] => {
-                let each = if request == "pair" { Contender::pairs } else { Contender::scopes };
+            [request @ ("fresh" | "pair" | "scope"), lock, count] => {
+                let each = match request {
+                    "fresh" => Contender::fresh_pairs,
+                    "pair" => Contender::pairs,
+                    _ => Contender::scopes,
+                };
                 write!(out, "ok")?;
                 for nanos in each(contender, lock, count.parse()?)? {
                     write!(out, " {nanos}")?;

@@ -12,7 +12,6 @@ import java.util.stream.LongStream;
 
 /** fencelock, through its Java API. */
 final class FencelockPeer implements Peer {
-  private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
   private static final int WARM_WAITS = 1_000;
 
   private final Client client;
@@ -29,7 +28,7 @@ final class FencelockPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
+    return "name=fencelock-jvm ops=warm,fresh,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
   }
 
   @Override
@@ -46,6 +45,11 @@ final class FencelockPeer implements Peer {
     });
     pairs(own, WARM_WAITS);
     rival.join();
+  }
+
+  @Override
+  public void fresh(String name) throws InterruptedException {
+    client.lock(name).acquire().close();
   }
 
   @Override
@@ -135,21 +139,22 @@ final class FencelockPeer implements Peer {
   }
 
   @Override
-  public long flight(String name, int tasks, int sections) {
-    Lock[] locks =
-        IntStream.range(0, tasks).mapToObj(i -> client.lock(name + ":" + i)).toArray(Lock[]::new);
+  public long flight(String prefix, int tasks, int sections) {
     long start = System.nanoTime();
     CompletableFuture<?>[] running = IntStream.range(0, tasks)
-        .mapToObj(i -> sections(locks[i], sections).toCompletableFuture())
+        .mapToObj(i -> sections(prefix + "-" + i, sections).toCompletableFuture())
         .toArray(CompletableFuture<?>[]::new);
     CompletableFuture.allOf(running).join();
     return System.nanoTime() - start;
   }
 
-  private static CompletionStage<Void> sections(Lock lock, int count) {
+  private CompletionStage<Void> sections(String prefix, int count) {
     if (count == 0) {
       return CompletableFuture.completedFuture(null);
     }
-    return lock.acquireAsync().thenCompose(Lease::releaseAsync).thenCompose(done -> sections(lock, count - 1));
+    return client.lock(prefix + "-" + count)
+        .acquireAsync()
+        .thenCompose(Lease::releaseAsync)
+        .thenCompose(done -> sections(prefix, count - 1));
   }
 }

@@ -1,5 +1,8 @@
 /** A lock library under measurement. Times are in ns of CLOCK_MONOTONIC. */
 interface Peer extends AutoCloseable {
+  /** After this many pairs, the CPU time per pair stops falling: HotSpot has compiled everything. */
+  int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
+
   /** Returns the name and the supported requests, for the reply to `hello`. */
   String features();
 
@@ -11,11 +14,18 @@ interface Peer extends AutoCloseable {
   @Override
   void close();
 
-  /** Runs the measured code until HotSpot has compiled it. */
-  void warm(String name) throws Exception;
+  /** Runs the measured code, except {@link #fresh}, until HotSpot has compiled it. */
+  default void warm(String name) throws Exception {}
 
-  /** Returns the duration of each of {@code count} pairs. */
-  long[] pairs(String name, int count) throws Exception;
+  /** Makes a lock object for a name, and acquires and releases it by its usual scope. */
+  default void fresh(String name) throws Exception {
+    throw new UnsupportedOperationException("fresh");
+  }
+
+  /** Returns the duration of each of {@code count} pairs on one lock object. */
+  default long[] pairs(String name, int count) throws Exception {
+    throw new UnsupportedOperationException("pair");
+  }
 
   /** Returns the duration of each of {@code count} scopes that don't wait for their release. */
   default long[] scopes(String name, int count) throws Exception {
@@ -28,10 +38,14 @@ interface Peer extends AutoCloseable {
   }
 
   /** Acquires and keeps the lock, and returns the time at which acquire returned. */
-  long hold(String name) throws Exception;
+  default long hold(String name) throws Exception {
+    throw new UnsupportedOperationException("hold");
+  }
 
   /** Releases the lock, and returns the time just before the call. */
-  long free(String name) throws Exception;
+  default long free(String name) throws Exception {
+    throw new UnsupportedOperationException("free");
+  }
 
   /** Runs sections until the deadline. Returns the times of each one's request, grant and release. */
   default long[] loop(String name, long until, long holdNanos) throws Exception {
@@ -48,8 +62,8 @@ interface Peer extends AutoCloseable {
     throw new UnsupportedOperationException("trickle");
   }
 
-  /** Runs {@code sections} pairs on each of {@code tasks} locks concurrently. Returns the duration. */
-  default long flight(String name, int tasks, int sections) {
+  /** Runs concurrent tasks, each with {@code sections} pairs on new names. Returns the duration. */
+  default long flight(String prefix, int tasks, int sections) {
     throw new UnsupportedOperationException();
   }
 

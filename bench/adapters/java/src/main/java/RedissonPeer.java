@@ -19,8 +19,6 @@ import org.redisson.config.Config;
 /** Redisson's RLock as its users take it: lock() without a lease time, renewed by its watchdog. */
 final class RedissonPeer implements Peer {
   private static final long TTL_MS = 10_000;
-  // After this many pairs, the CPU time per pair stops falling: HotSpot has compiled everything.
-  private static final int WARM_PAIRS = 20_000;
   // Contended acquires, which make HotSpot compile the waiting path.
   private static final int WARM_WAITS = 1_000;
   private static final int AT_ONCE = 1000;
@@ -55,7 +53,7 @@ final class RedissonPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=redisson ops=warm,pair,handoff,loop,flight,cycle,crowd,keep";
+    return "name=redisson ops=warm,fresh,pair,handoff,loop,flight,cycle,crowd,keep";
   }
 
   private RLock described(String name) {
@@ -74,6 +72,13 @@ final class RedissonPeer implements Peer {
     // Each lock() leaves a timer that fires after a third of the TTL, and repeats for ever if a
     // lock is held then. Let the warm-up's timers expire, so that they don't affect the results.
     Thread.sleep(TTL_MS / 3 + 500);
+  }
+
+  @Override
+  public void fresh(String name) {
+    RLock lock = client.getLock(name);
+    lock.lock();
+    lock.unlock();
   }
 
   @Override
@@ -154,21 +159,20 @@ final class RedissonPeer implements Peer {
   }
 
   @Override
-  public long flight(String name, int tasks, int sections) {
-    RLock[] locks = new RLock[tasks];
-    Arrays.setAll(locks, i -> described(name + ":" + i));
+  public long flight(String prefix, int tasks, int sections) {
     long start = now();
-    CompletableFuture.allOf(started(tasks, i -> sections(locks[i], i, sections))).join();
+    CompletableFuture.allOf(started(tasks, i -> sections(prefix + "-" + i, i, sections))).join();
     return now() - start;
   }
 
-  private static CompletionStage<Void> sections(RLock lock, long owner, int count) {
+  private CompletionStage<Void> sections(String prefix, long owner, int count) {
     if (count == 0) {
       return CompletableFuture.completedFuture(null);
     }
+    RLock lock = client.getLock(prefix + "-" + count);
     return lock.lockAsync(owner)
         .thenCompose(locked -> lock.unlockAsync(owner))
-        .thenCompose(unlocked -> sections(lock, owner, count - 1));
+        .thenCompose(unlocked -> sections(prefix, owner, count - 1));
   }
 
   private static CompletableFuture<?>[] started(int tasks, IntFunction<CompletionStage<?>> task) {

@@ -11,14 +11,17 @@ public final class Serve {
     this.peer = peer;
   }
 
-  /** The last argument is the server's URL. `fencelock` before it selects fencelock's client. */
+  /** The last argument is the server's URL. A name before it selects the contender. */
   public static void main(String[] arguments) throws Exception {
     // Close the peer after an error, too, or its threads would keep the process alive.
     String url = arguments[arguments.length - 1];
-    boolean isOurs = arguments[0].equals("fencelock");
-    try (Peer peer = isOurs ? new FencelockPeer(url) : peer(url)) {
+    try (Peer peer = arguments.length > 1 ? named(arguments[0], url) : peer(url)) {
       new Serve(peer).run();
     }
+  }
+
+  private static Peer named(String name, String url) throws InterruptedException {
+    return name.equals("fencelock") ? new FencelockPeer(url) : DropIns.peer(name, url);
   }
 
   private static Peer peer(String url) {
@@ -42,8 +45,13 @@ public final class Serve {
       case "hello":
         return "ok " + peer.features() + " poll_ms=" + peer.pollMs();
       case "warm":
+        if (peer.features().contains(",fresh")) {
+          freshPairs(words[1] + ":" + ProcessHandle.current().pid(), Peer.WARM_PAIRS);
+        }
         peer.warm(words[1]);
         return "ok";
+      case "fresh":
+        return listed(freshPairs(words[1], (int) numbers[0]));
       case "pair":
         return listed(peer.pairs(words[1], (int) numbers[0]));
       case "scope":
@@ -73,6 +81,17 @@ public final class Serve {
       default:
         return "err not understood: " + String.join(" ", words);
     }
+  }
+
+  private long[] freshPairs(String prefix, int count) throws Exception {
+    long[] samples = new long[count];
+    for (int i = 0; i < count; i++) {
+      String name = prefix + "-" + i;
+      long start = System.nanoTime();
+      peer.fresh(name);
+      samples[i] = System.nanoTime() - start;
+    }
+    return samples;
   }
 
   private static void sayWaiting() {

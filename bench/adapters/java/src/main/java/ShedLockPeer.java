@@ -23,20 +23,23 @@ final class ShedLockPeer implements Peer {
   /** ShedLock can't wait, so a waiter retries after this time. */
   private static final long POLL_MS = 100;
 
-  private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
-
   private final HikariDataSource pool = new HikariDataSource();
   private final LockProvider provider;
   private final Map<String, SimpleLock> held = new HashMap<>();
 
   ShedLockPeer(String url) {
+    provider = jdbcProvider(pool, url);
+  }
+
+  /** Points the pool at the database, and creates ShedLock's table there. */
+  static LockProvider jdbcProvider(HikariDataSource pool, String url) {
     URI parsed = URI.create(url);
     pool.setJdbcUrl("jdbc:postgresql://" + parsed.getHost() + ":" + parsed.getPort() + parsed.getPath());
     pool.setUsername(parsed.getUserInfo());
     JdbcTemplate jdbc = new JdbcTemplate(pool);
     jdbc.execute("CREATE TABLE IF NOT EXISTS shedlock (name varchar(64) PRIMARY KEY,"
         + " lock_until timestamp NOT NULL, locked_at timestamp NOT NULL, locked_by varchar(255) NOT NULL)");
-    provider = new JdbcTemplateLockProvider(JdbcTemplateLockProvider.Configuration.builder()
+    return new JdbcTemplateLockProvider(JdbcTemplateLockProvider.Configuration.builder()
         .withJdbcTemplate(jdbc)
         .usingDbTime()
         .build());
