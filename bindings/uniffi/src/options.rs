@@ -54,9 +54,9 @@ pub struct LockOptions {
     /// The longest time that a lease is held.
     #[uniffi(default = None)]
     pub max_hold: Option<i64>,
-    /// How many replicas must have the lock before it is granted.
-    #[uniffi(default = 0)]
-    pub min_replicas: i32,
+    /// How many replicas must have the lock before it is granted; by default the URL's number.
+    #[uniffi(default = None)]
+    pub min_replicas: Option<i32>,
     /// Whether others may hold the lock at the same time, if they also set `shared`.
     #[uniffi(default = false)]
     pub shared: bool,
@@ -128,7 +128,7 @@ pub fn keep_options(options: LockOptions) -> Result<i64, CallFailed> {
         settings.lock.max_hold = options.max_hold.map(millis);
         settings.lock.label = Some(options.label);
         settings.lock.group = options.group;
-        settings.lock.min_replicas = Some(count(options.min_replicas));
+        settings.lock.min_replicas = options.min_replicas.map(count);
         settings.lock.shared = options.shared;
         settings.lock.slots = options.slots.map(count);
         settings.lock.linger = options.linger.map(millis);

@@ -78,7 +78,8 @@ module Fencelock
     # - `ttl`: how long a crashed holder blocks the others, 0.05 to 3600, without `renew` to 86400. Default 10.
     # - `renew`: whether the lease is renewed in the background, at each third of its TTL. Default true.
     # - `max_hold`: the longest time that a lease is held. Then it is lost, and the lock is free. Default: no limit.
-    # - `min_replicas`: how many replicas of the server must have the lock before it is granted or renewed. Default 0.
+    # - `min_replicas`: how many replicas of the server must have the lock before it is granted or renewed.
+    #   Default: the URL's, or 0.
     # - `label`: a text about the holder that {#inspect_lock} shows, at most 128 bytes.
     # - `group`: the name under which the lock appears in metrics, such as "orders": 1 to 64 bytes. Leave IDs out of it,
     #   as a process tracks at most 100 groups. Default "default".

@@ -343,7 +343,7 @@ private_constant :UniffiHandleMap
     RustBuffer.check_lower_Optionali64(v.ttl)
 
     RustBuffer.check_lower_Optionali64(v.max_hold)
-
+    RustBuffer.check_lower_Optionali32(v.min_replicas)
 
     RustBuffer.check_lower_Optionali32(v.slots)
     RustBuffer.check_lower_Optionali64(v.linger)
@@ -717,7 +717,7 @@ class RustBufferStream
       ttl: read_Optionali64,
       renew: read_bool,
       max_hold: read_Optionali64,
-      min_replicas: read_i32,
+      min_replicas: read_Optionali32,
       shared: read_bool,
       slots: read_Optionali32,
       linger: read_Optionali64,
@@ -1011,7 +1011,7 @@ class RustBufferBuilder
     self.write_Optionali64(v.ttl)
     self.write_bool(v.renew)
     self.write_Optionali64(v.max_hold)
-    self.write_i32(v.min_replicas)
+    self.write_Optionali32(v.min_replicas)
     self.write_bool(v.shared)
     self.write_Optionali32(v.slots)
     self.write_Optionali64(v.linger)
@@ -2059,7 +2059,7 @@ end
 class LockOptions
   attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release, :group
 
-  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: 0, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil)
+  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: nil, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil)
     @ttl = ttl
     @renew = renew
     @max_hold = max_hold

@@ -72,6 +72,9 @@ public object Fencelock {
     public fun shared(redis: Any?, options: ClientOptions = ClientOptions()): Client = sharedClient(redis, options)
 }
 
+/** The default of the argument `minReplicas`, which leaves the URL's number in force. */
+private const val REPLICAS_OF_URL = Int.MIN_VALUE
+
 /** Connects, and returns the client's handle. */
 internal suspend fun openClient(url: String?, options: ClientOptions): Long {
     checkPlatform()
@@ -124,14 +127,15 @@ public open class Client internal constructor(internal val handle: Long, interna
         ttl: KotlinDuration? = null,
         renew: Boolean = true,
         maxHold: KotlinDuration? = null,
-        minReplicas: Int = 0,
+        minReplicas: Int = REPLICAS_OF_URL,
         shared: Boolean = false,
         slots: Int? = null,
         linger: KotlinDuration? = null,
         label: String = "",
         group: String? = null,
     ): Lock {
-        var lock = Lock(this, name).renew(renew).minReplicas(minReplicas).shared(shared).label(label)
+        var lock = Lock(this, name).renew(renew).shared(shared).label(label)
+        if (minReplicas != REPLICAS_OF_URL) lock = lock.minReplicas(minReplicas)
         slots?.let { lock = lock.slots(it) }
         ttl?.let { lock = lock.ttl(it) }
         maxHold?.let { lock = lock.maxHold(it) }
@@ -147,7 +151,7 @@ public open class Client internal constructor(internal val handle: Long, interna
         ttl: KotlinDuration? = null,
         renew: Boolean = true,
         maxHold: KotlinDuration? = null,
-        minReplicas: Int = 0,
+        minReplicas: Int = REPLICAS_OF_URL,
         shared: Boolean = false,
         slots: Int? = null,
         linger: KotlinDuration? = null,

@@ -89,7 +89,7 @@ public class Lock private constructor(
     @JvmSynthetic
     public fun maxHold(limit: KotlinDuration): Lock = maxHold(limit.toJavaDuration())
 
-    /** How many replicas of the server must have the lock before it is granted or renewed. Default 0. */
+    /** How many replicas of the server must have the lock before it is granted or renewed. Default: the URL's, or 0. */
     public fun minReplicas(count: Int): Lock = with { copy(minReplicas = count) }
 
     /**

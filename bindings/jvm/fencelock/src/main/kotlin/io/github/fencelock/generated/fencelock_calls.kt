@@ -1605,9 +1605,9 @@ data class LockOptions (
     val `maxHold`: kotlin.Long? = null
     ,
     /**
-     * How many replicas must have the lock before it is granted.
+     * How many replicas must have the lock before it is granted; by default the URL's number.
      */
-    val `minReplicas`: kotlin.Int = 0
+    val `minReplicas`: kotlin.Int? = null
     ,
     /**
      * Whether others may hold the lock at the same time, if they also set `shared`.
@@ -1657,7 +1657,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalLong.read(buf),
             FfiConverterBoolean.read(buf),
             FfiConverterOptionalLong.read(buf),
-            FfiConverterInt.read(buf),
+            FfiConverterOptionalInt.read(buf),
             FfiConverterBoolean.read(buf),
             FfiConverterOptionalInt.read(buf),
             FfiConverterOptionalLong.read(buf),
@@ -1671,7 +1671,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalLong.allocationSize(value.`ttl`) +
             FfiConverterBoolean.allocationSize(value.`renew`) +
             FfiConverterOptionalLong.allocationSize(value.`maxHold`) +
-            FfiConverterInt.allocationSize(value.`minReplicas`) +
+            FfiConverterOptionalInt.allocationSize(value.`minReplicas`) +
             FfiConverterBoolean.allocationSize(value.`shared`) +
             FfiConverterOptionalInt.allocationSize(value.`slots`) +
             FfiConverterOptionalLong.allocationSize(value.`linger`) +
@@ -1684,7 +1684,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalLong.write(value.`ttl`, buf)
             FfiConverterBoolean.write(value.`renew`, buf)
             FfiConverterOptionalLong.write(value.`maxHold`, buf)
-            FfiConverterInt.write(value.`minReplicas`, buf)
+            FfiConverterOptionalInt.write(value.`minReplicas`, buf)
             FfiConverterBoolean.write(value.`shared`, buf)
             FfiConverterOptionalInt.write(value.`slots`, buf)
             FfiConverterOptionalLong.write(value.`linger`, buf)
