@@ -334,6 +334,32 @@ class TestFencelock < Minitest::Test
     end
   end
 
+  def test_min_replicas_of_the_url_applies_to_a_lock_without_that_option
+    TCPServer.open("127.0.0.1", 0) do |silent|
+      client = Fencelock.connect("redis://127.0.0.1:#{silent.local_address.ip_port}?min_replicas=1", lazy: true)
+      # `linger` excludes `min_replicas`, which shows the option without a server.
+      error = assert_raises(Fencelock::InvalidArgumentError) { client.lock("a", linger: 0.02).acquire(timeout: 1) }
+      assert_includes error.message, "min_replicas"
+      client.close
+    end
+  end
+
+  def test_a_lock_keeps_its_options_while_other_locks_replace_them_in_the_cache
+    label = +"first"
+    first = lock(label:)
+    300.times do |number|
+      label.replace(number.to_s)
+      lock(label:).synchronize { assert_equal label, @client.inspect_lock("a").holders[0].label }
+    end
+    GC.start
+    first.synchronize { assert_equal "first", @client.inspect_lock("a").holders[0].label }
+  end
+
+  def test_combining_locks_does_not_change_other_locks_with_the_same_options
+    @client.lock_all(lock, @client.lock("b")).synchronize { nil }
+    lock.synchronize { assert_empty @client.inspect_lock("b").holders }
+  end
+
   def test_bad_input_is_refused
     assert_raises(Fencelock::InvalidArgumentError) { @client.lock("").acquire }
     assert_raises(Fencelock::InvalidArgumentError) { lock(ttl: 0).acquire }

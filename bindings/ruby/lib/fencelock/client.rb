@@ -89,11 +89,7 @@ module Fencelock
     #   such as 0.02. The next thread gets the lock in microseconds. By default, each release goes to the server.
     # - `confirm_release`: whether {Lock#synchronize} waits for the server's response. Without that wait, it takes one
     #   round trip instead of two. A loss that only the response shows is then logged, not raised. Default true.
-    def lock(name, ttl: nil, max_hold: nil, linger: nil, group: nil, **options)
-      times = {ttl:, max_hold:, linger:}.compact.to_h { |option, time| [option, Fencelock.millis(option, time)] }
-      options = FencelockCalls::LockOptions.new(**times, group: group&.to_s, **options)
-      Lock.new(self, name, options)
-    end
+    def lock(name, **options) = Lock.new(self, name, Options.shared(options))
 
     # Combines 1 to 100 different locks into {Locks}, which are acquired together: all of them, or none. They may belong
     # to other clients. Callers can't deadlock, in whatever order they name the locks.

@@ -22,15 +22,12 @@ module Fencelock
       @client = client
       @name = Fencelock.utf8(name)
       @options = options
-      @options_handle = Fencelock.call_uniffi { FencelockCalls.keep_options(options) }
-      handle = @options_handle
-      ObjectSpace.define_finalizer(self, self.class.finalizer(handle))
     end
 
     # Returns a lock whose acquire also acquires the others. {Lease#next} returns their leases.
     # @api private
     def combined_with(others)
-      Lock.new(@client, @name, @options).configure_native do |options, error|
+      configured do |options, error|
         others.each { |other| other.add_to(options, error) }
       end
     end
@@ -38,7 +35,7 @@ module Fencelock
     # Makes the lock of a job that runs once for each tick. A finished job is remembered for `keep` ms.
     # @api private
     def once(tick, keep)
-      Lock.new(@client, @name, @options).configure_native do |options, error|
+      configured do |options, error|
         status = Native.fencelock_options_set_once(options, tick, tick.bytesize, keep, error)
         raise Fencelock.take_error(error) unless status.zero?
       end
@@ -50,7 +47,7 @@ module Fencelock
     def replacing(holder_id)
       return self unless holder_id
 
-      Lock.new(@client, @name, @options).configure_native do |options, error|
+      configured do |options, error|
         status = Native.fencelock_options_set_replaces(options, holder_id, holder_id.bytesize, error)
         raise Fencelock.take_error(error) unless status.zero?
       end
@@ -59,14 +56,11 @@ module Fencelock
     # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
     # @api private
     def with_full_first_attempt
-      Lock.new(@client, @name, @options).configure_native do |options, error|
+      configured do |options, error|
         status = Native.fencelock_options_set_outage_ms(options, 0, error)
         raise Fencelock.take_error(error) unless status.zero?
       end
     end
-
-    # @api private
-    def self.finalizer(options) = proc { Native.fencelock_options_free(options) }
 
     # Acquires the lock, runs the block with the {Lease}, and always releases the lock. Returns the block's result.
     #
@@ -111,20 +105,16 @@ module Fencelock
 
     protected
 
-    # Yields the handle of the C library's options and an error pointer, so that the block can set more options.
-    # @api private
-    def configure_native
-      yield @options_handle, Native.results.error
-      self
-    end
-
     # @api private
     def add_to(options, error)
-      status = Native.fencelock_options_add_lock(options, @client.handle, @name, @name.bytesize, @options_handle, error)
+      status = Native.fencelock_options_add_lock(options, @client.handle, @name, @name.bytesize, @options.handle, error)
       raise Fencelock.take_error(error) unless status.zero?
     end
 
     private
+
+    # Returns this lock with more options, which the block sets as in {Options#configured}.
+    def configured(&) = Lock.new(@client, @name, @options.configured(&))
 
     def release(lease)
       lease.leave
@@ -169,7 +159,7 @@ module Fencelock
         outcome = results.outcome
         number = @client.events.number
         status = Native.fencelock_acquire_or_begin(
-          @client.handle, @name, @name.bytesize, millis(timeout), @options_handle, 1, number, outcome, results.error
+          @client.handle, @name, @name.bytesize, millis(timeout), @options.handle, 1, number, outcome, results.error
         )
         raise Fencelock.take_error(results.error) unless status.zero?
 

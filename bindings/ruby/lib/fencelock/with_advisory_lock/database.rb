@@ -11,15 +11,22 @@ module Fencelock
         sslmode sslrootcert sslcert sslkey sslpassword sslcrl ssl_min_protocol_version
       ].freeze
 
+      # The clients by the identity of a configuration's frozen hash, as building the URL for each lock is slow.
+      @clients = ObjectSpace::WeakMap.new
+
       # Returns the shared client for this configuration; nil if the database is not PostgreSQL.
       def self.client(config)
         return unless config.adapter.to_s.include?("postg")
 
-        given = config.configuration_hash
+        @clients[config.configuration_hash] ||= shared_client(config.configuration_hash)
+      end
+
+      def self.shared_client(given)
         settings = given.merge({dbname: given[:database], user: given[:username]}.compact).slice(*PASSED)
         query = settings.filter_map { |name, value| "#{name}=#{Fencelock.escape(value)}" unless value.to_s.empty? }
         SharedClients.for("postgres:///?#{query.join("&")}")
       end
+      private_class_method :shared_client
     end
     private_constant :Database
   end

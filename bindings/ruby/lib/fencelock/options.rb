@@ -1,0 +1,48 @@
+# frozen_string_literal: true
+
+module Fencelock
+  # A lock's options, and their copy in the C library. Making that copy takes about as long as an acquire, so locks with
+  # equal options share one.
+  # @api private
+  class Options
+    # The cache is emptied at this size, as options such as a label may differ for every lock.
+    MAX_SHARED = 256
+
+    @shared = {}
+
+    # Returns the options for the keyword arguments of {Client#lock}. Their handle must not be changed.
+    def self.shared(arguments)
+      # This needs no mutex: two threads that miss at once only make equal options.
+      @shared[arguments] || begin
+        @shared.clear if @shared.size >= MAX_SHARED
+        # The strings are copied, as the caller may change them while other locks use these options.
+        copy = arguments.transform_values { |value| value.is_a?(String) ? value.dup : value }
+        @shared[copy] = new(record(**copy))
+      end
+    end
+
+    def self.record(ttl: nil, max_hold: nil, linger: nil, group: nil, **others)
+      times = {ttl:, max_hold:, linger:}.compact.to_h { |option, time| [option, Fencelock.millis(option, time)] }
+      FencelockCalls::LockOptions.new(**times, group: group&.to_s, **others)
+    end
+    private_class_method :record
+
+    def self.finalizer(handle) = proc { Native.fencelock_options_free(handle) }
+
+    attr_reader :handle
+
+    def initialize(record)
+      @record = record
+      @handle = Fencelock.call_uniffi { FencelockCalls.keep_options(record) }
+      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle))
+    end
+
+    def group = @record.group
+
+    # Returns a copy that no other lock shares. The block sets more options, given its handle and an error pointer.
+    def configured
+      Options.new(@record).tap { |copy| yield copy.handle, Native.results.error }
+    end
+  end
+  private_constant :Options
+end
