@@ -204,6 +204,11 @@ public open class Client internal constructor(internal val handle: Long, interna
     @Throws(InterruptedException::class)
     public fun forceReleaseBlocking(name: String): Boolean = runBlocking { forceRelease(name) }
 
+    /** False for a client of [Fencelock.shared], whose [close] does nothing. */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun isClosable(): Boolean = this !is SharedClient
+
     /**
      * Fails every waiting call with [ClosedException], releases every lease and closes the connections. It blocks for
      * 1 s at most, even if the thread is interrupted. A second call does nothing.

@@ -1,7 +1,6 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.LockOptions
-import io.github.fencelock.generated.keepOptions
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.cancel
 import kotlinx.coroutines.coroutineScope
@@ -52,20 +51,14 @@ public class Lock private constructor(
     /** The lock's name, without the client's prefix. */
     public val name: String,
     private val options: LockOptions,
-    /** Sets the options that [LockOptions] lacks, given the handle of the C library's options. */
-    private val configureNative: (Long) -> Unit = {},
+    /** Makes the C library's options, which may include some that [LockOptions] lacks. */
+    makeNativeOptions: () -> NativeOptions = { sharedOptions(options) },
 ) {
     internal constructor(client: Client, name: String) : this(client, name, LockOptions())
 
     private val nameBytes = utf8(name, "the name")
 
-    /** The handle of the options in the C library. */
-    private val nativeOptions: Long by lazy {
-        val handle = callUniffi { keepOptions(options) }
-        configureNative(handle)
-        cleaner.register(this) { Native.fencelock_options_free(handle) }
-        handle
-    }
+    private val nativeOptions: NativeOptions by lazy(makeNativeOptions)
 
     private inline fun with(change: LockOptions.() -> LockOptions) = Lock(client, name, options.change())
 
@@ -149,10 +142,7 @@ public class Lock private constructor(
 
     /** This lock with a timeout that only limits the wait for a taken lock, and never cuts the first attempt short. */
     internal val withFullFirstAttempt: Lock by lazy {
-        Lock(client, name, options) { handle ->
-            val error = LongArray(1)
-            checkStatus(Native.fencelock_options_set_outage_ms(handle, 0, error), error)
-        }
+        Lock(client, name, options) { sharedOptions(options, outage = 0) }
     }
 
     /**
@@ -163,10 +153,8 @@ public class Lock private constructor(
     @JvmSynthetic
     public fun expireAfter(time: Duration): Lock {
         val expiry = minOf(expiryMillis(time), options.maxHold ?: Long.MAX_VALUE).coerceAtLeast(0)
-        return Lock(client, name, options.copy(ttl = null, maxHold = null)) { handle ->
-            val error = LongArray(1)
-            checkStatus(Native.fencelock_options_set_expiry_ms(handle, expiry, error), error)
-        }
+        val others = options.copy(ttl = null, maxHold = null)
+        return Lock(client, name, others) { sharedOptions(others, expiry = expiry) }
     }
 
     /** Whether the server keeps an expiry without its holder. A lease on ZooKeeper ends with its session. */
@@ -175,28 +163,23 @@ public class Lock private constructor(
     public fun canExpire(): Boolean = !client.isOnZooKeeper
 
     /** Returns a lock whose acquire also acquires the others. [Lease.next] returns their leases. */
-    internal fun combinedWith(others: List<Lock>): Lock = Lock(client, name, options) { handle ->
-        for (other in others) {
-            val error = LongArray(1)
-            val size = other.nameBytes.size.toLong()
-            val status = Native.fencelock_options_add_lock(
-                handle,
-                other.client.handle,
-                other.nameBytes,
-                size,
-                other.nativeOptions,
-                error,
-            )
-            Reference.reachabilityFence(other)
-            checkStatus(status, error)
-        }
+    internal fun combinedWith(others: List<Lock>): Lock = Lock(client, name, options) {
+        others.fold(NativeOptions(options)) { all, other -> all.set(other::addTo) }
+    }
+
+    private fun addTo(all: Long, error: LongArray): Int {
+        val size = nameBytes.size.toLong()
+        val status = Native.fencelock_options_add_lock(all, client.handle, nameBytes, size, nativeOptions.handle, error)
+        Reference.reachabilityFence(this)
+        return status
     }
 
     /** Returns the lock of a job that runs once for each tick. A finished job is remembered for `keep`. */
-    internal fun once(tick: String, keep: Duration): Lock = Lock(client, name, options) { handle ->
-        val (bytes, error) = utf8(tick, "the tick") to LongArray(1)
-        val status = Native.fencelock_options_set_once(handle, bytes, bytes.size.toLong(), wholeMillis(keep), error)
-        checkStatus(status, error)
+    internal fun once(tick: String, keep: Duration): Lock = Lock(client, name, options) {
+        val bytes = utf8(tick, "the tick")
+        NativeOptions(options).set { handle, error ->
+            Native.fencelock_options_set_once(handle, bytes, bytes.size.toLong(), wholeMillis(keep), error)
+        }
     }
 
     /**
@@ -392,7 +375,7 @@ public class Lock private constructor(
         val callId = client.events.nextCallId()
         val (native, error) = NativeOutcome() to LongArray(1)
         val status = Native.fencelock_acquire_or_begin(
-            client.handle, nameBytes, nameBytes.size.toLong(), timeout, nativeOptions,
+            client.handle, nameBytes, nameBytes.size.toLong(), timeout, nativeOptions.handle,
             if (mayBlock) 1 else 0, callId, native.numbers, error,
         )
         // The options must not be freed before this point.

@@ -54,6 +54,6 @@ internal fun sharedClient(redis: Any?, options: ClientOptions): Client {
 }
 
 /** A client whose `close` does nothing, as other parts of the program share it. */
-private class SharedClient(handle: Long, isOnZooKeeper: Boolean) : Client(handle, isOnZooKeeper) {
+internal class SharedClient(handle: Long, isOnZooKeeper: Boolean) : Client(handle, isOnZooKeeper) {
     override fun close(grace: Duration) {}
 }

@@ -17,6 +17,8 @@ import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.condition.EnabledForJreRange
 import org.junit.jupiter.api.condition.JRE
 import org.junit.jupiter.api.io.TempDir
+import java.net.InetAddress
+import java.net.ServerSocket
 import java.nio.file.Path
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ConcurrentLinkedQueue
@@ -42,6 +44,36 @@ class KotlinTest {
         val (missing: String?, other: Any) = null to "memory:"
         Fencelock.connect(missing).close()
         Fencelock.connect(other).close()
+    }
+
+    @Test
+    fun `minReplicas of the URL applies to a lock without that option`() {
+        ServerSocket(0, 1, InetAddress.getByName("127.0.0.1")).use { silent ->
+            val url = "redis://127.0.0.1:${silent.localPort}?min_replicas=1"
+            Fencelock.connectBlocking(url, ClientOptions().lazy()).use {
+                // `linger` excludes `minReplicas`, which shows the option without a server.
+                for (lock in listOf(it.lock("a").linger(20.milliseconds), it.lock("a", linger = 20.milliseconds))) {
+                    val error = assertThrows(InvalidArgumentException::class.java) { lock.tryAcquireBlocking() }
+                    assertTrue("min_replicas" in error.message.orEmpty())
+                }
+            }
+        }
+    }
+
+    @Test
+    fun `a lock keeps its options while other locks replace them in the cache`() {
+        fun labelOf(lock: Lock) = lock.acquireBlocking().use { client.inspectBlocking("a").holders.single().label }
+        val first = client.lock("a").label("first")
+        assertEquals("first", labelOf(first))
+        repeat(600) { assertEquals("$it", labelOf(client.lock("a").label("$it"))) }
+        System.gc()
+        assertEquals("first", labelOf(first))
+    }
+
+    @Test
+    fun `combining locks does not change other locks with the same options`() = runBlocking<Unit> {
+        client.lockAll(client.lock("a"), client.lock("b")).withLocks {}
+        client.lock("a").withLock { assertTrue(client.inspect("b").holders.isEmpty()) }
     }
 
     @Test

@@ -3,6 +3,9 @@ package io.github.fencelock.clients
 import io.github.fencelock.InvalidArgumentException
 import java.lang.reflect.InaccessibleObjectException
 import java.lang.reflect.InvocationTargetException
+import java.lang.reflect.Method
+import java.util.Optional
+import java.util.concurrent.ConcurrentHashMap
 
 /** Throws for a client with a setting that fencelock can't reproduce. */
 internal fun refuse(what: String, advice: String = "pass a URL instead"): Nothing =
@@ -10,15 +13,31 @@ internal fun refuse(what: String, advice: String = "pass a URL instead"): Nothin
 
 private fun Class<*>.classHierarchy(): Sequence<Class<*>> = generateSequence(this) { it.superclass }
 
-private fun Class<*>.hasAncestor(test: (String) -> Boolean): Boolean =
-    test(name) || superclass?.hasAncestor(test) == true || interfaces.any { it.hasAncestor(test) }
+/**
+ * Caches a search through a class. Programs call `Fencelock.shared` for every lock, and reflection copies all methods
+ * of a class each time. The values must be of the JDK's types, or they would keep fencelock's class loader alive.
+ */
+private class ByClass<T>(private val search: (Class<*>) -> T) : ClassValue<T>() {
+    override fun computeValue(type: Class<*>): T = search(type)
+}
+
+private fun Class<*>.ancestors(): List<Class<*>> =
+    listOf(this) + (listOfNotNull(superclass) + interfaces).flatMap { it.ancestors() }
+
+private val ancestorNames = ByClass { type -> type.ancestors().mapTo(HashSet()) { it.name } }
+
+/** The methods without arguments that were looked up, by name. */
+private val foundMethods = ByClass { ConcurrentHashMap<String, Optional<Method>>() }
 
 /** Whether this is an instance of a class or interface. A name that ends with a dot matches a whole package. */
 internal fun Any.isA(name: String): Boolean =
-    javaClass.hasAncestor { if (name.endsWith(".")) it.startsWith(name) else it == name }
+    ancestorNames.get(javaClass).let { all -> if (name.endsWith(".")) all.any { it.startsWith(name) } else name in all }
 
-private fun Any.method(name: String) = javaClass.methods.firstOrNull { it.name == name && it.parameterCount == 0 }
-    ?: javaClass.classHierarchy().flatMap { it.declaredMethods.asSequence() }
+private fun Any.method(name: String): Method? =
+    foundMethods.get(javaClass).getOrPut(name) { Optional.ofNullable(javaClass.findMethod(name)) }.orElse(null)
+
+private fun Class<*>.findMethod(name: String) = methods.firstOrNull { it.name == name && it.parameterCount == 0 }
+    ?: classHierarchy().flatMap { it.declaredMethods.asSequence() }
         .firstOrNull { it.name == name && it.parameterCount == 0 }
 
 private fun Any.fieldNamed(name: String) =
@@ -47,7 +66,7 @@ internal inline fun <reified T> Any.get(name: String): T = call(name) as? T ?: r
 internal inline fun <reified T> Any.requireField(name: String): T = field(name) as? T ?: refuseMissing(name)
 
 /** Calls a method that returns an `Optional`, and unwraps it; null if it is empty or the method is missing. */
-internal fun Any.optional(name: String): Any? = (callIfPresent(name) as java.util.Optional<*>?)?.orElse(null)
+internal fun Any.optional(name: String): Any? = (callIfPresent(name) as Optional<*>?)?.orElse(null)
 
 internal fun Any.refuseMissing(name: String): Nothing =
     refuse("this version of ${javaClass.name}, as it can't read $name")

@@ -157,7 +157,7 @@ public class FencelockLockProvider private constructor(
             // Check all lockAtLeastFor guard locks before taking any. A guard taken before this host gives up
             // would block the job, although the job never ran.
             if (leases.any { isGuarded(it.name) }) return null
-            if (ttl == null) running = markRunning(name, renewedTtl)
+            if (ttl == null && client.isClosable()) running = markRunning(name, renewedTtl)
             if (!leases.all { acquireGuard(it.name, configuration.lockAtLeastUntil) }) return null
             val keys = leases.map(if (ttl == null) ::FixedKey else ::RenewedKey)
             held = JobLock(configuration, JobRun(keys, running), configuration.lockAtLeastUntil)
