@@ -11,17 +11,8 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// maxCachedLocks is how many locks without options a session keeps registered in the module.
-const maxCachedLocks = 1000
-
-// registerLock returns the module's number for a lock. Locks without options are registered once, and cached by name.
+// registerLock returns the module's number for a lock, which the caller must pass to Xforget_lock.
 func (s *session) registerLock(lock *engine.Lock) (int32, error) {
-	plain := *lock
-	plain.Name = ""
-	isPlain := plain == engine.Lock{}
-	if number, isKnown := s.locks[lock.Name]; isPlain && isKnown {
-		return int32(number), nil
-	}
 	number := s.module.Xlock(s.putLock(lock))
 	if base := number; base != 0 && lock.Expiry != nil {
 		number = s.module.Xdrop_in(base, s.putFixedExpiry(lock))
@@ -30,40 +21,23 @@ func (s *session) registerLock(lock *engine.Lock) (int32, error) {
 	if number == 0 {
 		return 0, s.readRecord(s.module.Xfailure()).err
 	}
-	if isPlain {
-		s.locks[lock.Name] = uint32(number)
-	}
 	return number, nil
-}
-
-// forgetLock unregisters a lock from the module, unless it is cached.
-func (s *session) forgetLock(lock *engine.Lock, number int32) {
-	if s.locks[lock.Name] != uint32(number) {
-		s.module.Xforget_lock(number)
-	}
 }
 
 // registerLocks returns one module number that stands for all the locks of an acquire.
 func (s *session) registerLocks(locks []engine.Lock) (int32, error) {
-	// Evict before registering the first lock, as all of them must still be registered when Xseveral joins them.
-	if len(s.locks)+len(locks) > maxCachedLocks {
-		for name, number := range s.locks {
-			s.module.Xforget_lock(int32(number))
-			delete(s.locks, name)
-		}
-	}
 	first, err := s.registerLock(&locks[0])
 	if err != nil || len(locks) == 1 {
 		return first, err
 	}
-	defer s.forgetLock(&locks[0], first)
+	defer s.module.Xforget_lock(first)
 	others := make([]byte, 0, 4*len(locks))
 	for i := 1; i < len(locks); i++ {
 		other, err := s.registerLock(&locks[i])
 		if err != nil {
 			return 0, err
 		}
-		defer s.forgetLock(&locks[i], other)
+		defer s.module.Xforget_lock(other)
 		others = append(others, byte(other), byte(other>>8), byte(other>>16), byte(other>>24))
 	}
 	count := s.writeInput(others) / 4
@@ -91,21 +65,16 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 			delete(s.calls, call)
 			return
 		}
+		defer s.module.Xforget_lock(lock)
 		if len(locks) == 1 && locks[0].Linger != nil {
 			if lease := s.module.Xtake_lingering(lock, now); lease != 0 {
 				taken := record{kind: kindAcquired, detail: uint32(lease), numericValue: s.module.Xfence(lease)}
 				s.calls[call] <- taken
 				delete(s.calls, call)
-				s.forgetLock(&locks[0], lock)
 				return
 			}
 		}
 		s.module.Xacquire(lock, int32(call), millis(wait), now)
-		if len(locks) > 1 {
-			s.module.Xforget_lock(lock)
-		} else {
-			s.forgetLock(&locks[0], lock)
-		}
 	})
 	return call, refused
 }

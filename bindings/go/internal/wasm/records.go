@@ -134,6 +134,12 @@ type inputBuilder struct {
 	texts   []byte
 }
 
+// newInput returns the session's builder, emptied. The session must be locked.
+func (s *session) newInput() *inputBuilder {
+	s.input.numbers, s.input.texts = s.input.numbers[:0], s.input.texts[:0]
+	return &s.input
+}
+
 var missing = math.NaN()
 
 func addNumber[T any](d *inputBuilder, option *T, as func(T) float64) {
@@ -154,11 +160,13 @@ func (d *inputBuilder) addText(option *string) {
 }
 
 func (s *session) writeBuiltInput(d *inputBuilder) int32 {
-	bytes := make([]byte, 0, 8*len(d.numbers)+len(d.texts))
-	for _, number := range d.numbers {
-		bytes = binary.LittleEndian.AppendUint64(bytes, math.Float64bits(number))
+	length := int32(8*len(d.numbers) + len(d.texts))
+	buffer := s.bytes(s.module.Xbuffer(length), length)
+	for i, number := range d.numbers {
+		binary.LittleEndian.PutUint64(buffer[8*i:], math.Float64bits(number))
 	}
-	return s.writeInput(append(bytes, d.texts...))
+	copy(buffer[8*len(d.numbers):], d.texts)
+	return length
 }
 
 func boolToFloat(is bool) float64 {
@@ -212,34 +220,35 @@ func (s *session) putClient(options *engine.ClientOptions) int32 {
 }
 
 func (s *session) putLock(lock *engine.Lock) int32 {
-	var d inputBuilder
-	addNumber(&d, lock.TTL, millis)
-	addNumber(&d, lock.Renew, boolToFloat)
-	addNumber(&d, lock.MaxHold, millis)
-	addNumber(&d, lock.MinReplicas, intToFloat)
-	addNumber(&d, lock.Shared, boolToFloat)
-	addNumber(&d, lock.Slots, intToFloat)
-	addNumber(&d, lock.Linger, millis)
-	addNumber(&d, lock.ConfirmRelease, boolToFloat)
+	d := s.newInput()
+	addNumber(d, lock.TTL, millis)
+	addNumber(d, lock.Renew, boolToFloat)
+	addNumber(d, lock.MaxHold, millis)
+	addNumber(d, lock.MinReplicas, intToFloat)
+	addNumber(d, lock.Shared, boolToFloat)
+	addNumber(d, lock.Slots, intToFloat)
+	addNumber(d, lock.Linger, millis)
+	addNumber(d, lock.ConfirmRelease, boolToFloat)
 	var keep *time.Duration
 	if lock.Keep > 0 {
 		keep = &lock.Keep
 	}
-	addNumber(&d, keep, millis)
+	addNumber(d, keep, millis)
 	d.addText(&lock.Name)
 	d.addText(lock.Label)
 	d.addText(lock.Tick)
 	d.addText(lock.Group)
-	return s.writeBuiltInput(&d)
+	return s.writeBuiltInput(d)
 }
 
 // putFixedExpiry writes the input of the module's export drop_in. Its other options, the outage retry time and the holder
 // to replace, keep their defaults.
 func (s *session) putFixedExpiry(lock *engine.Lock) int32 {
-	d := inputBuilder{numbers: []float64{millis(*lock.Expiry), missing}}
+	d := s.newInput()
+	d.numbers = append(d.numbers, millis(*lock.Expiry), missing)
 	d.addText(lock.Token)
 	d.addText(nil)
-	return s.writeBuiltInput(&d)
+	return s.writeBuiltInput(d)
 }
 
 func readInspection(text []byte) (engine.Inspection, error) {

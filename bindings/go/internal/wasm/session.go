@@ -37,8 +37,8 @@ type session struct {
 	// lossCallbacks holds the callback of each watched lease, by the lease's number.
 	lossCallbacks map[uint32]func(error)
 	connections   map[uint32]*connection
-	// locks caches the module's numbers of locks without options, by name.
-	locks        map[string]uint32
+	// input is reused for each description that is passed to the module.
+	input        inputBuilder
 	timer        *engine.Alarm
 	timerAt      float64
 	logVerbosity int32
@@ -96,7 +96,6 @@ func (i *instance) addSession(options *engine.ClientOptions) (s *session, isShar
 		calls:         map[uint32]chan record{},
 		lossCallbacks: map[uint32]func(error){},
 		connections:   map[uint32]*connection{},
-		locks:         map[string]uint32{},
 		timerAt:       never,
 		logVerbosity:  -1,
 	}
