@@ -631,3 +631,24 @@ def test_a_password_that_is_changed_in_the_pool_is_used(own_server: Server) -> N
             raw.connection_pool.connection_kwargs["password"] = "new"
             held.release()
             assert fencelock.redis.Lock(raw, "a").acquire(blocking=False)
+
+
+@pytest.mark.unix("/proc")
+def test_a_free_lock_does_not_wake_the_engine(make_lock: LockFactory) -> None:
+    def engine_sleeps() -> int:
+        statuses = [(task / "status").read_text() for task in Path("/proc/self/task").iterdir()]
+        counts = [
+            int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+            for status in statuses
+            if status.startswith("Name:\tfencelock\n")
+        ]
+        assert counts
+        return sum(counts)
+
+    with make_lock(timeout=60):
+        before, pairs = engine_sleeps(), 300
+    for _ in range(pairs):
+        with make_lock(timeout=60):
+            pass
+    # The engine also wakes for its timers.
+    assert engine_sleeps() - before < pairs / 4

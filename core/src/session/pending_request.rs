@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{CallProgress, CallerKind, Session};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::options::whole_ms;
 use crate::decisions::machine::{Caller, ReplyTo, Request, RequestTimer, Response};
 use crate::driver::{Done, LoopLane, OnPart, Outcome, Reply};
@@ -94,6 +95,13 @@ impl PendingRequest {
                 let kept = keep_lease(&session, claim, whole_ms(keep), deadline).await;
                 self.handle_response(kept, CallerKind::Engine);
             });
+        }
+        // A server that stores expiries keeps an abandoned lock without being asked. A drop-in
+        // abandons every lease, and must not wake the engine for that.
+        if matches!(request, Request::LetLapse { .. })
+            && session.transport.capabilities().expiries == ExpirySupport::Stored
+        {
+            return drop(self.handle_response(Ok(Response::Done), CallerKind::Engine));
         }
         let handle = session.transport.new_handle();
         if matches!(self.reply_to, Some(ReplyTo::Attempt { .. })) {
