@@ -39,7 +39,7 @@ mod _native {
     #[pymodule_export]
     use super::leaving::Leaving;
     #[pymodule_export]
-    use super::lock::Lock;
+    use super::lock::{Lock, Settings};
     #[pymodule_export]
     use super::measurements::{instruments, keep_measurements, take_measurements};
     #[pymodule_export]

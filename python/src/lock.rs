@@ -17,37 +17,39 @@ pub(crate) struct Lock {
     inner: blocking::Lock,
 }
 
+/// The options of a lock, converted once for all locks that have them.
+#[pyclass(frozen, module = "fencelock._native")]
+#[derive(Debug)]
+pub(crate) struct Settings(LockSettings);
+
 #[pymethods]
-impl Lock {
-    /// Creates a lock, and validates its options. Durations are in seconds.
+impl Settings {
+    /// Converts the options. Durations are in seconds.
     #[new]
     #[pyo3(signature = (
-        client, name, ttl, renew, max_hold, label, min_replicas, shared, slots, linger,
-        confirm_release, group, /
+        ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release, /
     ))]
     #[expect(clippy::too_many_arguments, reason = "each is an option of Python's")]
     fn new(
         py: Python<'_>,
-        client: &Client,
-        name: &Bound<'_, PyString>,
         ttl: f64,
         renew: bool,
         max_hold: Option<f64>,
         label: &Bound<'_, PyString>,
+        group: &Bound<'_, PyString>,
         min_replicas: u32,
         shared: bool,
         slots: Option<u32>,
         linger: Option<f64>,
         confirm_release: bool,
-        group: &Bound<'_, PyString>,
     ) -> PyResult<Self> {
         let time = |time: Option<f64>| time.map(|time| from_seconds(py, time)).transpose();
-        let settings = LockSettings {
+        Ok(Self(LockSettings {
             group: Some(text(group)?),
             ttl: Some(from_seconds(py, ttl)?),
             renew: Some(renew),
             max_hold: time(max_hold)?,
-            label: Some(text(label)?),
+            label: Some(text(label)?).filter(|label| !label.is_empty()),
             // With 0, the URL's `min_replicas` applies.
             min_replicas: (min_replicas > 0).then_some(min_replicas),
             shared,
@@ -55,12 +57,20 @@ impl Lock {
             linger: time(linger)?,
             confirm_release: Some(confirm_release),
             ..LockSettings::default()
-        };
-        let inner = client.inner.lock(text(name)?).settings(&settings);
-        inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        }))
     }
 
+    /// Creates a lock with these options, and validates it.
+    #[pyo3(signature = (client, name, /))]
+    fn lock(&self, py: Python<'_>, client: &Client, name: &Bound<'_, PyString>) -> PyResult<Lock> {
+        let inner = client.inner.lock(text(name)?).settings(&self.0);
+        inner.check().map_err(|error| to_exception(py, &error))?;
+        Ok(Lock { inner })
+    }
+}
+
+#[pymethods]
+impl Lock {
     /// Returns this lock with the options that drop-ins need. An infinite `expiry` means no expiry.
     #[pyo3(signature = (expiry, token, outage, replaces, /))]
     fn for_drop_in(

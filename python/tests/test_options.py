@@ -146,3 +146,16 @@ def test_an_error_shortens_the_rejected_value(bad: Any) -> None:
             with pytest.raises(fencelock.InvalidArgumentError) as caught:
                 refused()
             assert len(str(caught.value)) < 2000
+
+
+@pytest.mark.parametrize(
+    ("option", "valid", "invalid"),
+    [("ttl", 1, True), ("ttl", 5, Decimal(5)), ("ttl", 5, [5]), ("renew", True, 1)],
+    ids=repr,
+)
+def test_an_option_is_refused_even_after_an_equal_valid_one(
+    client: fencelock.Client, name: str, option: str, valid: Any, invalid: Any
+) -> None:
+    client.lock(name, **{option: valid})
+    with pytest.raises(fencelock.InvalidArgumentError, match=option):
+        client.lock(name, **{option: invalid})

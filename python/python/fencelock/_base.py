@@ -12,12 +12,11 @@ from fencelock import _ending, _events, _greenlets, _hints, _native, _options, _
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
+    LockOptions,
     TlsParts,
-    check_bool,
-    check_count,
     check_str,
+    lock_options,
     optional_seconds,
-    to_seconds,
 )
 from fencelock._scopes import CallerId, Entries, LockKey
 from fencelock.errors import LossReason
@@ -158,39 +157,41 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         on_lost: OnLost[LeaseT] | None,
     ) -> None:
         """Not for direct use: call `Client.lock`."""
-        self._name = check_str(name, "the name")
-        self._ttl = to_seconds(ttl, "ttl")
-        self._renew = check_bool(renew, "renew")
-        self._max_hold = optional_seconds(max_hold, "max_hold")
-        self._label = check_str(label, "the label")
-        self._group = check_str(group, "the group")
+        options = lock_options(
+            ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release
+        )
+        self._initialize(client, name, options, on_lost)
+
+    def _initialize(
+        self, client: ClientBase, name: str, options: LockOptions, on_lost: OnLost[LeaseT] | None
+    ) -> None:
+        """Sets all attributes. `Client.lock` calls this on a bare object.
+
+        Passing the keywords through `__new__` and `__init__` would cost more than all of this.
+        """
+        self._name = name if type(name) is str else check_str(name, "the name")
+        (
+            self._ttl,
+            self._renew,
+            self._max_hold,
+            self._label,
+            self._group,
+            self._min_replicas,
+            self._shared,
+            self._slots,
+            self._linger,
+            self._confirm_release,
+        ) = options[0]
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client
         self._entries: Entries[LeaseT] = Entries(name)
-        self._key: LockKey = (*client._store, name)
+        server, prefix = client._store
+        self._key: LockKey = (server, prefix, name)
         # The locks that `lock_all` acquires together with this one.
         self._others: tuple[LockBase[Any], ...] = ()
-        self._min_replicas = check_count(min_replicas, "min_replicas")
         # The timeout of a `with` in seconds. Only `once` sets it.
         self._enter_timeout: float | None = None
-        self._shared = check_bool(shared, "shared")
-        self._slots = None if slots is None else check_count(slots, "slots", 1)
-        self._linger = optional_seconds(linger, "linger")
-        self._confirm_release = check_bool(confirm_release, "confirm_release")
-        self._native = _native.Lock(
-            client._native,
-            name,
-            self._ttl,
-            renew,
-            self._max_hold,
-            label,
-            self._min_replicas,
-            shared,
-            self._slots,
-            self._linger,
-            confirm_release,
-            group,
-        )
+        self._native = options[1].lock(client._native, name)
 
     @property
     def name(self) -> str:

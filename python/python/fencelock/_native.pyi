@@ -116,24 +116,27 @@ class Leaving(Generic[_P, _R]):
     def __get__(self, instance: object, owner: type | None = None, /) -> Callable[..., _R]: ...
     def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
 
+# The options of a lock, converted once for all locks that have them.
 @final
-class Lock:
+class Settings:
     def __new__(
         cls,
-        client: Client,
-        name: str,
         ttl: float,
         renew: bool,
         max_hold: float | None,
         label: str,
+        group: str,
         min_replicas: int,
         shared: bool,
         slots: int | None,
         linger: float | None,
         confirm_release: bool,
-        group: str,
         /,
-    ) -> Lock: ...
+    ) -> Settings: ...
+    def lock(self, client: Client, name: str, /) -> Lock: ...
+
+@final
+class Lock:
     @property
     def name(self) -> str: ...
     def for_drop_in(

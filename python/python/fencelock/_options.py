@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import math
 import os
 import reprlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
+from fencelock import _native
 from fencelock.errors import InvalidArgumentError
 
 Duration: TypeAlias = int | float | timedelta
@@ -124,6 +126,55 @@ def check_url(value: object) -> str:
 def optional_str(value: str | None, name: str) -> str | None:
     """Like `check_str`, but None stays None."""
     return None if value is None else check_str(value, name)
+
+
+LockValues: TypeAlias = tuple[
+    float, bool, float | None, str, str, int, bool, int | None, float | None, bool
+]
+"""The validated arguments of `_convert_lock_options`, in their order. Durations are in seconds."""
+
+LockOptions: TypeAlias = tuple[LockValues, _native.Settings]
+"""The options of a lock, for its properties and for the engine."""
+
+
+# Programs create a lock for each order or user, but use few sets of options. The cache is `typed`,
+# as an invalid value may equal a valid one, such as `ttl=True` and `ttl=1`.
+@functools.lru_cache(maxsize=128, typed=True)
+def _convert_lock_options(
+    ttl: Duration,
+    renew: bool,
+    max_hold: Duration | None,
+    label: str,
+    group: str,
+    min_replicas: int,
+    shared: bool,
+    slots: int | None,
+    linger: Duration | None,
+    confirm_release: bool,
+) -> LockOptions:
+    values = (
+        to_seconds(ttl, "ttl"),
+        check_bool(renew, "renew"),
+        optional_seconds(max_hold, "max_hold"),
+        check_str(label, "the label"),
+        check_str(group, "the group"),
+        check_count(min_replicas, "min_replicas"),
+        check_bool(shared, "shared"),
+        None if slots is None else check_count(slots, "slots", 1),
+        optional_seconds(linger, "linger"),
+        check_bool(confirm_release, "confirm_release"),
+    )
+    return values, _native.Settings(*values)
+
+
+def lock_options(*given: Any) -> LockOptions:  # noqa: ANN401
+    """Validates the options of a lock, given in the order of `_convert_lock_options`."""
+    try:
+        return _convert_lock_options(*given)
+    except TypeError:
+        # A value can't be hashed. It is validated below, so that its error has no such context.
+        pass
+    return _convert_lock_options.__wrapped__(*given)
 
 
 CallbackT = TypeVar("CallbackT", bound=Callable[..., object])

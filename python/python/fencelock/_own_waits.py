@@ -45,7 +45,11 @@ class LeaseTable:
         tracked = self._leases
         tracked[key] = ref(lease)
         if len(tracked) > self._prune_at:
-            self._leases = {key: lease for key, lease in tracked.copy().items() if self.holds(key)}
+            self._leases = {
+                key: weak
+                for key, weak in tracked.copy().items()
+                if (known := weak()) is not None and known._native.is_held()
+            }
             self._prune_at = max(PRUNE_AT, 2 * len(self._leases))
 
     def holds(self, key: LockKey) -> bool:

@@ -14,6 +14,7 @@ from fencelock._options import (
     Pem,
     check_bool,
     check_str,
+    lock_options,
     tls_parts,
     to_seconds,
 )
@@ -21,7 +22,7 @@ from fencelock._redis_clients import RedisClient
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
-from fencelock.aio.lock import Lock, OnLoss
+from fencelock.aio.lock import Lock, OnLoss, check_on_loss
 from fencelock.aio.recipes import Election, Job, Locks, run_once
 from fencelock.client import Inspection, to_inspection
 from fencelock.recipes import once_lock
@@ -196,23 +197,15 @@ class Client(ClientBase):
         Raises:
             InvalidArgumentError: The name or an option can't be used.
         """
-        _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
-        return Lock(
-            self,
-            name,
-            ttl=ttl,
-            renew=renew,
-            max_hold=max_hold,
-            label=label,
-            group=group,
-            min_replicas=min_replicas,
-            shared=shared,
-            slots=slots,
-            linger=linger,
-            confirm_release=confirm_release,
-            on_lost=on_lost,
-            on_loss=on_loss,
+        if refused:
+            _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
+        options = lock_options(
+            ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release
         )
+        lock = object.__new__(Lock)
+        lock._on_loss = check_on_loss(on_loss, name)
+        lock._initialize(self, name, options, on_lost)
+        return lock
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.

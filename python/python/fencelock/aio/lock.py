@@ -7,7 +7,17 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, Never, ParamSpec, TypeAlias, TypeVar, get_args
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Final,
+    Literal,
+    Never,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    get_args,
+)
 
 from fencelock import _ending, _hints
 from fencelock._base import ClientBase, LockBase, OnLost
@@ -35,6 +45,16 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 OnLoss: TypeAlias = Literal["cancel", "event"]
+_ON_LOSS_VALUES: Final = get_args(OnLoss)
+
+
+def check_on_loss(on_loss: OnLoss, name: str) -> OnLoss:
+    """Returns `on_loss` if it is valid, and raises otherwise. `name` is the lock's."""
+    if on_loss not in _ON_LOSS_VALUES:
+        raise InvalidArgumentError(
+            f'lock {name!r}: on_loss is {on_loss!r}; give "cancel" or "event"', lock=name
+        )
+    return on_loss
 
 
 class Lock(LockBase[Lease]):
@@ -94,10 +114,7 @@ class Lock(LockBase[Lease]):
         on_loss: OnLoss,
     ) -> None:
         """Not for direct use: call `Client.lock`."""
-        if on_loss not in get_args(OnLoss):
-            raise InvalidArgumentError(
-                f'lock {name!r}: on_loss is {on_loss!r}; give "cancel" or "event"', lock=name
-            )
+        self._on_loss = check_on_loss(on_loss, name)
         super().__init__(
             client,
             name,
@@ -113,7 +130,6 @@ class Lock(LockBase[Lease]):
             confirm_release=confirm_release,
             on_lost=on_lost,
         )
-        self._on_loss = on_loss
 
     @property
     def on_loss(self) -> OnLoss:
