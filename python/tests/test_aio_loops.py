@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import selectors
 import threading
 from collections.abc import Callable
 from typing import NoReturn
@@ -257,3 +258,25 @@ def test_held_leases_are_released_at_exit(
     ended.expect("ready")
     assert ended.end() == (0, "")
     eventually(lambda: not raw.exists(name) and not waiters(raw, name), "the end")
+
+
+def test_an_operation_takes_one_iteration_of_the_loop(url: str, name: str) -> None:
+    class CountingSelector(selectors.DefaultSelector):
+        iterations = 0
+
+        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+            self.iterations += 1
+            return super().select(timeout)
+
+    selector, scopes = CountingSelector(), 100
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as client:
+            for number in range(scopes):
+                async with client.lock(f"{name}-{number}"):
+                    pass
+
+    with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
+        runner.run(main())
+    # A scope has two operations. Waking the task in the next iteration would make it four.
+    assert selector.iterations < 3 * scopes

@@ -45,7 +45,11 @@ class CompletionQueue(Generic[ReceiverT]):
 
     def deliver(self) -> None:
         """Passes each result to its receiver. Called when the descriptor is readable."""
-        for operation_id, is_error, result in self.native.fetch():
+        self.dispatch(self.native.fetch())
+
+    def dispatch(self, results: list[tuple[int, bool, Any]]) -> None:
+        """Passes each fetched result to its receiver."""
+        for operation_id, is_error, result in results:
             receiver = self.receivers.pop(operation_id, None)
             # If the result is a lease that has no receiver, dropping it here releases it.
             if receiver is None or receiver.done():

@@ -98,14 +98,39 @@ class Port(CompletionQueue[Receiver]):
             loop, "uncancellable_future", UncancellableFuture
         )
         try:
-            loop.add_reader(self.native.fileno(), self.deliver)
+            loop.add_reader(self.native.fileno(), self._handle_readable)
         except NotImplementedError:
-            if _proactor.add_reader(loop, self.native.fileno(), self.deliver):
+            if _proactor.add_reader(loop, self.native.fileno(), self._handle_readable):
                 return
             raise UnsupportedError(
                 f"the event loop {type(loop).__name__} can't watch descriptors (add_reader); use "
                 "asyncio's SelectorEventLoop or uvloop"
             ) from None
+
+    def _handle_readable(self) -> None:
+        """Delivers the results. If there is only one, the task that awaits it continues at once.
+
+        A future wakes its task in the loop's next iteration, and an iteration costs more than the
+        engine's work for an operation. Several results share that iteration.
+        """
+        results = self.native.fetch()
+        future: Any = self.receivers.get(results[0][0]) if len(results) == 1 else None
+        # asyncio has no public way to list a future's callbacks. Other receivers lack this one.
+        callbacks = getattr(future, "_callbacks", None)
+        if not callbacks or len(callbacks) > 1:
+            self.dispatch(results)
+            return
+        wake_task, context = callbacks[0]
+        future.remove_done_callback(wake_task)
+        try:
+            self.dispatch(results)
+        except BaseException:
+            # A signal handler has raised. Without its callback, the task could never end.
+            future.add_done_callback(wake_task, context=context)
+            raise
+        # The task may discard its lease, which this list must not keep alive.
+        results.clear()
+        context.run(wake_task, future)
 
     def register(self, operation_id: int, future: Future) -> None:
         """Routes the result of an operation to `future`, and schedules sending its request."""
