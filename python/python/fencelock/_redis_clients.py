@@ -5,6 +5,7 @@ A wrong address or database would allow two holders, so any setting that can't b
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -58,21 +59,48 @@ class Server:
     tls: TlsParts = NO_TLS
 
 
+@dataclass(frozen=True, slots=True)
+class _Ancestry:
+    """What the bases of a class say about its objects."""
+
+    library: str | None
+    """The library of the first base that belongs to redis-py or valkey-py."""
+    own_classes: tuple[type, ...]
+    """The classes that precede that base in the MRO."""
+    is_fake: bool
+    is_mock: bool
+
+
+# A drop-in examines its client for each lock object. Methods are not cached, as tests patch them.
+@functools.lru_cache(maxsize=64)
+def _ancestry_of(kind: type) -> _Ancestry:
+    bases = kind.__mro__
+    packages = [_package_of(base) for base in bases]
+    library = next((package for package in packages if package in _LIBRARIES), None)
+    return _Ancestry(
+        library=library,
+        own_classes=bases if library is None else bases[: packages.index(library)],
+        is_fake="fakeredis" in packages,
+        is_mock=any(base.__name__ == "NonCallableMock" for base in bases),
+    )
+
+
 def library_of(value: object) -> str | None:
     """Returns "redis" or "valkey" for an object of that library, also behind a proxy."""
-    found = (_package_of(kind) for kind in value.__class__.__mro__)
-    return next((package for package in found if package in _LIBRARIES), None)
+    kind: type = value.__class__
+    return _ancestry_of(kind).library
 
 
 def is_fake(client: object) -> bool:
     """Whether a client uses fakeredis. This shows in its connection class, not in its own class."""
     kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
-    return isinstance(kind, type) and any(_package_of(base) == "fakeredis" for base in kind.__mro__)
+    return isinstance(kind, type) and _ancestry_of(kind).is_fake
 
 
 def is_mock(value: object) -> bool:
     """Whether `value` is a mock. This uses `type`, since a mock with a `spec` fakes `__class__`."""
-    return any(kind.__name__ == "NonCallableMock" for kind in type(value).__mro__)
+    kind: type = type(value)
+    return _ancestry_of(kind).is_mock
 
 
 def _package_of(kind: object) -> str:
@@ -135,9 +163,7 @@ def find_replaced_method(value: object, *names: str) -> str | None:
 
 
 def _find_override(subclass: type, names: Iterable[str]) -> str | None:
-    for kind in subclass.__mro__:
-        if _package_of(kind) in _LIBRARIES:
-            break
+    for kind in _ancestry_of(subclass).own_classes:
         for name in names:
             if name in vars(kind):
                 return f"{kind.__name__}.{name}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import math
 import sys
@@ -28,7 +29,11 @@ CHECK, RELEASE, SET, ADD, REPLACE = 0, 1, 2, 3, 6
 _TOKEN_PREFIX: Final = b"fl1-"
 """The prefix of the owner tokens that the engine generates."""
 
-_SCRIPTS: Final = ("release", "extend", "reacquire")
+_SCRIPTS: Final = {
+    action: (f"lua_{action}", f"LUA_{action.upper()}_SCRIPT")
+    for action in ("release", "extend", "reacquire")
+}
+"""The attributes of the library's `Lock` for each action: its registered script, and its text."""
 
 _ERRORS: Final = {
     "unavailable": "ConnectionError",
@@ -54,6 +59,15 @@ def is_cut_off_by_exit(error: FencelockError) -> bool:
     Such a call never returns, as in the library: the error would only print a traceback.
     """
     return error.kind == "closed" and _exit.has_shut_down and threading.current_thread().daemon
+
+
+@functools.lru_cache(maxsize=64)
+def _classes_after_mixin(lock_class: type, library: str) -> tuple[type, ...]:
+    """Returns the classes between `DropInBase` and the library's `Lock` in a class's MRO."""
+    kinds = lock_class.__mro__[lock_class.__mro__.index(DropInBase) + 1 :]
+    return tuple(
+        itertools.takewhile(lambda kind: kind.__module__.partition(".")[0] != library, kinds)
+    )
 
 
 class DropInBase(Generic[ClientT]):
@@ -116,8 +130,7 @@ class DropInBase(Generic[ClientT]):
         """
         # The class caches the first scripts it registers. A mock's would break later tests.
         if not is_mock(getattr(self, self._library)):
-            for action in _SCRIPTS:
-                self._register_script(action)
+            self._register_scripts_by_class()
             super().register_scripts()  # type: ignore[misc]
         elif not self._has_explicit_client:
             raise self._invalid_argument(
@@ -125,31 +138,28 @@ class DropInBase(Generic[ClientT]):
                 'give the lock client=fencelock.connect("memory:")'
             )
 
-    def _register_script(self, action: str) -> None:
+    def _register_scripts_by_class(self) -> None:
         """Caches a custom Lua script on this subclass, and a standard one on the library's `Lock`.
 
         Otherwise a class could inherit the wrong script.
         """
-        text = getattr(self, f"LUA_{action.upper()}_SCRIPT")
-        is_custom = text != self._original_script(action)
-        home = type(self) if is_custom else self._library_class()
-        if getattr(home, f"lua_{action}") is None or (
-            is_custom and not self._has_custom_script(action)
-        ):
-            setattr(home, f"lua_{action}", getattr(self, self._library).register_script(text))
+        library_class = self._library_class()
+        for action, (script_name, text_name) in _SCRIPTS.items():
+            text = getattr(self, text_name)
+            is_custom = text != getattr(library_class, text_name)
+            home = type(self) if is_custom else library_class
+            if getattr(home, script_name) is None or (
+                is_custom and not self._has_custom_script(action)
+            ):
+                setattr(home, script_name, getattr(self, self._library).register_script(text))
 
     def _library_class(self) -> object:
         return sys.modules[self._library + self._lock_module].Lock
 
-    def _original_script(self, action: str) -> object:
-        return getattr(self._library_class(), f"LUA_{action.upper()}_SCRIPT")
-
     def _reject_hidden_overrides(self) -> None:
         """Rejects a class whose overrides follow this mixin in the MRO, and would never run."""
-        kinds = type(self).__mro__
-        for kind in kinds[kinds.index(DropInBase) :]:
-            if kind.__module__.partition(".")[0] == self._library:
-                return
+        lock_class: type = type(self)
+        for kind in _classes_after_mixin(lock_class, self._library):
             for member in vars(kind).keys() & _REPLACED_METHODS:
                 raise self._invalid_argument(
                     f"{kind.__name__}.{member} would have no effect, as fencelock's comes first; "
@@ -307,7 +317,7 @@ class DropInBase(Generic[ClientT]):
         """Records an acquire. The lease is kept only if the token alone can't manage the lock."""
         native = lease._native
         # A token can't release a lock on ZooKeeper.
-        is_needed = lease._lock._renew or self._client._store[0].startswith("zookeeper")
+        is_needed = lease._lock._renew or lease._lock._key[0].startswith("zookeeper")
         stored = native.owner_token().encode() if token is None else self._to_bytes(token)
         holding = Holding(stored, native.fence, lease if is_needed else None)
         if token is None:
@@ -326,9 +336,10 @@ class DropInBase(Generic[ClientT]):
 
     def _has_custom_script(self, action: str) -> bool:
         """Whether the program has replaced one of the library's scripts, in an object or class."""
-        script = getattr(self, f"lua_{action}")
+        script_name, text_name = _SCRIPTS[action]
+        script = getattr(self, script_name)
         text = getattr(script, "script", None)
-        return script is not None and text != self._original_script(action)
+        return script is not None and text != getattr(self._library_class(), text_name)
 
     def _runs_script(self, action: str) -> bool:
         """Whether to run `lua_<action>` instead of the engine. Waiters then have to poll."""
