@@ -75,6 +75,10 @@ impl Lock {
         self.set(|options| options.set(settings))
     }
 
+    pub(crate) fn with_name(&self, name: &str) -> Self {
+        Self { description: Arc::new(self.description.with_name(name)) }
+    }
+
     /// The lock of a job that runs once for each tick.
     pub(crate) fn once(self, tick: &str, keep: Duration) -> Self {
         let options = LockOptions { once: Some(keep), ..(*self.description.lock.options).clone() };

@@ -5,6 +5,7 @@ import { module, native } from "#binary";
 import type { Module } from "./binary.js";
 import { InvalidArgumentError, unwrap } from "./error.js";
 import { Lock } from "./lock.js";
+import { LockHandles } from "./lock-handles.js";
 import type { HolderParts, InspectionParts, LockParts, Client as Native } from "./native.js";
 import {
     type CloseOptions,
@@ -29,7 +30,7 @@ import type { Body } from "./scope.js";
 export const URL_VARIABLE = "FENCELOCK_URL";
 
 /** The options of a drop-in's lock. Times are in ms. @internal */
-export interface DropInOptions extends LockOptions {
+export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slots" | "confirmRelease"> {
     /** A fixed expiry, in place of `ttl`. Abandon the lease after the acquire: the server then owns the expiry. */
     expiry?: number | undefined;
     /** The value of the key, in place of a random one. It needs `expiry`. */
@@ -141,6 +142,7 @@ function toHolder({ id, foreign, fence, ttl, remaining, slot, label }: HolderPar
  */
 export class Client implements AsyncDisposable {
     readonly #native: Native;
+    readonly #handles: LockHandles;
     /** The server's URL, without the password. */
     readonly server: string;
     /** The prefix of every lock's key. @internal */
@@ -153,6 +155,7 @@ export class Client implements AsyncDisposable {
             throw new InvalidArgumentError("a Client is made by connect(): const client = await connect(url)");
         }
         this.#native = handle;
+        this.#handles = new LockHandles(handle);
         this.server = handle.server;
         this.prefix = handle.prefix;
     }
@@ -185,14 +188,18 @@ export class Client implements AsyncDisposable {
     }
 
     /** Creates the lock of a drop-in, which has further options. @internal */
-    dropInLock(name: string, { expiry, token, outage = 0, ...options }: DropInOptions): Lock {
+    dropInLock(name: string, options: DropInOptions): Lock {
         checkText(name, "the name");
-        const parts = { ...lockParts(options), expiry, outage, token: token && Buffer.from(token) };
-        return this.#createLock(name, parts as LockParts, { ...options, renew: expiry === undefined });
+        // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
+        const { ttl, label, slots, confirmRelease, expiry, token, outage = 0 } = options;
+        const common = { ttl, label, slots, confirmRelease, renew: expiry === undefined };
+        lockParts(common);
+        const parts = { ttl, label, slots, confirmRelease, expiry, outage, token: token && Buffer.from(token) };
+        return this.#createLock(name, parts as LockParts, common);
     }
 
     #createLock(name: string, parts: LockParts, options: LockOptions): Lock {
-        return Lock.of(unwrap(native.Lock.describe(port, this.#native, name, parts)), name, this, options);
+        return Lock.of(this.#handles.get(name, parts), name, this, options);
     }
 
     /**

@@ -70,7 +70,10 @@ export class Lock {
     /** The client that created this lock. */
     readonly client: Client;
 
+    /** The engine's lock with this one's options. Locks with other names may share it. */
     readonly #native: Native;
+    /** The name to pass to a handle that may be shared. */
+    #nameForHandle: string | undefined;
     /** Whether a lease lasts until its release: it is renewed, and has no `maxHold`. */
     readonly #lastsUntilRelease: boolean;
     readonly #allowsSeveralHolders: boolean;
@@ -99,14 +102,21 @@ export class Lock {
         this.mayLeaveAtOnce = this.lingers || options.confirmRelease === false;
     }
 
-    /** Wraps a lock that the engine has validated. @internal */
+    /** Wraps a handle from `LockHandles`, which has validated the name. @internal */
     static of(handle: Native, name: string, client: Client, options: LockOptions): Lock {
-        return new Lock(handle, name, client, options);
+        const lock = new Lock(handle, name, client, options);
+        lock.#nameForHandle = name;
+        return lock;
+    }
+
+    /** Returns the engine's lock with this one's name. */
+    #ownHandle(): Native {
+        return this.#native.name === this.name ? this.#native : unwrap(this.#native.withName(this.name));
     }
 
     /** Returns a lock that acquires this one and the others together. `Lease.takeOther` returns the others' leases. @internal */
     withOthers(others: readonly Lock[]): Lock {
-        const handle = unwrap(this.#native.withOthers(others.map((other) => other.#native)));
+        const handle = unwrap(this.#ownHandle().withOthers(others.map((other) => other.#ownHandle())));
         const all = new Lock(handle, this.name, this.client, this.#options);
         all.#allLocks = [this, ...others];
         return all;
@@ -114,7 +124,7 @@ export class Lock {
 
     /** Returns the lock for one tick of a job that runs once. @internal */
     once(tick: string, keep: number | undefined): Lock {
-        const handle = unwrap(this.#native.once(tick, keep));
+        const handle = unwrap(this.#ownHandle().once(tick, keep));
         return new Lock(handle, handle.name, this.client, this.#options);
     }
 
@@ -174,7 +184,7 @@ export class Lock {
         const lease = this.#takeLingering();
         return lease
             ? Promise.resolve(lease)
-            : (this.#awaitGrant(this.#native.beginAcquire(timeout), signal) as Promise<Lease>);
+            : (this.#awaitGrant(this.#native.beginAcquire(timeout, this.#nameForHandle), signal) as Promise<Lease>);
     }
 
     /**
@@ -258,7 +268,7 @@ export class Lock {
     }
 
     #attemptOnce(within?: number): Promise<Lease | null> {
-        return this.#awaitGrant(this.#native.beginTryAcquire(within));
+        return this.#awaitGrant(this.#native.beginTryAcquire(within, this.#nameForHandle));
     }
 
     /**
@@ -277,15 +287,17 @@ export class Lock {
     /** Acquires the lock without a timeout, runs a function with the lease, and releases the lock. */
     using<T>(body: Body<T>): Promise<T>;
     async using<T>(...given: [AcquireOptions, Body<T>] | [Body<T>]): Promise<T> {
-        const [options, body] = given.length === 1 ? [{}, given[0]] : given;
+        const [options, body] = given.length === 1 ? [undefined, given[0]] : given;
         if (typeof body !== "function") {
             throw new InvalidArgumentError(
                 `lock ${quoted(this.name)}: using() has no function to run; give it last: using({ timeout }, async (lease) => …)`,
                 { lock: this.name },
             );
         }
-        checkAcquire(options, "using()");
-        return this.run(await this.acquire(options), body);
+        if (given.length !== 1) {
+            checkAcquire(given[0], "using()");
+        }
+        return await this.run(await this.acquire(options), body);
     }
 
     /** Runs the body of a `using`, and releases the lock. @internal */

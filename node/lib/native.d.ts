@@ -33,6 +33,10 @@ export declare class Client {
 export declare class Lock {
   /** Creates a lock, and validates its options. */
   static describe(port: Port, client: Client, name: string, parts: LockParts): Lock | Failure
+  /** Makes a lock with the same options and another name. */
+  withName(name: string): Lock | Failure
+  /** Returns the error that `withName` would, without making an object. */
+  checkName(name: string): Failure | null
   /** Joins this lock with others. An acquire returns the lease of this one, which has the others. */
   withOthers(others: Array<Lock>): Lock | Failure
   /**
@@ -47,10 +51,16 @@ export declare class Lock {
    * number, or 0. The first of the port's numbers is then the fencing token.
    */
   takeLingering(): number
-  /** Acquires the lock, and waits up to `timeout` ms, or without limit. */
-  beginAcquire(timeout?: number | undefined | null): number
-  /** Acquires the lock if it is free. The server has `within` ms to respond. */
-  beginTryAcquire(within?: number | undefined | null): number
+  /**
+   * Acquires the lock, and waits up to `timeout` ms, or without limit. With a `name`, it
+   * acquires the lock that has this name and the same options.
+   */
+  beginAcquire(timeout?: number | undefined | null, name?: string | undefined | null): number
+  /**
+   * Acquires the lock if it is free. The server has `within` ms to respond. `name` is as in
+   * `beginAcquire`.
+   */
+  beginTryAcquire(within?: number | undefined | null, name?: string | undefined | null): number
 }
 
 /** An environment's subscription to measurements. The engine records them while one exists. */

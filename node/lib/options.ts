@@ -300,7 +300,8 @@ export function checkOptions(
     if ("aborted" in options) {
         throwInvalid(`the options of ${where} are an AbortSignal; give it by name: acquire({ signal })`);
     }
-    for (const [name, value] of Object.entries(options)) {
+    for (const name of Object.keys(options)) {
+        const value = (options as Record<string, unknown>)[name];
         const checkValue = Object.hasOwn(known, name) ? known[name] : undefined;
         if (checkValue === undefined) {
             const allHints = { ...FOREIGN_OPTION_HINTS, ...hints };

@@ -2,7 +2,6 @@
 
 use fencelock::{ExpirySupport, Holder, Inspection, TokenAction, blocking};
 use napi::Either;
-use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
 use crate::error::Failure;
@@ -116,7 +115,7 @@ impl Client {
     pub fn begin_token_action(
         &self,
         name: String,
-        token: Uint8Array,
+        token: &[u8],
         action: u32,
         time: f64,
         outage: Option<f64>,
@@ -124,7 +123,7 @@ impl Client {
         self.port.begin(|number, event_loop| {
             let (action, outage) = (TokenAction::from_number(action, time)?, outage.map(millis));
             let done = self.port.outcomes().held_for_callback(number);
-            self.inner.begin_token_action(event_loop, &name, &token, action, outage, done)
+            self.inner.begin_token_action(event_loop, &name, token, action, outage, done)
         })
     }
 

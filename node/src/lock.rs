@@ -1,5 +1,7 @@
 //! A lock: its name and options.
 
+use std::borrow::Cow;
+
 use fencelock::{Expiry, LockSettings, blocking};
 use napi::Either;
 use napi::bindgen_prelude::ClassInstance;
@@ -48,6 +50,22 @@ impl Lock {
         Self::checked(inner, port)
     }
 
+    /// Makes a lock with the same options and another name.
+    #[napi(catch_unwind)]
+    pub fn with_name(&self, name: String) -> Either<Lock, Failure> {
+        Self::checked(self.inner.with_name(&name), &self.port)
+    }
+
+    /// Returns the error that `withName` would, without making an object.
+    #[napi(catch_unwind)]
+    pub fn check_name(&self, name: String) -> Option<Failure> {
+        self.inner.with_name(&name).check().err().map(Failure::from)
+    }
+
+    fn named(&self, name: Option<String>) -> Cow<'_, blocking::Lock> {
+        name.map_or(Cow::Borrowed(&self.inner), |name| Cow::Owned(self.inner.with_name(&name)))
+    }
+
     /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
     #[napi(catch_unwind)]
     pub fn with_others(&self, others: Vec<ClassInstance<'_, Lock>>) -> Either<Lock, Failure> {
@@ -82,12 +100,13 @@ impl Lock {
         self.inner.take_lingering().map_or(0, |lease| self.port.add_with_fence(lease))
     }
 
-    /// Acquires the lock, and waits up to `timeout` ms, or without limit.
+    /// Acquires the lock, and waits up to `timeout` ms, or without limit. With a `name`, it
+    /// acquires the lock that has this name and the same options.
     #[napi(catch_unwind)]
-    pub fn begin_acquire(&self, timeout: Option<f64>) -> u32 {
+    pub fn begin_acquire(&self, timeout: Option<f64>, name: Option<String>) -> u32 {
         let timeout = timeout.map(millis);
         self.port.begin(|number, event_loop| {
-            self.inner.begin_acquire(
+            self.named(name).begin_acquire(
                 event_loop,
                 timeout,
                 self.port.outcomes().acquire_callback(number),
@@ -95,12 +114,13 @@ impl Lock {
         })
     }
 
-    /// Acquires the lock if it is free. The server has `within` ms to respond.
+    /// Acquires the lock if it is free. The server has `within` ms to respond. `name` is as in
+    /// `beginAcquire`.
     #[napi(catch_unwind)]
-    pub fn begin_try_acquire(&self, within: Option<f64>) -> u32 {
+    pub fn begin_try_acquire(&self, within: Option<f64>, name: Option<String>) -> u32 {
         let within = within.map(millis);
         self.port.begin(|number, event_loop| {
-            self.inner.begin_try_acquire(
+            self.named(name).begin_try_acquire(
                 event_loop,
                 within,
                 self.port.outcomes().try_acquire_callback(number),

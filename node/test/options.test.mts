@@ -150,3 +150,28 @@ test("setLog sends the log to the given listener", async () => {
         setLog(undefined);
     }
 });
+
+test("locks with the same options have their own names", async () => {
+    const [first, second, third] = ["same-1", "same-2", "same-3"].map((name) => client.lock(name, { label: "same" }));
+    assert.ok(first && second && third);
+    const held = () =>
+        Promise.all([first, second, third].map(async ({ name }) => (await client.inspect(name)).holders.length));
+    assert.deepEqual(await second.using(held), [0, 1, 0]);
+    assert.deepEqual(await client.lockAll([third, second]).using(held), [0, 1, 1]);
+    const lease = await third.tryAcquire();
+    assert.deepEqual(await held(), [0, 0, 1]);
+    await lease?.release();
+    assert.throws(() => client.lock("", { label: "same" }), refusal(/the name is empty/));
+});
+
+test("each lock has the options that it was created with", async () => {
+    const options = { label: "" };
+    const locks = Array.from({ length: 50 }, (_, at) => {
+        options.label = `label-${at % 25}`;
+        return client.lock(`labelled-${at}`, options);
+    });
+    for (const [at, lock] of locks.entries()) {
+        const { holder } = await lock.using(() => client.inspect(lock.name));
+        assert.equal(holder?.label, `label-${at % 25}`);
+    }
+});

@@ -63,6 +63,14 @@ impl Lock {
         self.0.description.sole_name()
     }
 
+    /// A lock with this one's client and options, and another name. With it, a binding converts
+    /// the options once for many locks. `self` must be a single lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_name(&self, name: &str) -> Self {
+        Self(self.0.with_name(name))
+    }
+
     /// Sets several options at once, for languages that have all of them in one object.
     #[doc(hidden)]
     #[must_use]

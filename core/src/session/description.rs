@@ -24,6 +24,14 @@ impl LockDescription {
         Self { shared, lock, others: Vec::new(), checked: OnceLock::new() }
     }
 
+    /// Describes a single lock with this one's client and options, and another name.
+    pub(crate) fn with_name(&self, name: &str) -> Self {
+        let mut lock = machine::Lock::clone(&self.lock);
+        lock.name = name.into();
+        let (shared, lock) = (self.shared.clone(), Arc::new(lock));
+        Self { shared, lock, others: Vec::new(), checked: OnceLock::new() }
+    }
+
     /// Changes the options, and clears the cached validation.
     pub(crate) fn set(&mut self, change: impl FnOnce(&mut LockOptions)) {
         change(Arc::make_mut(&mut Arc::make_mut(&mut self.lock).options));

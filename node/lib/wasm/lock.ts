@@ -33,7 +33,8 @@ export type StartAcquire = (lock: number, wasm: Exports, number: number, now: nu
 
 const toFlag = (value: boolean | undefined) => (value === undefined ? undefined : Number(value));
 
-export class Lock implements Native.Lock {
+/** Unlike a native lock, this one serves only its own name. */
+export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withOthers" | "once"> {
     #handle: LockHandle | undefined;
 
     private constructor(
