@@ -56,14 +56,18 @@ function pollWhileReconnecting(client: Closable): void {
     }
 }
 
+function markOpen(client: object): void {
+    const controller = new AbortController();
+    // This callback keeps the signal's shared listener in place. Otherwise each acquire would add and remove it.
+    onAbort(controller.signal, () => undefined);
+    controllers.set(client, controller);
+}
+
 function watch(client: Closable): void {
-    controllers.set(client, new AbortController());
+    markOpen(client);
     // node-redis 3 also emits `end` before it reconnects.
     client.on?.("end", () => (hasEnded(client) || client.isOpen === false) && markClosed(client));
-    client.on?.(
-        "connect",
-        () => controllers.get(client)?.signal.aborted && controllers.set(client, new AbortController()),
-    );
+    client.on?.("connect", () => controllers.get(client)?.signal.aborted && markOpen(client));
     client.on?.("disconnecting", () => checkClosed(client));
     client.on?.("reconnecting", () => pollWhileReconnecting(client));
     pollWhileReconnecting(client);
@@ -87,7 +91,7 @@ export async function untilClosed<T>(
 ): Promise<T> {
     const closed = closeSignalOf(given);
     if (!own || own.aborted || !closed || closed.aborted) {
-        return acquire(own?.aborted ? own : (closed ?? own));
+        return await acquire(own?.aborted ? own : (closed ?? own));
     }
     // `AbortSignal.any` needs Node 20.3.
     const either = new AbortController();

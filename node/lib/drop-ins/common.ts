@@ -39,20 +39,20 @@ export function checkExpiry(time: number): void {
 }
 
 /** Returns the options of a lock that the engine renews. Its TTL only says how long a crashed holder blocks others. @internal */
-export function renewedOptions(ttl: number): DropInOptions {
+export function renewedOptions(ttl: number, outage: number): DropInOptions {
     // A time that is not positive stays as it is, so that the engine refuses it.
-    return { ttl: ttl > 0 ? Math.min(Math.max(ttl, MIN_TTL), MAX_RENEWED_TTL) : ttl };
+    return { ttl: ttl > 0 ? Math.min(Math.max(ttl, MIN_TTL), MAX_RENEWED_TTL) : ttl, outage };
 }
 
 /** Returns the options of a lock with a fixed expiry. @internal */
-export function expiringOptions(client: Client, expiry: number, token?: string): DropInOptions {
+export function expiringOptions(client: Client, expiry: number, outage: number, token?: string): DropInOptions {
     checkExpiry(expiry);
     if (client.expirySupport === "session") {
         throw new UnsupportedError(
             "ZooKeeper has no locks with a fixed expiry; use a lock that is renewed, or another server",
         );
     }
-    return { expiry, token };
+    return { expiry, token, outage };
 }
 
 /** Returns for how many ms all leases are certainly held. @internal */
@@ -62,7 +62,8 @@ export function remainingOf(leases: readonly Lease[]): number {
 
 /** Returns the token that the leases share, or their different tokens joined by commas. @internal */
 export function tokensOf(leases: readonly Lease[]): string {
-    return [...new Set(leases.map((lease) => lease.ownerToken))].join(",");
+    const tokens = leases.map((lease) => lease.ownerToken);
+    return tokens.length === 1 ? (tokens[0] as string) : [...new Set(tokens)].join(",");
 }
 
 /**

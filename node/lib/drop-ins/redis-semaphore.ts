@@ -237,7 +237,7 @@ export class Mutex implements AsyncDisposable {
         // The constructor runs before a subclass sets its fields.
         refuseInternalOverrides(this);
         const client = lockingClient(this._client);
-        return untilClosed(this._client, abortSignal, (signal) => this.#tryAcquire(client, signal));
+        return await untilClosed(this._client, abortSignal, (signal) => this.#tryAcquire(client, signal));
     }
 
     async #tryAcquire(client: Client, abortSignal?: AbortSignal): Promise<boolean> {
@@ -254,12 +254,10 @@ export class Mutex implements AsyncDisposable {
         const token = this._limit === undefined && storesTokens(client) ? this.#chosenIdentifier : undefined;
         const renews = this.#renews && (this._limit !== undefined || canRenew(client, this.#ttl, token));
         const label = this.#options.identifier ?? this.#options.identifierSuffix;
-        const options = {
-            ...(renews ? renewedOptions(this.#ttl) : expiringOptions(client, this.#ttl, token)),
-            label: token !== undefined && Buffer.byteLength(label ?? "") > MAX_LABEL_BYTES ? undefined : label,
-            slots: this._limit,
-            outage: outageOf(this._client),
-        };
+        const outage = outageOf(this._client);
+        const options = renews ? renewedOptions(this.#ttl, outage) : expiringOptions(client, this.#ttl, outage, token);
+        options.label = token !== undefined && Buffer.byteLength(label ?? "") > MAX_LABEL_BYTES ? undefined : label;
+        options.slots = this._limit;
         try {
             this.#addHolding(client, await this.acquireLeases(client, options, this.#timeout, abortSignal), renews);
             return true;

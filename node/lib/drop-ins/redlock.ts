@@ -156,6 +156,16 @@ function checkDuration(duration: number): void {
     }
 }
 
+/** Returns the fencing tokens by resource. */
+function fencesOf(leases: readonly Lease[]): Record<string, number> {
+    // V8 keeps an object that starts without a prototype as a hash table. For any other, each new name would make a hidden class.
+    const fences: Record<string, number> = Object.create(null);
+    for (const { name, fence } of leases) {
+        fences[name] = fence;
+    }
+    return Object.setPrototypeOf(fences, Object.prototype);
+}
+
 function partlyAppliedError(applied: number, all: number, cause?: unknown): ResourceLockedError {
     const message = `The operation was applied to: ${applied} of the ${all} requested resources.`;
     return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
@@ -221,11 +231,12 @@ export class Redlock5 extends EventEmitter {
         checkDuration(duration);
         const [client, value, timing] = [this.#client, chosenValue(this), this.#timing(settings)];
         const renews = LockKeeper.of(settings) !== undefined && canRenew(client, duration, value);
-        const options = renews ? renewedOptions(duration) : expiringOptions(client, duration, value);
-        const leases = await this.#acquire(resources, { ...options, outage: outageOf(this.#givenClient) }, timing);
+        const outage = outageOf(this.#givenClient);
+        const options = renews ? renewedOptions(duration, outage) : expiringOptions(client, duration, outage, value);
+        const leases = await this.#acquire(client, resources, options, timing);
         const expiration = expirationOf(Date.now(), remainingOf(leases), duration, timing);
         const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
-        lock.fences = Object.fromEntries(leases.map(({ name, fence }) => [name, fence]));
+        lock.fences = fencesOf(leases);
         lock.fence = leases[0]?.fence;
         // Look the keeper up again: a subclass may have stopped waiting for this call meanwhile, which ends its `using`.
         const keeper = LockKeeper.of(settings);
@@ -239,15 +250,9 @@ export class Redlock5 extends EventEmitter {
         return lock;
     }
 
-    async #acquire(resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
+    async #acquire(client: Client, resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
         try {
-            return await acquireAll(
-                this.#client,
-                namesOf(resources),
-                options,
-                timing,
-                closeSignalOf(this.#givenClient),
-            );
+            return await acquireAll(client, namesOf(resources), options, timing, closeSignalOf(this.#givenClient));
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;

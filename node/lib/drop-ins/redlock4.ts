@@ -166,12 +166,13 @@ class Redlock extends EventEmitter {
     async #lock(resource: Resource, ttl: number, { retryCount, retryDelay }: Options = {}): Promise<Lock> {
         // redlock treats a 0 in these options as missing.
         const timing = {
-            ...this,
+            driftFactor: this.driftFactor,
+            retryJitter: this.retryJitter,
             retryCount: retryCount || this.retryCount,
             retryDelay: retryDelay || this.retryDelay,
         };
         const client = this.#client;
-        const options = { ...expiringOptions(client, ttl, chosenValue(this)), outage: outageOf(this.#givenClient) };
+        const options = expiringOptions(client, ttl, outageOf(this.#givenClient), chosenValue(this));
         const leases = await acquireAll(
             client,
             namesOf(resource),

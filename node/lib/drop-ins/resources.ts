@@ -19,10 +19,13 @@ export const DEFAULTS = { driftFactor: 0.01, retryCount: 10, retryDelay: 200, re
 
 /** Returns the defaults, each replaced by the given setting if that is a number. @internal */
 export function withNumbers<T extends object>(defaults: T, given: object | null | undefined): T {
-    const numbers = Object.entries(given ?? {}).filter(
-        ([name, value]) => name in defaults && typeof value === "number",
-    );
-    return { ...defaults, ...Object.fromEntries(numbers) };
+    const settings = { ...defaults } as Record<string, unknown>;
+    for (const [name, value] of Object.entries(given ?? {})) {
+        if (name in defaults && typeof value === "number") {
+            settings[name] = value;
+        }
+    }
+    return settings as T;
 }
 
 /** @internal */
@@ -41,7 +44,9 @@ export function isFailure(error: unknown): error is FencelockError {
 
 /** Returns the lock names without duplicates, as redlock allows a resource to be listed twice. @internal */
 export function namesOf(resources: string | readonly string[]): string[] {
-    return [...new Set([resources].flat().map(nameOf))];
+    // `flat` is slow, and skips the holes of a sparse array.
+    const isSingle = Array.isArray(resources) && resources.length === 1 && 0 in resources;
+    return isSingle ? [nameOf(resources[0])] : [...new Set([resources].flat().map(nameOf))];
 }
 
 /** Converts a resource to a string, as ioredis does with any key, such as a number or an ID object. */
@@ -80,9 +85,10 @@ export async function acquireAll(
             ? UNLIMITED_WAIT_MS
             : Math.min(Math.max(retryCount * meanPauseOf(timing), 0), UNLIMITED_WAIT_MS);
     const locks = names.map((name) => client.dropInLock(name, options));
-    return locks.length > 1
-        ? client.lockAll(locks).acquire({ timeout, signal })
-        : Promise.all(locks.map((lock) => lock.acquire({ timeout, signal })));
+    if (locks.length > 1) {
+        return await client.lockAll(locks).acquire({ timeout, signal });
+    }
+    return locks[0] ? [await locks[0].acquire({ timeout, signal })] : [];
 }
 
 /**
