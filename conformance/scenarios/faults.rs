@@ -130,7 +130,9 @@ fn a_released_name_is_forgotten(stage: &Stage) {
     lease.release().unwrap();
     server.set_clock(120_001);
     let keys = || redis::cmd("KEYS").arg("*").query::<Vec<String>>(&mut server.connection());
-    eventually("only the watermark is left", || keys().unwrap() == ["watermark:fl:w"]);
+    eventually("only the watermark is left", || {
+        (keys().unwrap() == ["watermark:fl:w"]).then_some(())
+    });
     // Reading the record removes it for good, so that it can't return when the clock steps back.
     redis::cmd("GET").arg("{x}:fl:f").exec(&mut server.connection()).unwrap();
     server.set_clock(-HOUR);
