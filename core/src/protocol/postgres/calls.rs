@@ -159,6 +159,7 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Answer> {
         let sent = now();
+        let claims_offer = self.context.grants.get(&claim.token).is_some();
         loop {
             let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
             let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);
@@ -170,11 +171,32 @@ impl PostgresService {
                     if reply.is_tidying_due() {
                         self.tidy();
                     }
-                    return self.read(reply.text(), claim, sent, reply.push);
+                    let answer = self.read(reply.text(), claim, sent, reply.push)?;
+                    return match answer {
+                        Answer::Granted { .. } if claims_offer => {
+                            self.record_longer_ttl(claim, answer, deadline).await
+                        }
+                        answer => Ok(answer),
+                    };
                 }
                 Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
                 Err(failure) => return Err(failure.error),
             }
+        }
+    }
+
+    /// Renews a lease whose offer was claimed. `acquire()` moves the lease's end, but keeps the
+    /// offer's TTL. The server would take the later end for a step back of its clock, and cut it.
+    async fn record_longer_ttl(
+        self: &Arc<Self>,
+        claim: &Arc<Claim>,
+        granted: Answer,
+        deadline: Moment,
+    ) -> Result<Answer> {
+        match self.extend(std::slice::from_ref(claim), deadline).await.remove(0) {
+            Ok(Some(_)) => Ok(granted),
+            Ok(None) => Ok(Answer::Gone),
+            Err(error) => Err(error.maybe_done()),
         }
     }
 

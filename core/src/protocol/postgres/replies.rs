@@ -120,13 +120,16 @@ pub(super) fn read_inspect(name: &str, rows: &[Row]) -> Result<Inspection> {
         let value = |column: usize| row.get(column)?.as_deref();
         let [id, fence, ttl, remaining, slot, label, now] = [1, 2, 3, 4, 5, 6, 7].map(value);
         let fence = fence?.parse().ok()?;
+        // A done marker has no TTL.
+        let ttl = ttl?.parse().ok().filter(|&ttl| ttl > 0).map(Duration::from_millis);
+        let remaining = remaining?.parse().ok().map(Duration::from_millis);
         Some(Holder {
             id: id?.to_owned(),
             foreign: false,
             fence: Some(fence),
-            // A done marker has no TTL.
-            ttl: ttl?.parse().ok().filter(|&ttl| ttl > 0).map(Duration::from_millis),
-            remaining: remaining?.parse().ok().map(Duration::from_millis),
+            ttl,
+            // After a step back of the server's clock, the next call cuts the lease to its TTL.
+            remaining: remaining.map(|remaining| remaining.min(ttl.unwrap_or(Duration::MAX))),
             held: elapsed(fence, now?.parse().ok()?),
             label: unescaped(label?),
             slot: slot?.parse().ok()?,

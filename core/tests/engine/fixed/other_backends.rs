@@ -36,6 +36,9 @@ fn assert_fixed_expiry_is_a_lease(client: &Client, slots: Option<u32>) {
     let lease = finish(offer.resume());
     assert_eq!(minutes(lease.remaining()), 10);
     let token = lease.abandon();
+    // Another caller's attempt must not cut the lease back to the length of its offer.
+    assert!(client.try_acquire("a", &settings).unwrap().is_none());
+    assert_eq!(minutes_left(client, "a"), 10, "[broken promise] the lease was cut short");
     for (action, expected) in [(Check, 10), (set(20 * MINUTE), 20), (Add(600_000), 30)] {
         let valid = client.act("a", &token, action).unwrap().unwrap();
         assert_eq!((minutes(valid), minutes_left(client, "a")), (expected, expected), "{action:?}");
@@ -71,6 +74,15 @@ fn on_postgres() {
     lease.release().unwrap();
     let error = client.acquire_within("checked", &fixed(HOUR), Some(2 * SECOND)).err().unwrap();
     assert_eq!(error.detail(), Some(ErrorDetail::OpenTransaction), "{error}");
+}
+
+#[test]
+fn on_postgres_a_step_back_of_the_clock_promises_no_more_than_the_ttl() {
+    let server = TestPostgres::start_with(&[]);
+    let client = Kind::Native.connect(&server.url()).unwrap();
+    let token = take(&client, "a", &fixed(MINUTE));
+    server.session("postgres").run("UPDATE fencelock.lock SET until = until + 3600e6");
+    assert_eq!(minutes(client.act("a", &token, Check).unwrap().unwrap()), 1);
 }
 
 #[test]
