@@ -78,9 +78,9 @@ pub struct ConnectionState<T> {
     /// When the server was last known to be alive.
     alive_at: Moment,
     has_received: bool,
-    /// When the first answered request was sent. Set until [`ConnectionState::measure_round_trip`]
-    /// is called.
-    first_sent: Option<Moment>,
+    /// When the request was sent whose reply measures the round trip. Set until
+    /// [`ConnectionState::measure_round_trip`] is called.
+    measured_sent: Option<Moment>,
     /// Whether the server has refused a call only because of the watermark's key.
     refuses_watermark: bool,
     /// `None` unless the connection may send several requests as one call.
@@ -170,7 +170,7 @@ impl<T> ConnectionState<T> {
             has_served: false,
             alive_at: times.sent,
             has_received: false,
-            first_sent: None,
+            measured_sent: None,
             refuses_watermark: false,
             bundles: None,
         };
@@ -403,9 +403,10 @@ impl<T> ConnectionState<T> {
             self.end(unexpected_reply());
             return None;
         };
-        if !self.has_replied {
-            self.has_replied = true;
-            self.first_sent = Some(times.sent);
+        // A slow round trip is measured again, as it may have been a passing stall.
+        if !std::mem::replace(&mut self.has_replied, true) || self.silence_limit > SHORTEST_SILENCE
+        {
+            self.measured_sent = Some(times.sent);
         }
         self.check_usability(&kind, &reply);
         self.hello_error = match (&kind, &reply) {
@@ -726,17 +727,17 @@ impl<T> ConnectionState<T> {
         self.outstanding.iter().any(|request| request.kind.is_awaited())
     }
 
-    /// Whether the first reply has just arrived, so that
+    /// Whether a reply has just arrived for which
     /// [`measure_round_trip`](Self::measure_round_trip) is due.
     pub fn needs_round_trip(&self) -> bool {
-        self.first_sent.is_some()
+        self.measured_sent.is_some()
     }
 
-    /// Adjusts the silence limit to the round trip of the first reply. The time to connect may have
-    /// been that of a nearby proxy.
+    /// Adjusts the silence limit to the round trip of that reply. The time to connect may have been
+    /// that of a nearby proxy, or of an outage.
     pub fn measure_round_trip(&mut self, now: Moment) {
-        if let Some(sent) = self.first_sent.take() {
-            self.silence_limit = self.silence_limit.max(now.since(sent) * 3);
+        if let Some(sent) = self.measured_sent.take() {
+            self.silence_limit = SHORTEST_SILENCE.max(now.since(sent) * 3);
         }
     }
 

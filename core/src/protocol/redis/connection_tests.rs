@@ -150,6 +150,20 @@ fn only_silence_for_several_round_trips_makes_a_connection_unusable() {
 }
 
 #[test]
+fn a_connection_that_was_opened_during_an_outage_notices_silence_in_time() {
+    let mut state = ConnectionState::new(&[], Duration::from_secs(4), times(5));
+    let [first, second] = calls();
+    state.call(first, times(5), 1);
+    feed(&mut state, &marked("1"));
+    state.measure_round_trip(START + Duration::from_secs(3));
+    state.call(second, times(5), 2);
+    feed(&mut state, &marked("1"));
+    state.measure_round_trip(START + ROUND_TRIP);
+    state.call(calls().into_iter().next().unwrap(), times(5), 3);
+    assert_eq!(state.next_deadline(), START + SHORTEST_SILENCE);
+}
+
+#[test]
 fn the_first_reply_sets_the_round_trip_behind_a_proxy() {
     let mut state = new_connection();
     let [first, second] = calls();
