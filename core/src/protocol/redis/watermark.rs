@@ -52,8 +52,8 @@ impl WatermarkScope {
     }
 }
 
-/// Returns the commands that prove [`WatermarkScope::Server`] if each gets the reply 1. They change
-/// nothing. A proxy for several servers refuses the two keys, or routes some of the commands to a
+/// Returns the commands that prove [`WatermarkScope::Server`] if each finds a subscriber. They
+/// change nothing. A proxy for several servers refuses the two keys, or routes some of the commands to a
 /// server where nobody is subscribed to the client's channel.
 pub(super) fn proof_commands(prefix: &str, channel: &str) -> impl Iterator<Item = Command> {
     (0..PROOF_TAGS).map(move |tag| {

@@ -225,7 +225,7 @@ impl Servers {
         }
         let Some(opening) = self.opening(server) else { return };
         opening.proofs +=
-            usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1))));
+            usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1..))));
         opening.note(match sent {
             Sent::OneServer => Ok(true),
             Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
@@ -317,7 +317,7 @@ impl Servers {
         let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
-        if server.hello_hang_up == HelloHangUp::Probing {
+        if matches!(server.hello_hang_up, HelloHangUp::Probing(_)) {
             server.hello_hang_up = HelloHangUp::Unknown;
         }
         for other in [Some(opening.requests), opening.messages].into_iter().flatten() {

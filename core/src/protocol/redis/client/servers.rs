@@ -429,9 +429,8 @@ impl Servers {
         } else if self.all.get(&server).is_some_and(|of| of.is_known && of.is_standalone) {
             state.expect_standalone();
         }
-        if state.is_busy()
-            || self.all.get(&server).is_some_and(|of| of.hello_hang_up == HelloHangUp::Suspected)
-        {
+        let is_suspected = |of: &Server| matches!(of.hello_hang_up, HelloHangUp::Suspected(_));
+        if state.is_busy() || self.all.get(&server).is_some_and(is_suspected) {
             // Requests wait for this reply. After a failed login, they would run as another user or
             // in another database.
             state.command(&Command::new("PING"), times, logged_in);

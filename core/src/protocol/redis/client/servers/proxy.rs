@@ -2,22 +2,27 @@
 //! does at `HELLO`, `INFO` and `SUBSCRIBE`.
 //!
 //! A server that restarts hangs up, too. So the client first waits for the reply to a `PING`, and
-//! then sends `HELLO` on the same connection. Only if the server hangs up then does the client
-//! avoid those commands, and let its waiters poll.
+//! then sends `HELLO` on the same connection. Only if the server hangs up then, on several
+//! connections in a row, does the client avoid those commands, and let its waiters poll.
 
 use super::{Command, Connection, Moment, PushMode, Sent, Servers, Times};
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::base::url::RedisUrl;
 
+/// How many probes in a row must end in a hang-up. An unreliable network can break any one of them,
+/// and the verdict lasts as long as the client.
+const PROBES: u8 = 4;
+
 /// What is known about whether a server closes the connection on `HELLO` or `INFO`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum HelloHangUp {
     Unknown,
-    /// The server hung up during a login with `HELLO` or `INFO`. The next login omits them.
-    Suspected,
+    /// The server hung up during a login with `HELLO` or `INFO`. The next login omits them. The
+    /// number is that of the probes which have ended in a hang-up.
+    Suspected(u8),
     /// The server has replied to `PING`, and the deciding `HELLO` is in flight.
-    Probing,
+    Probing(u8),
     Confirmed,
     /// The server has answered `HELLO`.
     None,
@@ -92,12 +97,13 @@ impl Servers {
         let is_at_hello = state.is_logging_in() && state.refusal().is_none() && !server.was_open;
         let before = server.hello_hang_up;
         server.hello_hang_up = match before {
-            HelloHangUp::Unknown if is_at_hello => HelloHangUp::Suspected,
-            HelloHangUp::Probing => HelloHangUp::Confirmed,
-            HelloHangUp::Suspected => HelloHangUp::Unknown,
+            HelloHangUp::Unknown if is_at_hello => HelloHangUp::Suspected(0),
+            HelloHangUp::Probing(count) if count + 1 < PROBES => HelloHangUp::Suspected(count + 1),
+            HelloHangUp::Probing(_) => HelloHangUp::Confirmed,
+            HelloHangUp::Suspected(_) => HelloHangUp::Unknown,
             other => other,
         };
-        if before == HelloHangUp::Probing {
+        if server.hello_hang_up == HelloHangUp::Confirmed && before != HelloHangUp::Confirmed {
             log!(
                 warn,
                 "{} hangs up at HELLO, as twemproxy does, so the first waiter of each queue polls",
@@ -116,12 +122,9 @@ impl Servers {
         else {
             return false;
         };
-        let Some(server) =
-            self.all.get_mut(server).filter(|of| of.hello_hang_up == HelloHangUp::Suspected)
-        else {
-            return false;
-        };
-        server.hello_hang_up = HelloHangUp::Probing;
+        let Some(server) = self.all.get_mut(server) else { return false };
+        let HelloHangUp::Suspected(count) = server.hello_hang_up else { return false };
+        server.hello_hang_up = HelloHangUp::Probing(count);
         state.command(
             &Command::new("HELLO"),
             Times { sent: now, deadline: *deadline },
