@@ -276,10 +276,7 @@ impl<C> WaitTable<C> {
         is_leased: impl FnOnce(&Token) -> bool,
     ) -> Option<WaitEffect<C>> {
         let Some(&id) = self.tokens.get(&token) else {
-            // No caller waits for this grant. Cancel it, so that the next waiter gets the lock.
-            let orphan_claim = || Arc::new(orphan_claim(name, token));
-            return (!is_leased(&token))
-                .then(|| WaitEffect::Withdraw { claim: orphan_claim(), maybe_in_flight: false });
+            return self.withdraw_if_orphaned(name, token, is_leased);
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
         let valid_until = waiter.granted_until(now);
@@ -293,6 +290,22 @@ impl<C> WaitTable<C> {
         // The message may have overtaken a request that the wait loop has retried.
         let maybe_in_flight = waiter.may_be_in_flight();
         Some(WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight })
+    }
+
+    /// Cancels a claim that is granted or first in its queue, if no caller waits for it, so that the
+    /// next waiter gets the lock. A replaced claim is cancelled later.
+    pub(crate) fn withdraw_if_orphaned(
+        &self,
+        name: &str,
+        token: Token,
+        is_leased: impl FnOnce(&Token) -> bool,
+    ) -> Option<WaitEffect<C>> {
+        let mut replaced = self.loops.get(name).into_iter().flat_map(|of| &of.replaced);
+        let is_known = self.tokens.contains_key(&token)
+            || replaced.any(|old| old.claim.token == token)
+            || is_leased(&token);
+        let claim = || Arc::new(orphan_claim(name, token));
+        (!is_known).then(|| WaitEffect::Withdraw { claim: claim(), maybe_in_flight: false })
     }
 
     /// Gives new tokens to the waiters that relied on a lost listener. The engine's connection

@@ -205,6 +205,8 @@ fn a_wait_whose_listener_breaks_moves_to_the_engine_with_a_new_token() {
         panic!("it joins at once")
     };
     assert!(effects.is_empty(), "a cancel before the join could hand the lock to the next waiter");
+    let early = table.handle_grant("a", claim.token, Granted::alone(4), START, |_| false);
+    assert!(early.is_none(), "so could the cancel of a grant for the old token: {early:?}");
     let WaitTask::Join { claim: renamed, .. } = join.clone() else { panic!("{join:?}") };
     table.handle_responses(
         join.split_response(Ok(vec![queued(START, START + TTL)])),

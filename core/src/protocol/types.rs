@@ -251,6 +251,14 @@ pub enum Signal {
         /// The fence and the slot.
         grant: Granted,
     },
+    /// A claim of this client is first in the queue of a free lock, which it gets only by polling.
+    /// If its cancel was lost, the client's other waiters keep it alive, and it blocks them all.
+    FirstInQueue {
+        /// The lock's name.
+        name: String,
+        /// The claim's token.
+        token: Token,
+    },
     /// Signals may have been missed: poll the claims on these locks.
     Poll(Scope),
     /// The connection to the server was lost or replaced. Signals may have been missed, and the

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
 
@@ -130,6 +131,28 @@ fn without_messages_the_head_of_the_queue_polls() {
         assert_eq!(wait_and_get_mode(&stage, &proxy.url()), "-", "{unknown:?}");
         assert!(proxy.refused.load(Ordering::SeqCst) > 0);
     }
+}
+
+#[test]
+fn a_polling_client_withdraws_a_waiter_whose_cancel_was_lost() {
+    const FORGOTTEN: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
+    let stage = Stage::new();
+    let proxy = Proxy::start(stage.server.port(), &["SUBSCRIBE"]);
+    let lock = Client::connect(&proxy.url()).unwrap().lock("a");
+    let lease = lock.acquire().unwrap();
+    let waiting = std::thread::spawn(move || lock.acquire_timeout(Duration::from_secs(20)));
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
+    let entries: Vec<String> = stage.query("HVALS {a}:fl:w");
+    let entry = entries.iter().find(|entry| entry.split(' ').nth(2) == Some("-")).unwrap();
+    redis::pipe()
+        .atomic()
+        .hset("{a}:fl:w", FORGOTTEN, entry)
+        .zadd("{a}:fl:q", FORGOTTEN, 1)
+        .exec(&mut stage.server.connection())
+        .unwrap();
+    lease.release().unwrap();
+    waiting.join().unwrap().unwrap().release().unwrap();
+    assert_eq!(stage.waiters("a"), 0);
 }
 
 #[test]

@@ -100,6 +100,13 @@ impl Machine {
         self.apply_wait_effects(effect);
     }
 
+    /// Handles the report that a claim of this client is first in the queue of a free lock.
+    pub(super) fn handle_first_in_queue(&mut self, name: &str, token: Token) {
+        let is_kept = self.leases.has_token(&token);
+        let effect = self.waits.table.withdraw_if_orphaned(name, token, |_| is_kept);
+        self.apply_wait_effects(effect);
+    }
+
     /// Makes the waiters of the matching locks poll now, because messages may have been missed.
     pub(super) fn poll_now(&mut self, is_affected: impl Fn(&str) -> bool) {
         let effects = self.waits.table.poll_now(self.now, is_affected);

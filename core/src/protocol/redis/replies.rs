@@ -8,6 +8,7 @@ use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
 use crate::protocol::{
     Answer, Claim, Granted, Mode, Obstacle, Released, mode_conflict, queue_full, unparsable_reply,
@@ -234,6 +235,13 @@ pub fn read_poll(
             .collect::<Option<Vec<Answer>>>()
     };
     read().ok_or_else(|| unparsable_reply("poll"))
+}
+
+/// Reads from a poll's reply which other claim of the client is first in the queue of a free lock.
+pub(super) fn read_first_in_queue(reply: &Reply) -> Option<Token> {
+    let states = reply.list()?.get(2..)?.iter().filter_map(Reply::list);
+    let mut queued = states.filter(|state| state.first().and_then(Reply::text) == Some("queued"));
+    Token::parse(queued.next()?.get(2)?.text()?.as_bytes())
 }
 
 /// Reads the reply to a release.

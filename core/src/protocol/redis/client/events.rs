@@ -127,7 +127,7 @@ impl Protocol for RedisProtocol {
 }
 
 impl RedisProtocol {
-    fn signal(&mut self, signal: Signal) {
+    pub(super) fn signal(&mut self, signal: Signal) {
         self.events.push_back(Event::Signal(signal));
     }
 

@@ -40,13 +40,15 @@ use super::command::Command;
 use super::connection::{self, Times};
 use super::protocol::PushMode;
 use super::renewal::{MAX_BATCH, batches, is_unreliable};
-use super::replies::{Exchange, read_extend, read_release, split_renewals};
+use super::replies::{Exchange, read_extend, read_first_in_queue, read_release, split_renewals};
 use super::resp::Reply;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::numbered::Numbered;
 use crate::protocol::release::Tries;
-use crate::protocol::{Claim, ConnectionId, Event, Replicated, Request, RequestId, Response};
+use crate::protocol::{
+    Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, Signal,
+};
 
 /// Only the native client has listings. The constant keeps their code out of the WebAssembly
 /// module.
@@ -472,7 +474,14 @@ impl RedisProtocol {
                 Ok(Response::Extended(reliable))
             }
             Operation::Request(request) => match reply {
-                Ok(reply) => read_response(request, exchange, &reply),
+                Ok(reply) => {
+                    if let (Request::Poll { .. }, Some(name)) = (request, request.lock())
+                        && let Some(token) = read_first_in_queue(&reply)
+                    {
+                        self.signal(Signal::FirstInQueue { name: name.to_owned(), token });
+                    }
+                    read_response(request, exchange, &reply)
+                }
                 Err(error) => request.failed(error),
             },
             _ => reply.map(|_| Response::Done),

@@ -1,4 +1,4 @@
--- poll | KEYS L f q w h i [m] | ARGV client window then (token ttl)×1..200 [retention] | remaining, foreign, then per token {held fence slot} · {queued rank} · {gone}
+-- poll | KEYS L f q w h i [m] | ARGV client window then (token ttl)×1..200 [retention] | remaining, foreign, then per token {held fence slot} · {queued rank [first]} · {gone}
 local call = redis.call
 local WATERMARK, RETENTION = KEYS[7], #ARGV % 2 == 1 and table.remove(ARGV)
 
@@ -19,9 +19,12 @@ for i = 3, #ARGV, 2 do mine[ARGV[i]] = true end
 call('PEXPIRE', Q, QUEUE_LIFE)
 call('PEXPIRE', W, QUEUE_LIFE)
 if read_client_entry(client) then record_heartbeat(client, window, 0) end
-first_live_waiter(8, mine, {})
+local head = first_live_waiter(8, mine, {})
 local refusal = admit_waiters(mine)
 if refusal then return refusal end
+
+-- A waiter without messages is never handed the lock. If its client has forgotten it, nobody gets a free lock.
+local first = head and head.client == client and not PUSH[head.mode] and not mine[head.token] and call('EXISTS', L) == 0
 
 local states = {}
 for i = 3, #ARGV, 2 do
@@ -32,7 +35,7 @@ for i = 3, #ARGV, 2 do
     state = {'held', fence, slot}
   elseif string.match(call('HGET', W, token) or '', '^%S+') == client then
     local rank = call('ZRANK', Q, token)
-    if rank then state = {'queued', rank} end
+    if rank then state = {'queued', rank, first and head.token or nil} end
   end
   if not state then
     -- The queue or the metadata may have been lost without the other. Or the waiter joined on another cluster node,
