@@ -20,7 +20,7 @@ local answers = {}
 for i = 1, count do
   KEYS[1], KEYS[2] = keys[i], keys[2 * count + i]
   local ran, answer = false, false
-  if nobody_waits then ran, answer = pcall(quick_grant, tokens[i], ttl, label or '', time, 'NX') end
+  if nobody_waits then ran, answer = pcall(quick_grant, tokens[i], tokens[i], ttl, label or '', time, 'NX') end
   if not (ran and answer) then
     local queue = keys[count + i]
     KEYS[3], KEYS[4], ARGV[1] = queue, string.sub(queue, 1, -2) .. 'w', tokens[i]

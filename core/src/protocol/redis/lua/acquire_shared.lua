@@ -11,7 +11,7 @@ local time = call('TIME')
 --@quick
 
 -- Fast path for a free lock without waiters. It returns before the shared functions are defined.
-local quick = quick_grant(token, ttl, label, time, 'NX')
+local quick = quick_grant(token, token, ttl, label, time, 'NX')
 if quick then
   if call('EXISTS', KEYS[3]) == 0 then return quick end
   call('DEL', KEYS[1])

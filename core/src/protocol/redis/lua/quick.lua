@@ -4,8 +4,8 @@
 local is_watermark_raised = not WATERMARK
 
 -- With 'NX' as the last argument, grants only a free lock. Returns the fence. In any unusual case it returns nil, and
--- the token does not hold the lock.
-local function quick_grant(token, ttl, label, time, ...)
+-- the token does not hold the lock. `owner` is what the record has in place of the token.
+local function quick_grant(token, owner, ttl, label, time, ...)
   -- Dragonfly's TIME returns numbers, and other servers return strings.
   local fence = time[1] .. string.sub('00000' .. time[2], -6)
   -- Write each key before checking its old value, as each read would be another command.
@@ -19,7 +19,7 @@ local function quick_grant(token, ttl, label, time, ...)
   end
   if is_watermark_raised then
     key = KEYS[2]
-    last = redis.pcall('SET', key, fence .. ' ' .. ttl .. ' ' .. token .. ' ' .. label, 'PX', ttl + retention, 'GET')
+    last = redis.pcall('SET', key, fence .. ' ' .. ttl .. ' ' .. owner .. ' ' .. label, 'PX', ttl + retention, 'GET')
     if not last or type(last) == 'string' and string.byte(last, 17) == 32 and last < fence then return fence end
   end
   if type(last) == 'string' then

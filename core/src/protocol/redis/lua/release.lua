@@ -25,7 +25,7 @@ local function quick_hand_over()
   local time, channel = call('TIME'), 'fl:c:' .. client
   local left = deadline - time[1] * 1000 - time[2] / 1000
   if left < 0 or left > 60000 or call('PUBSUB', shard and 'SHARDNUMSUB' or 'NUMSUB', channel)[2] == 0 then return nil end
-  local fence = quick_grant(head, ttl, label, time)
+  local fence = quick_grant(head, head, ttl, label, time)
   if not fence then return nil end
   call('ZREM', KEYS[3], head)
   if count == '1' then
