@@ -200,7 +200,10 @@ impl Caller {
             }
             (_, result) => {
                 if step == Step::MarkDone && matches!(result, Event::Done { .. }) {
-                    cx.history.job_finished(lock, call.began);
+                    // After a loss, the next holder may have looked for the note before it was there.
+                    let is_lost = self.leases.iter().any(|lease| lease.is_lost);
+                    let from = if is_lost { cx.io.now } else { Duration::ZERO };
+                    cx.history.job_finished(lock, call.began, from);
                 }
                 self.step = Step::Release;
                 self.finish(process, cx);
@@ -229,8 +232,11 @@ impl Caller {
             ErrorKind::AcquireTimeout | ErrorKind::Lost | ErrorKind::NotHeld => true,
             ErrorKind::Unavailable => is_disturbed || is_hasty,
             ErrorKind::Backend => is_disturbed,
-            // The last error before a timeout may be an expired login.
-            ErrorKind::Denied => is_disturbed && error.is_retryable(),
+            // The last error before a timeout may be an expired login. The client retries a release
+            // by itself, so that error is never retryable.
+            ErrorKind::Denied => {
+                is_disturbed && (error.is_retryable() || self.step == Step::Release)
+            }
             // After a step back of the server's clock, a new expiry can be shorter than the old
             // one. Only Redis shortens a lease.
             ErrorKind::Unsupported if self.step == Step::Extend => {
@@ -390,6 +396,10 @@ impl Caller {
             LossReason::Closed => true,
             LossReason::MaxHold => task.settings.max_hold.is_some(),
             LossReason::Expired if !task.is_renewed() => true,
+            // A lease counts from its request, so a slow response can leave no time to renew it.
+            LossReason::Expired if now < holding.returned + task.ttl / 4 => {
+                faults.0.iter().any(|one| one.overlaps(holding.began, now))
+            }
             _ => {
                 let outage = faults.outage(subject, now.saturating_sub(task.ttl), now);
                 let needs_connection = cx.profile.waits_for_replicas;

@@ -26,6 +26,9 @@ pub struct Disturbance {
     pub outage: Duration,
     /// Whether new connections fail. That costs no lease, unless another fault breaks an old one.
     pub blocks_connections: bool,
+    /// Whether a connection goes silent, and noticing that takes most of a lease's spare time. That
+    /// costs no lease, unless a second fault delays the next connection.
+    pub is_noticed_late: bool,
     /// Whether a waiter that is already in the queue may be passed over.
     pub reorders: bool,
     /// Whether the servers may forget grants and finished jobs.
@@ -40,6 +43,11 @@ impl Disturbance {
     /// A fault from `now` on, during which requests get no useful response.
     pub fn outage(now: Duration, length: Duration) -> Self {
         Self { from: now, until: now + length, outage: length, reorders: true, ..Self::default() }
+    }
+
+    /// Whether the fault or its aftermath lasted at some time between two moments.
+    pub(crate) fn overlaps(&self, from: Duration, until: Duration) -> bool {
+        self.from <= until && self.until.saturating_add(AFTERMATH) >= from
     }
 }
 
@@ -65,8 +73,7 @@ impl Disturbances {
         until: Duration,
     ) -> impl Iterator<Item = &'a Disturbance> + Clone {
         self.0.iter().filter(move |one| {
-            one.from <= until
-                && one.until.saturating_add(AFTERMATH) >= from
+            one.overlaps(from, until)
                 && one.client.is_none_or(|client| client == subject.client)
                 && one.lock.as_ref().is_none_or(|lock| lock == subject.lock)
                 && one.shard.zip(subject.shard).is_none_or(|(one, other)| one == other)
@@ -81,7 +88,9 @@ impl Disturbances {
         let mut all = self.affecting(subject, from, until);
         let total =
             all.clone().map(|one| one.outage).fold(Duration::ZERO, Duration::saturating_add);
-        if !total.is_zero() && all.any(|one| one.blocks_connections) {
+        let delays = all.clone().filter(|one| one.is_noticed_late || one.blocks_connections);
+        let is_second_delay = delays.clone().any(|one| one.is_noticed_late) && delays.count() > 1;
+        if is_second_delay || !total.is_zero() && all.any(|one| one.blocks_connections) {
             Duration::MAX
         } else {
             total

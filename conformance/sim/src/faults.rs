@@ -67,7 +67,9 @@ impl World<'_> {
             "half-open" => {
                 self.make_half_open(&mut rng, client);
                 // The outage of an idle connection begins only at its next use.
-                Disturbance { outage: SILENCE_TIME, until: now + KEEPALIVE_TIME, ..of_client }
+                let (until, is_noticed_late) =
+                    (now + KEEPALIVE_TIME, self.profile.notices_silence_late);
+                Disturbance { outage: SILENCE_TIME, until, is_noticed_late, ..of_client }
             }
             "partition" => {
                 let node = Some(node).filter(|_| rng.one_in(2));

@@ -101,8 +101,9 @@ pub(crate) struct History {
     pub(crate) waiters: BTreeMap<CallerId, Waiting>,
     /// The locks that each client has let linger. Its callers may wait for them inside the client.
     pub(crate) lingering: BTreeSet<(usize, Rc<str>)>,
-    /// When each finished job was requested, by the name of its lock.
-    finished_jobs: BTreeMap<Rc<str>, Duration>,
+    /// For each finished job, by the name of its lock: when it was requested, and from when on an
+    /// acquire must find it finished.
+    finished_jobs: BTreeMap<Rc<str>, (Duration, Duration)>,
     /// The number of leases that acquires have returned.
     pub(crate) leases: u64,
 }
@@ -138,13 +139,16 @@ impl History {
         self.waiters.retain(|caller, _| caller.client != client);
     }
 
-    pub(crate) fn job_finished(&mut self, lock: Rc<str>, requested: Duration) {
-        self.finished_jobs.insert(lock, requested);
+    pub(crate) fn job_finished(&mut self, lock: Rc<str>, requested: Duration, from: Duration) {
+        self.finished_jobs.insert(lock, (requested, from));
     }
 
     /// Checks that the job which a caller is about to run has not finished before.
     pub(crate) fn job_started(&self, io: &mut Io, holding: &Holding) {
-        let Some(&finished) = self.finished_jobs.get(&holding.lock) else { return };
+        let Some(&(finished, from)) = self.finished_jobs.get(&holding.lock) else { return };
+        if holding.began < from {
+            return;
+        }
         let from = finished.min(holding.began);
         // The note of a finished job may be on another shard than the job's lock.
         let subject = Subject { shard: None, ..holding.subject() };

@@ -37,6 +37,17 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 11969, "a connection for replicas kept its expired login after a reconnect"),
     ("sentinel", 33114, "a connection that waited for replicas outlasted its client"),
     ("zookeeper", 83_812_898, "a waiter lost its place when its follower was cut off"),
+    ("pooler", 200_944_700, "a fixed expiry was cut to the length of its offer"),
+    (
+        "postgres",
+        840_761_329,
+        "a call by token promised more than the TTL after a step of the clock",
+    ),
+    ("redis", 732_674_520, "a connection that was opened in an outage was slow to notice silence"),
+    ("redis", 888_006_832, "a grant for a waiter's former token cost it its place"),
+    ("proxy", 994_966_384, "a polling waiter whose cancel was overtaken blocked its lock for good"),
+    ("cluster", 24_850_647, "two broken connections made a server pass for twemproxy"),
+    ("redis", 80_689_711, "a second subscribed connection left a client without the watermark"),
 ];
 
 /// The first of the random seeds. Each commit tries new ones, and always has the same result.

@@ -124,6 +124,7 @@ impl Deployment for Postgres {
             recovery: ms(38_000),
             waits_for_replicas: false,
             fences_on_joining: false,
+            notices_silence_late: false,
         }
     }
 

@@ -286,6 +286,7 @@ impl Deployment for Redis {
             recovery: ms(8_000),
             waits_for_replicas: self.settings.has_min_replicas,
             fences_on_joining: false,
+            notices_silence_late: false,
         }
     }
 

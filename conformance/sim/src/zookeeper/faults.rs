@@ -58,8 +58,8 @@ impl Ensemble {
                 let lag = length / rng.pick(&[2, 10, 50]);
                 io.note(|| format!("servers: node {node} lags by {lag:.0?}"));
                 self.servers[node].lag = (lag, now + length.saturating_sub(lag));
-                // A handshake and a renewal each wait for the leader's answer.
-                Disturbance { outage: lag * 2, ..disturbance }
+                // A lost renewal, the handshake, the clean-up and the next renewal each wait that long.
+                Disturbance { outage: lag * 4, ..disturbance }
             }
             "lose" => {
                 for victim in [node, (node + 1 + rng.index(SIZE - 1)) % SIZE] {
@@ -70,11 +70,17 @@ impl Ensemble {
             // Noticing a silent follower costs no lease, but leaves no time for a second fault.
             "stall" | "cut" if target == "follower" => {
                 self.break_server(io, node, kind, length);
-                Disturbance { outage: Duration::ZERO, blocks_connections: true, ..disturbance }
+                let (blocks_connections, is_noticed_late) = (true, true);
+                Disturbance {
+                    outage: Duration::ZERO,
+                    blocks_connections,
+                    is_noticed_late,
+                    ..disturbance
+                }
             }
             _ => {
                 self.break_server(io, node, kind, length);
-                disturbance
+                Disturbance { is_noticed_late: kind != "crash", ..disturbance }
             }
         };
         io.disturb(disturbance);

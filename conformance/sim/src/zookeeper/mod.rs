@@ -183,6 +183,7 @@ impl Deployment for Ensemble {
             recovery: ms(8_000),
             waits_for_replicas: false,
             fences_on_joining: true,
+            notices_silence_late: true,
         }
     }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::lane::RedisLane;
-use super::{Operation, RedisProtocol};
+use super::{Operation, Phase, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::numbered::Numbered;
 use crate::base::token::Token;
@@ -281,7 +281,11 @@ impl RedisProtocol {
         }
         let has_subscribed =
             matches!(open.subscription, Subscription::Requested | Subscription::Confirmed);
-        if open.should_retire && has_subscribed && !open.lane.has_ended() {
+        if open.should_retire
+            && has_subscribed
+            && !open.lane.has_ended()
+            && self.phase == Phase::Open
+        {
             self.lanes.retired.insert(connection, now + UnusableReason::RETIRED);
         } else {
             self.events.push_back(Event::Close(connection));
