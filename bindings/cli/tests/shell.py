@@ -86,6 +86,8 @@ class Terminal:
     def __init__(self) -> None:
         self.pid, self.terminal = pty.fork()
         if self.pid == 0:
+            # A job in the background inherits SIGINT as ignored.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
             os.environ["PS1"] = "$ "
             os.execvp("bash", ["bash", "--norc", "--noprofile", "-i"])
         termios.tcsetwinsize(self.terminal, (24, 80))

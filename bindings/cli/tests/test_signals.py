@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -84,10 +85,17 @@ def test_a_command_may_ask_at_the_terminal_while_it_reads_a_pipe(
         terminal.wait_for(f"got:secret{number}")
 
 
+def print_and_sleep(text: str) -> str:
+    """Returns a command that Ctrl-C ends at any time after it has printed the text. A shell would
+    miss a signal that arrives while it starts `sleep`."""
+    program = f'import signal as s; s.signal(2, s.SIG_DFL); print("{text}", flush=True); s.pause()'
+    return f"{sys.executable} -c '{program}'"
+
+
 def test_the_rest_of_a_pipeline_may_ask_at_the_terminal(workdir: Path, terminal: Terminal) -> None:
     # The pager reads the terminal while the command still runs, as `less` does.
     pager = """sh -c 'read line; printf "mo""re? " >/dev/tty; read p </dev/tty; echo "$line:$p"'"""
-    terminal.type(f"{PROGRAM} run x -- sh -c 'echo page; sleep 60' | {pager}\n")
+    terminal.type(f"{PROGRAM} run x -- {print_and_sleep('page')} | {pager}\n")
     terminal.wait_for("more? ")
     terminal.type("yes\n")
     terminal.wait_for("page:yes")
@@ -104,7 +112,7 @@ def test_ctrl_c_ends_the_script_that_the_command_is_part_of(
         start("run", "x", "--label", "host-7", "--", "sleep", "60")
         eventually(lambda: holds("x"), "it has the lock")
     (workdir / "deploy").write_text(
-        f"{PROGRAM} run x -- sh -c 'echo begun; exec sleep 60'\necho next step\n"
+        f"{PROGRAM} run x -- {print_and_sleep('begun')}\necho next step\n"
     )
     terminal.type("bash deploy\n")
     terminal.wait_for("host-7 has held the lock" if waits else "begun")
