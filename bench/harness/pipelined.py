@@ -36,7 +36,7 @@ def pipelined(port: int, core: int, calls: int) -> dict[str, float]:
     for connections, pipeline in SHAPES:
         command = ["redis-benchmark", "-p", str(port), "-q", "-r", "100000", "-n", str(calls)]
         command += ["-c", str(connections), "-P", str(pipeline)]
-        command += ["EVALSHA", sha, "4", *keys, *arguments]
+        command += ["EVALSHA", sha, "5", *keys, scripts.WATERMARK, *arguments]
         done = subprocess.run(
             command,
             capture_output=True,

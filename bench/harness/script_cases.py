@@ -12,7 +12,7 @@ from harness.connection import Connection, Word
 TTL_MS = 600_000
 WINDOW_MS = "30000"
 NAMES = ("acquire", "release", "poll", "extend", "cancel", "inspect")
-# An empty script. With acquire's seven arguments, it shows the fixed cost of a script call.
+# An empty script. With acquire's eight arguments, it shows the fixed cost of a script call.
 EMPTY_SCRIPT = b"return 1"
 
 Call = tuple[str, str, tuple[str, ...]]
@@ -73,6 +73,8 @@ class Scripts:
         keys = [name, *(f"{{{name}}}:fl:{side}" for side in "fqw")]
         if script == "extend":
             del keys[2:]
+        elif script in ("acquire", "release", "nothing"):
+            keys.append(scripts.WATERMARK)
         return ["EVALSHA", self._hashes[script], str(len(keys)), *keys, *arguments]
 
 
@@ -133,7 +135,7 @@ JOIN, JOIN_LONG_QUEUE, POLL, POLL_LONG_QUEUE, POLL_MANY = (
     "acquire, first in the queue", "acquire, behind 99 or more", "poll, the only waiter",
     "poll, in a queue of 200", "poll for 100 waiters",
 )  # fmt: skip
-CANCEL, INSPECT, FIXED = "cancel, from the queue", "inspect", "any script with 7 strings"
+CANCEL, INSPECT, FIXED = "cancel, from the queue", "inspect", "any script with 8 strings"
 
 CASES = [
     Case(

@@ -5,10 +5,11 @@ from __future__ import annotations
 from harness.contenders import ROOT
 
 LUA = ROOT / "core/src/protocol/redis/lua"
+WATERMARK = "watermark:fl:w"
 
 
 def source(name: str) -> bytes:
     text = (LUA / f"{name}.lua").read_text()
-    for part in ("quick", "common"):
+    for part in ("retention", "quick", "common"):
         text = text.replace(f"--@{part}", (LUA / f"{part}.lua").read_text(), 1)
     return text.encode()

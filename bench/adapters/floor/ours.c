@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+static const char WATERMARK[] = "watermark:fl:w";
 static char acquire_sha[SHA_ROOM], release_sha[SHA_ROOM], token[TOKEN_ROOM];
 
 // Reads one of fencelock's Lua files.
@@ -20,7 +21,7 @@ static char *file(const char *name) {
 
 // Assembles a script as fencelock does (core/src/protocol/redis/scripts.rs), and loads it.
 static void load_ours(const char *name, char sha[SHA_ROOM]) {
-  static const char *const parts[] = {"quick", "common"};
+  static const char *const parts[] = {"retention", "quick", "common"};
   char mark[32], *text = file(name);
   for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
     snprintf(mark, sizeof mark, "--@%s", parts[i]);
@@ -53,14 +54,14 @@ void name_keys(struct our_lock *lock, const char *name) {
 }
 
 struct words our_acquire(const struct our_lock *lock, const char *owner) {
-  return (struct words){9,
-                        {"EVALSHA", acquire_sha, "4", lock->name, lock->fence, lock->queue,
-                         lock->waiters, owner, "10000"}};
+  return (struct words){10,
+                        {"EVALSHA", acquire_sha, "5", lock->name, lock->fence, lock->queue,
+                         lock->waiters, WATERMARK, owner, "10000"}};
 }
 
 struct words our_release(const struct our_lock *lock, const char *owner) {
   return (struct words){
-      8, {"EVALSHA", release_sha, "4", lock->name, lock->fence, lock->queue, lock->waiters, owner}};
+      9, {"EVALSHA", release_sha, "5", lock->name, lock->fence, lock->queue, lock->waiters, WATERMARK, owner}};
 }
 
 int our_grant(const redisReply *reply) {
