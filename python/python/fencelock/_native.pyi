@@ -12,6 +12,7 @@ __all__ = [
     "Leaving",
     "Lock",
     "Operation",
+    "Settings",
     "Port",
     "__version__",
     "begin_next_event",
