@@ -80,6 +80,17 @@ pub(super) fn with_deadline<T>(deadline: Moment, work: impl FnOnce() -> T) -> T 
     result
 }
 
+/// Runs a pragma that writes the file's header. If another process does the same right now, `SQLite`
+/// does not call the busy handler.
+fn retry_while_busy<T>(deadline: Moment, run: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
+    loop {
+        match run() {
+            Err(Fault::Busy) if Moment::now() < deadline => pause(1_000_000),
+            result => return result,
+        }
+    }
+}
+
 impl StoreConnection {
     /// Opens the store in an existing file.
     pub(super) fn open_file(
@@ -173,26 +184,16 @@ impl StoreConnection {
             Kind::Older(_) => return Err(Fault::OlderFormat),
             // Rows are short, so small pages reduce what `SQLite` writes for each lock operation.
             // `auto_vacuum` shrinks the file when rows are deleted, and can't be set later.
-            Kind::Empty => {
-                connection.execute_batch("PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL")?;
-            }
+            Kind::Empty => retry_while_busy(deadline, || {
+                Ok(connection.execute_batch("PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL")?)
+            })?,
         }
         // Otherwise the last process to close the store would run a checkpoint, which waits for the disk.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
-        loop {
-            let set = connection
-                .query_row("PRAGMA journal_mode = WAL", [], |row| row.get::<_, String>(0))
-                .map_err(Fault::from);
-            match set {
-                Ok(mode) if mode == "wal" => break,
-                // Another process is setting the mode right now, and `SQLite` does not call the busy
-                // handler here.
-                Err(Fault::Busy) if Moment::now() < deadline => {
-                    pause(1_000_000);
-                }
-                Ok(_) => return Err(Fault::Busy),
-                Err(fault) => return Err(fault),
-            }
+        let set_mode = || connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0));
+        let mode: String = retry_while_busy(deadline, || Ok(set_mode()?))?;
+        if mode != "wal" {
+            return Err(Fault::Busy);
         }
         connection.execute_batch(&format!(
             "PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0;

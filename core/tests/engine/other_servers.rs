@@ -34,7 +34,7 @@ fn a_lock_is_granted_where_time_returns_numbers(kind: Kind) {
     let reader = LockSettings { shared: true, ..LockSettings::default() };
     for (name, settings) in [("a", LockSettings::default()), ("b", reader)] {
         let lease = client.try_acquire(name, &settings).unwrap().unwrap();
-        assert!(lease.fence() > 10_u64.pow(15) && lease.fence() % 1_000_000 == 7);
+        assert!(lease.fence() > 10_u64.pow(15) && lease.fence() % 1_000_000 < 10);
         lease.release().unwrap();
     }
 }

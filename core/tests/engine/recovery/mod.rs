@@ -157,8 +157,8 @@ fn fail_after_running(
 fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
     let stage = Stage::new();
     for message in proxy_errors() {
-        // An acquire has four keys, and a cancel six.
-        let url = fail_after_running(&stage, message, |words| words[2] == b"4");
+        // An acquire has five keys, and a cancel seven.
+        let url = fail_after_running(&stage, message, |words| words[2] == b"5");
         let client = kind.connect(&url).unwrap();
         let error = client.try_acquire("a", TTL).err().unwrap();
         assert!(error.is_ambiguous(), "{message}: {error}");
