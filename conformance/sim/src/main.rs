@@ -14,6 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on all cores
 sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
+--keep-going  does not shrink a failure, and continues the search
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
@@ -108,6 +109,11 @@ fn repeat(plan: Plan, options: &Options) -> bool {
         outcome.timeline.iter().filter(|_| options.timeline).for_each(|line| println!("{line}"));
         return true;
     };
+    if options.keep_going {
+        outcome.timeline.iter().filter(|_| options.timeline).for_each(|line| println!("{line}"));
+        println!("{violation}");
+        return false;
+    }
     println!("{violation}\n\nAfter shrinking:");
     let failure = shrink(plan, violation);
     if options.timeline {

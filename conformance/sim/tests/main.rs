@@ -119,6 +119,15 @@ fn fences_grow_when_the_clock_steps_back_after_the_records_have_expired() {
 }
 
 #[test]
+fn a_loading_server_behind_a_proxy_gets_no_flood_of_connections() {
+    for plan in plans("proxy", &[Feature::Election], &[("restart-empty", 10)]).take(12) {
+        let connections = run_with_timeline(&plan).timeline;
+        let count = connections.iter().filter(|line| line.ends_with("connects")).count();
+        assert!(count < 4_000, "{count} connections in {plan}");
+    }
+}
+
+#[test]
 fn one_seed_gives_one_digest() {
     for &backend in BACKENDS {
         let [plan, other] = [0, 1].map(|seed| Plan::new(seed, Some(backend)));
@@ -147,32 +156,32 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_
 
 #[test]
 fn finds_a_client_that_is_dead_after_loading() {
-    find(PlantedBug::OpenedDespiteLoading, "redis", 46, &[Rule::Recovery, Rule::ErrorHasCause]);
+    find(PlantedBug::OpenedDespiteLoading, "redis", 4, &[Rule::Recovery, Rule::ErrorHasCause]);
 }
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 322, &[Rule::Order]);
+    find(PlantedBug::UnsubscribedInStall, "redis", 19, &[Rule::Order]);
 }
 
 #[test]
 fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
-    find(PlantedBug::SilentNodeBlocksAll, "cluster", 98, &[Rule::LeaseIsKept]);
+    find(PlantedBug::SilentNodeBlocksAll, "cluster", 70, &[Rule::LeaseIsKept]);
 }
 
 #[test]
 fn finds_an_attempt_that_follows_its_own_withdrawal() {
-    find(PlantedBug::AttemptAfterWithdrawal, "zookeeper", 16, &[Rule::NothingLeft]);
+    find(PlantedBug::AttemptAfterWithdrawal, "zookeeper", 35, &[Rule::NothingLeft]);
 }
 
 #[test]
 fn finds_records_that_expire_without_a_watermark() {
-    find(PlantedBug::WatermarkOmitted, "redis", 0, &[Rule::Fencing]);
+    find(PlantedBug::WatermarkOmitted, "redis", 3, &[Rule::Fencing]);
 }
 
 #[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
-    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 486, &[Rule::LeaseIsHeld]);
+    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 167, &[Rule::LeaseIsHeld]);
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
     for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {

@@ -185,7 +185,8 @@ impl StoreConnection {
             // Rows are short, so small pages reduce what `SQLite` writes for each lock operation.
             // `auto_vacuum` shrinks the file when rows are deleted, and can't be set later.
             Kind::Empty => retry_while_busy(deadline, || {
-                Ok(connection.execute_batch("PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL")?)
+                Ok(connection
+                    .execute_batch("PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL")?)
             })?,
         }
         // Otherwise the last process to close the store would run a checkpoint, which waits for the disk.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::lane::RedisLane;
 use super::{Operation, Phase, RedisProtocol};
 use crate::base::clock::Moment;
+use crate::base::error::Error;
 use crate::base::numbered::Numbered;
 use crate::base::token::Token;
 use crate::protocol::lane::{
@@ -194,6 +195,10 @@ impl RedisProtocol {
                 let (connecting, retired) = (std::mem::take(connecting), std::mem::take(retired));
                 self.events
                     .extend(connecting.keys().chain(retired.keys()).map(|&id| Event::Close(id)));
+                // The protocol ends only the last two groups of each server.
+                let groups: Vec<_> = self.lanes.open.values().map(|open| open.group).collect();
+                let end = LaneEnd { why: Error::closed(), how: Closing::Abort };
+                groups.into_iter().for_each(|group| self.end_lanes(group, &end, now));
             }
             _ => {}
         }

@@ -49,7 +49,7 @@ impl Servers {
     /// Opens a server, unless it is open or being opened. `Opened` or `Failed` follows.
     pub(super) fn open(&mut self, server: u32, now: Moment) {
         let Some(found) = self.all.get(&server) else { return };
-        if found.link.is_some() || found.opening.is_some() {
+        if found.link.is_some() || found.opening.is_some() || found.pacing.is_paused() {
             return;
         }
         // Close what remains of the last link first, with the error that ended that link.

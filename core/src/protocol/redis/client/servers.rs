@@ -4,6 +4,7 @@
 mod disconnect;
 mod idle;
 mod lanes;
+mod pacing;
 mod proxy;
 mod retiring;
 mod slot_watch;
@@ -12,6 +13,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use self::pacing::Pacing;
 pub(super) use self::proxy::HelloHangUp;
 use self::retiring::Retired;
 use super::config::Config;
@@ -161,6 +163,7 @@ pub(super) struct Server {
     pub(super) scripts: KnownScripts,
     /// The error that ended the last link.
     pub(super) why_unlinked: Option<Error>,
+    pub(super) pacing: Pacing,
 }
 
 /// The open shared connections to one server.
@@ -233,6 +236,7 @@ impl Server {
             watched: VecDeque::new(),
             scripts: KnownScripts::default(),
             why_unlinked: None,
+            pacing: Pacing::default(),
         }
     }
 }
@@ -538,6 +542,7 @@ impl Servers {
         if let Some(link) = link.filter(|_| retires) {
             self.retire(server, link, now);
         }
+        self.pace(server, &events, link.is_some(), now);
         for event in events {
             match event {
                 Event::Answer(Sent::Request(request), reply) => {
@@ -639,6 +644,7 @@ impl Servers {
     pub(super) fn wake(&mut self, now: Moment) {
         self.expire_waiting_jobs(now);
         self.close_idle(now);
+        self.end_pauses(now);
         self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
         let due: Vec<u32> = due.map(|(&number, _)| number).collect();
@@ -677,7 +683,11 @@ impl Servers {
     pub(super) fn wake_at(&self) -> Moment {
         let alarms = self.connections.values().map(|connection| connection.next_timeout);
         let retired = self.retired.iter().map(|retired| retired.until);
-        alarms.chain(retired).fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
+        let paused = self.all.values().filter_map(|server| server.pacing.paused_until);
+        alarms
+            .chain(retired)
+            .chain(paused)
+            .fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
     }
 
     pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<u32> {

@@ -42,5 +42,6 @@ impl Servers {
         for number in numbers {
             self.close_connection(number, Error::closed(), now);
         }
+        self.all.values_mut().for_each(|server| server.pacing.paused_until = None);
     }
 }

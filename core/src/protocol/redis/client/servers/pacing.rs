@@ -1,0 +1,57 @@
+//! Limits how often a server is opened whose connections all fail at their first requests, as behind
+//! a proxy whose server is loading. Each new connection makes waiters and leases retry at once.
+
+use std::time::Duration;
+
+use super::{Event, Moment, Sent, ServerEvent, Servers};
+
+/// How many connections in a row may fail before the next one has to wait.
+const FREE_FAILURES: u8 = 3;
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Pacing {
+    /// How many connections have failed a request since one last succeeded.
+    failures: u8,
+    pub(super) paused_until: Option<Moment>,
+}
+
+impl Pacing {
+    pub(crate) fn is_paused(self) -> bool {
+        self.paused_until.is_some()
+    }
+}
+
+impl Servers {
+    /// Counts the events of a server's connection. `has_ended` is true if its link has just ended.
+    pub(super) fn pace(
+        &mut self,
+        server: u32,
+        events: &[Event<Sent>],
+        has_ended: bool,
+        now: Moment,
+    ) {
+        let Some(pacing) = self.all.get_mut(&server).map(|server| &mut server.pacing) else {
+            return;
+        };
+        let mut successes = events.iter().filter_map(|event| match event {
+            Event::Answer(Sent::Request(_), reply) => Some(reply.is_ok()),
+            _ => None,
+        });
+        if successes.clone().any(|is_ok| is_ok) {
+            pacing.failures = 0;
+        } else if has_ended && successes.next().is_some() {
+            pacing.paused_until = (pacing.failures == FREE_FAILURES).then(|| now + PAUSE);
+            pacing.failures = FREE_FAILURES.min(pacing.failures + 1);
+        }
+    }
+
+    /// Opens the servers whose pause has ended.
+    pub(super) fn end_pauses(&mut self, now: Moment) {
+        for (&number, server) in self.all.iter_mut() {
+            if server.pacing.paused_until.take_if(|until| *until <= now).is_some() {
+                self.events.push_back(ServerEvent::Reopen { server: number });
+            }
+        }
+    }
+}
