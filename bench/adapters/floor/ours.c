@@ -60,8 +60,9 @@ struct words our_acquire(const struct our_lock *lock, const char *owner) {
 }
 
 struct words our_release(const struct our_lock *lock, const char *owner) {
-  return (struct words){
-      9, {"EVALSHA", release_sha, "5", lock->name, lock->fence, lock->queue, lock->waiters, WATERMARK, owner}};
+  return (struct words){9,
+                        {"EVALSHA", release_sha, "5", lock->name, lock->fence, lock->queue,
+                         lock->waiters, WATERMARK, owner}};
 }
 
 int our_grant(const redisReply *reply) {
