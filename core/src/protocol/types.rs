@@ -58,6 +58,8 @@ pub struct Claim {
     /// Set if the claim asks Redis for a fixed expiry. Such a claim never joins the queue, and its
     /// TTL only limits the waits for responses.
     pub fixed: Option<Arc<Fixed>>,
+    /// Whether the token already holds the lock by an offer, which has a shorter TTL.
+    pub follows_offer: bool,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -148,7 +150,16 @@ impl Change {
 impl Claim {
     /// A new claim.
     pub fn new(name: Arc<str>, token: Token, ttl_ms: u64, label: Arc<str>) -> Self {
-        Self { name, token, ttl_ms, label, ticket: 0, listener: ENGINE, fixed: None }
+        Self {
+            name,
+            token,
+            ttl_ms,
+            label,
+            ticket: 0,
+            listener: ENGINE,
+            fixed: None,
+            follows_offer: false,
+        }
     }
 
     /// Returns a copy whose cancel keeps the grant with this fence; `None` without a fixed expiry.
@@ -251,7 +262,7 @@ pub enum Signal {
         /// The fence and the slot.
         grant: Granted,
     },
-    /// A claim of this client is first in the queue of a free lock, which it gets only by polling.
+    /// A claim of this client is first in the queue of a lock, which it gets only by polling.
     /// If its cancel was lost, the client's other waiters keep it alive, and it blocks them all.
     FirstInQueue {
         /// The lock's name.

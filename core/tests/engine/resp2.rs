@@ -135,22 +135,32 @@ fn without_messages_the_head_of_the_queue_polls() {
 
 #[test]
 fn a_polling_client_withdraws_a_waiter_whose_cancel_was_lost() {
-    const FORGOTTEN: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
+    assert_forgotten_waiter_is_withdrawn(1, "");
+}
+
+#[test]
+fn a_forgotten_waiter_blocks_no_free_slot() {
+    assert_forgotten_waiter_is_withdrawn(2, ":2");
+}
+
+fn assert_forgotten_waiter_is_withdrawn(holders: u32, token_suffix: &str) {
+    let forgotten = format!("fl1-AAAAAAAAAAAAAAAAAAAAAA{token_suffix}");
     let stage = Stage::new();
     let proxy = Proxy::start(stage.server.port(), &["SUBSCRIBE"]);
     let lock = Client::connect(&proxy.url()).unwrap().lock("a");
-    let lease = lock.acquire().unwrap();
+    let lock = if holders > 1 { lock.slots(holders) } else { lock };
+    let leases: Vec<_> = (0..holders).map(|_| lock.acquire().unwrap()).collect();
     let waiting = std::thread::spawn(move || lock.acquire_timeout(Duration::from_secs(20)));
     eventually("a waiter is queued", || stage.waiters("a") == 1);
     let entries: Vec<String> = stage.query("HVALS {a}:fl:w");
     let entry = entries.iter().find(|entry| entry.split(' ').nth(2) == Some("-")).unwrap();
     redis::pipe()
         .atomic()
-        .hset("{a}:fl:w", FORGOTTEN, entry)
-        .zadd("{a}:fl:q", FORGOTTEN, 1)
+        .hset("{a}:fl:w", &forgotten, entry)
+        .zadd("{a}:fl:q", &forgotten, 1)
         .exec(&mut stage.server.connection())
         .unwrap();
-    lease.release().unwrap();
+    leases[0].release().unwrap();
     waiting.join().unwrap().unwrap().release().unwrap();
     assert_eq!(stage.waiters("a"), 0);
 }

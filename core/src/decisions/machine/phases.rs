@@ -138,7 +138,8 @@ impl Machine {
             None => self.next_token(caller),
         };
         let claim = token.and_then(|token| {
-            let mut claim = Claim { ticket: resumed.ticket, ..lock.claim(token) };
+            let follows_offer = offered.is_some();
+            let mut claim = Claim { ticket: resumed.ticket, follows_offer, ..lock.claim(token) };
             self.set_expiry(caller, &mut claim, &lock.options, phase)?;
             Ok(claim)
         });

@@ -100,7 +100,7 @@ impl Machine {
         self.apply_wait_effects(effect);
     }
 
-    /// Handles the report that a claim of this client is first in the queue of a free lock.
+    /// Handles the report that a claim of this client is first in the queue of a lock.
     pub(super) fn handle_first_in_queue(&mut self, name: &str, token: Token) {
         let is_kept = self.leases.has_token(&token);
         let effect = self.waits.table.withdraw_if_orphaned(name, token, |_| is_kept);

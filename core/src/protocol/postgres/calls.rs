@@ -159,7 +159,6 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Answer> {
         let sent = now();
-        let claims_offer = self.context.grants.get(&claim.token).is_some();
         loop {
             let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
             let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);
@@ -173,7 +172,7 @@ impl PostgresService {
                     }
                     let answer = self.read(reply.text(), claim, sent, reply.push)?;
                     return match answer {
-                        Answer::Granted { .. } if claims_offer => {
+                        Answer::Granted { .. } if claim.follows_offer => {
                             self.record_longer_ttl(claim, answer, deadline).await
                         }
                         answer => Ok(answer),

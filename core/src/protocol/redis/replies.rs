@@ -237,7 +237,7 @@ pub fn read_poll(
     read().ok_or_else(|| unparsable_reply("poll"))
 }
 
-/// Reads from a poll's reply which other claim of the client is first in the queue of a free lock.
+/// Reads from a poll's reply which other claim of the client is first in the queue.
 pub(super) fn read_first_in_queue(reply: &Reply) -> Option<Token> {
     let states = reply.list()?.get(2..)?.iter().filter_map(Reply::list);
     let mut queued = states.filter(|state| state.first().and_then(Reply::text) == Some("queued"));

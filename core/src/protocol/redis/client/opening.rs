@@ -317,8 +317,9 @@ impl Servers {
         let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
-        if matches!(server.hello_hang_up, HelloHangUp::Probing(_)) {
-            server.hello_hang_up = HelloHangUp::Unknown;
+        // A probe that timed out keeps the count, or a slow link might never finish all probes.
+        if let HelloHangUp::Probing(count) = server.hello_hang_up {
+            server.hello_hang_up = HelloHangUp::Suspected(count);
         }
         for other in [Some(opening.requests), opening.messages].into_iter().flatten() {
             if other != number {

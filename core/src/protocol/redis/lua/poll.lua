@@ -23,8 +23,8 @@ local head = first_live_waiter(8, mine, {})
 local refusal = admit_waiters(mine)
 if refusal then return refusal end
 
--- A waiter without messages is never handed the lock. If its client has forgotten it, nobody gets a free lock.
-local first = head and head.client == client and not PUSH[head.mode] and not mine[head.token] and call('EXISTS', L) == 0
+-- A waiter without messages is never handed the lock. If its client has forgotten it, it blocks the queue.
+local first = head and head.client == client and not PUSH[head.mode] and not mine[head.token]
 
 local states = {}
 for i = 3, #ARGV, 2 do
