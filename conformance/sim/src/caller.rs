@@ -172,7 +172,7 @@ impl Caller {
             if is_over { Duration::MAX } else { self.role.next_start(&mut self.rng, cx.io.now) };
     }
 
-    fn lock_name(&self) -> Rc<str> {
+    pub(crate) fn lock_name(&self) -> Rc<str> {
         self.task.as_ref().map_or_else(|| "".into(), |(task, _)| lock_names(task).remove(0))
     }
 
@@ -222,6 +222,7 @@ impl Caller {
         let has_more = task.has_requests_after_wait(cx.profile);
         let is_hasty = matches!(task.wait, Wait::For(time)
             if time < ms(300) || has_more && cx.io.now >= *began + time * 9 / 10);
+        let has_fault = |name| cx.plan.faults.iter().any(|fault| fault.name == name);
         let is_explained = match error.kind() {
             _ if process.is_closing() => true,
             _ if self.role == Role::Probe && self.step == Step::Acquire => {
@@ -235,13 +236,13 @@ impl Caller {
             // The last error before a timeout may be an expired login. The client retries a release
             // by itself, so that error is never retryable.
             ErrorKind::Denied => {
-                is_disturbed && (error.is_retryable() || self.step == Step::Release)
+                is_disturbed
+                    && (error.is_retryable()
+                        || self.step == Step::Release && has_fault("expire-logins"))
             }
             // After a step back of the server's clock, a new expiry can be shorter than the old
             // one. Only Redis shortens a lease.
-            ErrorKind::Unsupported if self.step == Step::Extend => {
-                cx.plan.faults.iter().any(|fault| fault.name == "clock-back")
-            }
+            ErrorKind::Unsupported if self.step == Step::Extend => has_fault("clock-back"),
             _ => false,
         };
         if !is_explained {
@@ -274,8 +275,10 @@ impl Caller {
         }
         for (lease, lock) in ids.into_iter().zip(lock_names(&task)) {
             let holding = self.holding(lease, lock.clone(), (&task, began), process, cx);
-            let (id, fence) = (self.id, holding.fence);
-            cx.io.note(|| format!("{id} HOLDS {lock} ({:?}), fence {fence}", holding.access));
+            let (id, Holding { fence, access, until, .. }) = (self.id, &holding);
+            cx.io.note(|| {
+                format!("{id} HOLDS {lock} ({access:?}), fence {fence}, until {until:.3?}")
+            });
             if holding.until <= now || matches!(holding.access, Access::Slot(SLOTS..)) {
                 let message = format!("{id} got a lease of {lock} that has ended or has no slot");
                 cx.io.fail(Rule::LeaseIsHeld, Some(&lock), message);
@@ -328,6 +331,7 @@ impl Caller {
             began,
             returned: cx.io.now,
             until: process.true_time(moment + remaining),
+            stale_renewals: 0,
         }
     }
 
@@ -397,13 +401,20 @@ impl Caller {
             LossReason::MaxHold => task.settings.max_hold.is_some(),
             LossReason::Expired if !task.is_renewed() => true,
             // A lease counts from its request, so a slow response can leave no time to renew it.
-            LossReason::Expired if now < holding.returned + task.ttl / 4 => {
-                faults.0.iter().any(|one| one.overlaps(holding.began, now))
+            LossReason::Expired
+                if now < holding.returned + task.ttl / 4
+                    && faults.0.iter().any(|one| {
+                        one.client.is_none_or(|client| client == self.id.client)
+                            && one.overlaps(now.saturating_sub(task.ttl), holding.returned)
+                    }) =>
+            {
+                true
             }
             _ => {
                 let outage = faults.outage(subject, now.saturating_sub(task.ttl), now);
                 let needs_connection = cx.profile.waits_for_replicas;
                 outage > (cx.profile.tolerated_outage)(task.ttl)
+                    || faults.has_second_delay(subject, now, task.ttl)
                     || faults.affecting(subject, holding.earliest_grant(), now).any(|one| {
                         one.loses_data
                             || one.breaks_exclusion

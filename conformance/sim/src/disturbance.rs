@@ -35,6 +35,8 @@ pub struct Disturbance {
     pub loses_data: bool,
     /// Whether the fault is one of the documented ways to two holders.
     pub breaks_exclusion: bool,
+    /// Whether that happens only by ending leases for good, so that their renewals must fail.
+    pub ends_leases: bool,
     /// Whether fencing tokens may fall or repeat from now on.
     pub breaks_fencing: bool,
 }
@@ -88,13 +90,29 @@ impl Disturbances {
         let mut all = self.affecting(subject, from, until);
         let total =
             all.clone().map(|one| one.outage).fold(Duration::ZERO, Duration::saturating_add);
-        let delays = all.clone().filter(|one| one.is_noticed_late || one.blocks_connections);
-        let is_second_delay = delays.clone().any(|one| one.is_noticed_late) && delays.count() > 1;
-        if is_second_delay || !total.is_zero() && all.any(|one| one.blocks_connections) {
+        if !total.is_zero() && all.any(|one| one.blocks_connections) {
             Duration::MAX
         } else {
             total
         }
+    }
+
+    /// Whether a second fault hit within the last `ttl`, while the subject's client was replacing a
+    /// silent connection. That takes up to a third of the TTL.
+    pub(crate) fn has_second_delay(
+        &self,
+        subject: Subject<'_>,
+        now: Duration,
+        ttl: Duration,
+    ) -> bool {
+        let faults = self.affecting(subject, now.saturating_sub(ttl), now);
+        let delays = faults.filter(|one| one.is_noticed_late || one.blocks_connections);
+        delays.clone().filter(|first| first.is_noticed_late).any(|first| {
+            delays.clone().filter(|second| !std::ptr::eq(*second, first)).any(|second| {
+                let end = if second.blocks_connections { second.until } else { second.from };
+                first.from + ttl >= now && second.from <= first.from + ttl / 3 && end >= first.from
+            })
+        })
     }
 
     pub(crate) fn may_fences_fall(&self) -> bool {

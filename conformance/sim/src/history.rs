@@ -16,6 +16,9 @@ const HEAD_START: Duration = ms(500);
 /// without noticing a loss since.
 const LINGER_AGE: Duration = ms(15_000);
 
+/// How many renewals of one lease can be in flight: the engine's, and its caller's.
+const RENEWALS_IN_FLIGHT: u8 = 2;
+
 /// Identifies a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallerId {
@@ -62,6 +65,8 @@ pub(crate) struct Holding {
     pub(crate) returned: Duration,
     /// Until when, in true time, the holder relies on the lease.
     pub(crate) until: Duration,
+    /// How often the lease was renewed after a later caller had got the lock.
+    pub(crate) stale_renewals: u8,
 }
 
 impl Holding {
@@ -123,7 +128,10 @@ impl History {
         let is_meant = |holding: &Holding| holding.caller == caller && *holding.lock == *lock;
         let Some(at) = self.holdings.iter().position(is_meant) else { return };
         if std::mem::replace(&mut self.holdings[at].until, until) < until && io.now < until {
-            self.check_exclusion(io, &self.holdings[at]);
+            let holding = &self.holdings[at];
+            io.note(|| format!("{caller} relies on {lock} until {until:.3?}"));
+            self.check_exclusion(io, holding);
+            self.check_renewal(io, at);
         }
     }
 
@@ -172,6 +180,29 @@ impl History {
             let message = format!("{} and {} both hold {}", other.caller, new.caller, new.lock);
             io.fail(Rule::Exclusion, Some(&new.lock), message);
         }
+    }
+
+    /// Checks that a lease which a fault has ended is not renewed beside the next holder's.
+    fn check_renewal(&mut self, io: &mut Io, at: usize) {
+        let old = &self.holdings[at];
+        let next = self.holdings.iter().find(|next| {
+            next.lock == old.lock
+                && next.access.conflicts_with(old.access)
+                && next.earliest_grant() > old.returned
+                && next.until > io.now
+        });
+        let Some(next) = next.filter(|_| !old.lingers) else { return };
+        let mut faults = io.disturbances.affecting(old.subject(), old.began, io.now);
+        if faults.any(|one| (one.breaks_exclusion || one.loses_data) && !one.ends_leases) {
+            return;
+        }
+        drop(faults);
+        if old.stale_renewals == RENEWALS_IN_FLIGHT {
+            let message =
+                format!("{} still renews {}, which {} holds", old.caller, old.lock, next.caller);
+            io.fail(Rule::Exclusion, Some(&old.lock), message);
+        }
+        self.holdings[at].stale_renewals += 1;
     }
 
     fn check_fence(&mut self, io: &mut Io, new: &Holding) {

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::ErrorKind::NotFound;
+use std::rc::Rc;
 use std::time::Duration;
 
 use fencelock::ClientOptions;
@@ -262,6 +263,11 @@ impl Host {
             && self.process.as_ref().is_none_or(|process| process.client.is_at_rest())
     }
 
+    /// The lock of a caller that is at work.
+    pub(crate) fn lock_in_use(&self) -> Option<Rc<str>> {
+        self.callers.iter().find(|caller| !caller.is_idle()).map(Caller::lock_name)
+    }
+
     /// Passes a packet to the client, if its connection is still open.
     pub(crate) fn receive(&mut self, socket: SocketId, payload: &Payload, cx: &mut Context<'_>) {
         let Some(process) = &mut self.process else { return };
@@ -338,7 +344,7 @@ impl Host {
             // Without a response, the request may reach the server at any later time.
             let (lock_name, until) = (Some(lock.to_owned()), Duration::MAX);
             let forced = Disturbance { breaks_exclusion: true, ..Disturbance::outage(now, ms(0)) };
-            cx.io.disturb(Disturbance { lock: lock_name, until, ..forced });
+            cx.io.disturb(Disturbance { lock: lock_name, until, ends_leases: true, ..forced });
             process.client.force_release(call, lock, moment);
         }
         if process.close_at <= now {

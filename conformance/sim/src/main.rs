@@ -1,6 +1,7 @@
 //! `make sim`: runs random seeds, or repeats one.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command")]
 
+use std::hash::{BuildHasher, RandomState};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -53,6 +54,7 @@ fn parse() -> Result<Options, String> {
             "--bug" => options.bug = Some(value(&word, words.next(), bug)?),
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
+            "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),
         }
     }
@@ -125,7 +127,10 @@ fn repeat(plan: Plan, options: &Options) -> bool {
 }
 
 fn search(options: &Options) -> bool {
-    let from = options.from.unwrap_or_else(fencelock_testserver::report::seed);
+    let from = options.from.unwrap_or_else(|| {
+        // A search covers many consecutive seeds, so two searches must begin far apart.
+        fencelock_testserver::report::seed_or(RandomState::new().hash_one(0) >> 34)
+    });
     let (began, limit) = (Instant::now(), Duration::from_secs(options.seconds.unwrap_or(60)));
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     println!("seeds from {from}, on {threads} threads, for {limit:?}");

@@ -119,9 +119,16 @@ impl<'a> World<'a> {
             return;
         }
         if let Some(number) = self.hosts.iter().position(|host| !host.is_at_rest()) {
-            self.io.note(|| format!("{:?}", self.hosts[number]));
-            let message = format!("client {number} still has a lease, a wait or a background job");
-            self.io.fail(Rule::NothingLeft, None, message);
+            let lock = self.hosts[number].lock_in_use();
+            let what = lock.as_deref().map_or_else(
+                || "a lease or a background job".to_owned(),
+                |lock| format!("a call for {lock}"),
+            );
+            self.io.fail(
+                Rule::NothingLeft,
+                lock.as_deref(),
+                format!("client {number} still has {what}"),
+            );
         }
         let leftovers = self.deployment.leftovers(&mut self.io);
         if !leftovers.is_empty() {

@@ -74,7 +74,12 @@ impl Redis {
                 if loses_data {
                     self.servers[node].keyspace.flush();
                 }
-                Disturbance { loses_data, breaks_exclusion: loses_data, ..lasting }
+                Disturbance {
+                    loses_data,
+                    breaks_exclusion: loses_data,
+                    ends_leases: true,
+                    ..lasting
+                }
             }
             "flush-scripts" => return self.servers[node].scripts.clear(),
             "expire-logins" => {
@@ -200,6 +205,7 @@ impl Redis {
             lock: Some(lock.to_owned()),
             loses_data: true,
             breaks_exclusion: !matches!(suffix, "f" | "q" | "w"),
+            ends_leases: true,
             ..Disturbance::outage(io.now, Duration::ZERO)
         }
     }
