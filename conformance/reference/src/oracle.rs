@@ -98,13 +98,13 @@ impl Oracle {
         self.now_us.div_euclid(1000)
     }
 
-    /// Returns the time of the next expiry of a lease, record, queue or heartbeat, in µs.
+    /// Returns the time of the next expiry of a lease, queue or heartbeat, in µs. A record's expiry
+    /// is left out, as the oracle knows it only to within a lease's TTL.
     pub fn next_expiry(&self) -> Option<i64> {
         let lease = self.holder.as_ref().and_then(|holder| holder.last);
-        let record = self.record.as_ref().map(|record| record.last);
         let queue = (self.queues_expire && !self.queue.is_empty()).then_some(self.queue_last);
         let deadlines = self.deadlines.values().copied().filter(|&last| last >= self.now());
-        let all = lease.into_iter().chain(record).chain(queue).chain(deadlines);
+        let all = lease.into_iter().chain(queue).chain(deadlines);
         all.min().map(|last| (last + 1) * 1000)
     }
 
@@ -381,7 +381,7 @@ impl Oracle {
         if !self.holds(token) {
             return false;
         }
-        let (now, remaining) = (self.now(), self.remaining());
+        let remaining = self.remaining();
         if remaining == -1 && self.record.as_ref().is_some_and(|record| record.fixed.is_some()) {
             return true;
         }
@@ -389,9 +389,6 @@ impl Oracle {
         if let Some(record) = &mut self.record {
             if record.token == Some(token) && (record.ttl < ttl || remaining < ttl) {
                 record.ttl = ttl;
-            }
-            if record.last - now < DAY {
-                record.last = now + RECORD_TTL;
             }
         }
         // More remaining time than the recorded TTL means that the clock stepped back.
@@ -448,6 +445,7 @@ impl LockBackend for Oracle {
     }
 
     fn step(&mut self, op: &Op) -> (Response, Vec<Notification>) {
+        let was_held = self.holder.is_some();
         let response = match op {
             Op::Acquire(params) => self.acquire(params),
             Op::Poll(client, window, waiters) => self.poll(*client, *window, waiters),
@@ -478,6 +476,12 @@ impl LockBackend for Oracle {
                 Response::Nothing
             }
         };
+        // The record of a lock without an expiry begins to expire when a script frees that lock.
+        let is_script = !matches!(op, Op::ForeignRelease | Op::Delete);
+        if was_held && self.holder.is_none() && is_script {
+            let last = self.now() + RECORD_TTL;
+            self.record.iter_mut().for_each(|record| record.last = record.last.min(last));
+        }
         (response, std::mem::take(&mut self.notifications))
     }
 }

@@ -45,9 +45,9 @@ impl Oracle {
         (fixed.attempt == Some(attempt) && is_same).then(|| record.clone())
     }
 
-    /// Writes the record of a lock that lasts `remaining` ms.
+    /// Writes the record of a lock that lasts `remaining` ms; `None` without an expiry.
     fn write_fixed_record(&mut self, record: &Record, fixed: Fixed, remaining: Option<i64>) {
-        let last = self.record_end(record.fence) + remaining.unwrap_or(0).max(0);
+        let last = remaining.map_or(i64::MAX, |left| self.record_end(record.fence) + left.max(0));
         self.record = Some(Record { token: None, fixed: Some(fixed), last, ..*record });
     }
 
@@ -87,7 +87,7 @@ impl Oracle {
         let grant = self.taken_by(token, is_release);
         if let (Some(record), Some(value @ Owner::Foreign)) = (&grant, self.owner()) {
             let fixed = Fixed { value, attempt: Some(token), stamp: Stamp::None, additions: 0 };
-            self.write_fixed_record(record, fixed, None);
+            self.write_fixed_record(record, fixed, Some(0));
         }
         self.cancel(token, grant.is_some())
     }
