@@ -80,7 +80,10 @@ conda_forge() {
     local installer
     installer="$(conda_installer)" || fail "micromamba is missing, which installs ${*:2}:" \
         https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html
-    "$installer" create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2 || fail "$installer could not install ${*:2}"
+    # Two installations at once would read each other's half-written index in the shared cache.
+    mkdir -p "$TOOLS"
+    (lock "$TOOLS/conda.lock" && "$installer" create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2) ||
+        fail "$installer could not install ${*:2}"
 }
 
 # The Go toolchain, and the location of the C library that Go's tests link.
