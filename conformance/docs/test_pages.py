@@ -27,6 +27,7 @@ COMPARED_ONLY = {
     # KotlinTest.kt runs it.
     "bindings/jvm/examples/kotlin/Invoice.kt",
     # Parts of an application in Spring or Rails, which can't run alone.
+    "bindings/jvm/examples/spring/Invoices.java",
     "bindings/jvm/examples/spring/Scheduling.java",
     "bindings/ruby/examples/report_job.rb",
 }

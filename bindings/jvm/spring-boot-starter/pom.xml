@@ -8,7 +8,7 @@
   </parent>
   <artifactId>fencelock-spring-boot-starter</artifactId>
   <name>fencelock for Spring Boot</name>
-  <description>A starter for Spring Boot 3 and 4: a client, health, metrics, a LockRegistry and a LockProvider</description>
+  <description>A starter for Spring Boot 3 and 4: a client, @Locked, health, metrics, a LockRegistry and a LockProvider</description>
 
   <properties>
     <boot3.version>3.5.16</boot3.version>

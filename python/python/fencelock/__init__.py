@@ -41,6 +41,7 @@ except ImportError as error:
 
 from fencelock import _exit as _exit
 from fencelock._distributed import DistributedLock
+from fencelock._locked import current_lease
 from fencelock._native import __version__
 from fencelock._options import Duration
 from fencelock.client import Client, Holder, Inspection, connect
@@ -91,6 +92,7 @@ __all__ = [
     "WouldDeadlockError",
     "__version__",
     "connect",
+    "current_lease",
 ]
 
 if TYPE_CHECKING:

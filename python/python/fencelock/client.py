@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Never
 
 from fencelock import _greenlets, _hints, _native, _servers
 from fencelock._base import ClientBase, live_clients
+from fencelock._locked import LockName, P, R, locked
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -256,6 +257,31 @@ class Client(ClientBase):
         lock = object.__new__(Lock)
         lock._initialize(self, name, options, on_lost)
         return lock
+
+    def locked(
+        self,
+        name: LockName,
+        *,
+        timeout: Duration | None = None,
+        **options: Any,  # noqa: ANN401 -- those of `lock`
+    ) -> Callable[[Callable[P, R]], Callable[P, R]]:
+        """Returns a decorator: each call holds a lock that its arguments name, as in a `with`.
+
+        `fencelock.current_lease()` gives the function its lease. Write this decorator above one
+        that commits, so that the lock outlasts the transaction.
+
+        Args:
+            name: A template with the function's parameters, such as `"invoice-{id}"` or
+                `"invoice-{order.id}"`. A value must not be None, nor print as its address. The name
+                may also be a function that takes the same arguments.
+            timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
+            options: Options of `lock`, such as `ttl` and `shared`.
+
+        Raises:
+            InvalidArgumentError: The template or an option can't be used. A call raises it if its
+                arguments give no valid name, and also raises the errors of `Lock.acquire`.
+        """
+        return locked(lambda filled: self.lock(filled, **options), name, timeout)
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.

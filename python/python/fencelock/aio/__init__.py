@@ -18,12 +18,13 @@ The exceptions are those of `fencelock`.
 
 from typing import TYPE_CHECKING, NoReturn
 
+from fencelock._locked import current_async_lease as current_lease
 from fencelock.aio.client import Client, connect
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.aio.recipes import Election, Leases, Locks
 
-__all__ = ["Client", "Election", "Lease", "Leases", "Lock", "Locks", "connect"]
+__all__ = ["Client", "Election", "Lease", "Leases", "Lock", "Locks", "connect", "current_lease"]
 
 if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
 from fencelock import _hints, _native, _servers
 from fencelock._base import ClientBase
+from fencelock._locked import LockName, P, R, locked_async
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -206,6 +207,31 @@ class Client(ClientBase):
         lock._on_loss = check_on_loss(on_loss, name)
         lock._initialize(self, name, options, on_lost)
         return lock
+
+    def locked(
+        self,
+        name: LockName,
+        *,
+        timeout: Duration | None = None,
+        **options: Any,  # noqa: ANN401 -- those of `lock`
+    ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
+        """Returns a decorator: each call holds a lock that its arguments name, as in an `async with`.
+
+        `fencelock.aio.current_lease()` gives the function its lease. Write this decorator above one
+        that commits, so that the lock outlasts the transaction.
+
+        Args:
+            name: A template with the function's parameters, such as `"invoice-{id}"` or
+                `"invoice-{order.id}"`. A value must not be None, nor print as its address. The name
+                may also be a function that takes the same arguments.
+            timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
+            options: Options of `lock`, such as `ttl` and `shared`.
+
+        Raises:
+            InvalidArgumentError: The template or an option can't be used. A call raises it if its
+                arguments give no valid name, and also raises the errors of `Lock.acquire`.
+        """
+        return locked_async(lambda filled: self.lock(filled, **options), name, timeout)
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.

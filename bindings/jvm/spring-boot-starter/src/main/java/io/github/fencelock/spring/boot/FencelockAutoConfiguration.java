@@ -1,6 +1,7 @@
 package io.github.fencelock.spring.boot;
 
 import io.github.fencelock.Client;
+import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -8,6 +9,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
 
 /**
@@ -21,6 +23,7 @@ import org.springframework.core.env.Environment;
   LockBeans.ForShedLock.class,
   LockBeans.ForIntegration6.class,
   LockBeans.ForIntegration7.class,
+  LockedAdvisor.Registrar.class,
   MonitoringBeans.HealthOfBoot3.class,
   MonitoringBeans.HealthOfBoot4.class,
   MonitoringBeans.Metrics.class,
@@ -42,5 +45,11 @@ public class FencelockAutoConfiguration {
   @ConditionalOnMissingBean
   Client fencelockClient(ManagedClient managed) {
     return managed.client;
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static LockedAdvisor fencelockLockedAdvisor(ConfigurableListableBeanFactory beans) {
+    return new LockedAdvisor(beans);
   }
 }

@@ -1,0 +1,217 @@
+package io.github.fencelock.libraries;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import io.github.fencelock.AcquireTimeoutException;
+import io.github.fencelock.Client;
+import io.github.fencelock.Lease;
+import io.github.fencelock.LockLostException;
+import io.github.fencelock.spring.boot.CurrentLease;
+import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
+import io.github.fencelock.spring.boot.Locked;
+import java.nio.file.Path;
+import java.util.Collections;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.function.Supplier;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabase;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseBuilder;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseType;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** {@code @Locked} beside real transactions. */
+@Timeout(300)
+class LockedTest {
+  @EnableTransactionManagement
+  static class Shop {
+    @Bean
+    EmbeddedDatabase database() {
+      var database = new EmbeddedDatabaseBuilder().setType(EmbeddedDatabaseType.H2).generateUniqueName(true).build();
+      new JdbcTemplate(database).execute("CREATE TABLE invoice AS SELECT 17 AS id, 0 AS total");
+      return database;
+    }
+
+    @Bean
+    PlatformTransactionManager transactions(DataSource database) {
+      return new DataSourceTransactionManager(database);
+    }
+
+    @Bean
+    Invoices invoices(DataSource database, Client client) {
+      return new Invoices(new JdbcTemplate(database), client);
+    }
+  }
+
+  static class Invoices {
+    private final JdbcTemplate sql;
+    private final Client client;
+
+    Invoices(JdbcTemplate sql, Client client) {
+      this.sql = sql;
+      this.client = client;
+    }
+
+    @Locked("invoice-#{#id}")
+    @Transactional
+    public void add(int id) {
+      sql.update("UPDATE invoice SET total = ? WHERE id = ?", total(id) + 1, id);
+      Lease lease = CurrentLease.get();
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void afterCommit() {
+          assertThat(lease.isHeld()).as("the lock outlasts the commit").isTrue();
+        }
+      });
+    }
+
+    public int total(int id) {
+      return sql.queryForObject("SELECT total FROM invoice WHERE id = ?", Integer.class, id);
+    }
+
+    @Locked(value = "${shop.prefix}-#{#key}", timeout = "${shop.wait}", ttl = "30s")
+    public <T> T with(Object key, Supplier<T> work) {
+      return work.get();
+    }
+
+    public boolean isTaken(String name) {
+      try {
+        return !client.inspect(name).getHolders().isEmpty();
+      } catch (Exception failed) {
+        throw new IllegalStateException(failed);
+      }
+    }
+  }
+
+  static class WithPrivateMethod {
+    @Locked("a")
+    private void hidden() {}
+  }
+
+  static class WithFuture {
+    @Locked("a")
+    public CompletableFuture<String> later() {
+      return new CompletableFuture<>();
+    }
+  }
+
+  @TempDir Path folder;
+  private Redis redis;
+  private ApplicationContextRunner starter;
+  private ApplicationContextRunner shop;
+
+  @BeforeEach
+  void start() throws Exception {
+    redis = new Redis(folder);
+    starter = new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class))
+        .withPropertyValues("fencelock.url=redis://" + redis.address(), "shop.prefix=invoice", "shop.wait=0");
+    shop = starter.withUserConfiguration(Shop.class);
+  }
+
+  @AfterEach
+  void stop() {
+    redis.close();
+  }
+
+  private static TransactionTemplate transaction(ApplicationContext context) {
+    return new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+  }
+
+  private static void repeatInThreads(Runnable work) throws Exception {
+    ExecutorService threads = Executors.newFixedThreadPool(8);
+    try {
+      Callable<Object> task = Executors.callable(work);
+      for (Future<Object> done : threads.invokeAll(Collections.nCopies(200, task))) {
+        done.get();
+      }
+    } finally {
+      threads.shutdown();
+    }
+  }
+
+  @Test
+  void noUpdateIsLostWithBothAnnotations() {
+    shop.run(context -> {
+      Invoices invoices = context.getBean(Invoices.class);
+      repeatInThreads(() -> invoices.add(17));
+      assertThat(invoices.total(17)).isEqualTo(200);
+      assertThat(invoices.isTaken("invoice-17")).isFalse();
+    });
+  }
+
+  @Test
+  void noUpdateIsLostInsideTheCallersTransaction() {
+    shop.run(context -> {
+      Invoices invoices = context.getBean(Invoices.class);
+      repeatInThreads(() -> transaction(context).executeWithoutResult(status -> {
+        invoices.add(17);
+        invoices.add(17);
+      }));
+      assertThat(invoices.total(17)).isEqualTo(400);
+      assertThat(invoices.isTaken("invoice-17")).isFalse();
+    });
+  }
+
+  @Test
+  void aLostLeaseRollsTheCallersTransactionBack() {
+    shop.run(context -> {
+      Invoices invoices = context.getBean(Invoices.class);
+      assertThatThrownBy(() -> transaction(context).executeWithoutResult(status -> {
+        invoices.add(17);
+        Lease lease = invoices.with(17, CurrentLease::get);
+        redis.cli("del", "invoice-17");
+        await().atMost(Redis.TIMEOUT).until(() -> !lease.isHeld());
+      })).isInstanceOf(LockLostException.class);
+      assertThat(invoices.total(17)).isZero();
+    });
+  }
+
+  @Test
+  void theArgumentsNameTheLock() {
+    shop.run(context -> {
+      Invoices invoices = context.getBean(Invoices.class);
+      try (Lease other = context.getBean(Client.class).lock("invoice-1").acquire()) {
+        assertThatThrownBy(() -> invoices.with(1, () -> other)).isInstanceOf(AcquireTimeoutException.class);
+        // An argument is text, and never an expression.
+        assertThat(invoices.with("#{2}", () -> CurrentLease.get().getName())).isEqualTo("invoice-#{2}");
+      }
+      assertThatThrownBy(() -> invoices.with(3, () -> {
+        throw new ArithmeticException();
+      })).isInstanceOf(ArithmeticException.class);
+      assertThat(invoices.isTaken("invoice-3")).isFalse();
+      assertThatThrownBy(CurrentLease::get).hasMessageContaining("no @Locked method");
+      assertThatThrownBy(() -> invoices.with(null, () -> 0)).hasMessageContaining("#key is null");
+      assertThatThrownBy(() -> invoices.with(new Object(), () -> 0)).hasMessageContaining("no toString");
+    });
+  }
+
+  @Test
+  void aMethodThatWouldRunWithoutItsLockStopsTheStart() {
+    starter.withBean(WithPrivateMethod.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("hidden is private"));
+    starter.withBean(WithFuture.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("later returns before"));
+  }
+}

@@ -1,0 +1,120 @@
+package io.github.fencelock.spring.boot;
+
+import io.github.fencelock.Client;
+import io.github.fencelock.Lease;
+import java.lang.reflect.Method;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.config.AopConfigUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.aop.support.StaticMethodMatcherPointcutAdvisor;
+import org.springframework.beans.factory.config.ConfigurableBeanFactory;
+import org.springframework.beans.factory.support.BeanDefinitionRegistry;
+import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.core.type.AnnotationMetadata;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.function.SingletonSupplier;
+
+/** Wraps the calls of {@link Locked} methods in their locks. */
+@SuppressWarnings("serial") // Spring's advisors are Serializable, but one with a bean factory is never serialized.
+final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
+  /** After Spring Security's checks of a method (up to 600), and before transactions, which are last. */
+  private static final int ORDER = 1000;
+  private static final boolean HAS_TRANSACTIONS = ClassUtils.isPresent(
+      "org.springframework.transaction.support.TransactionSynchronizationManager", LockedAdvisor.class.getClassLoader());
+
+  private final ConfigurableBeanFactory beans;
+  /** Looked up at the first call, as an advisor is made before the ordinary beans. */
+  private final Supplier<Client> client;
+  private final Map<Class<?>, Map<Method, LockedMethod>> methods = new ConcurrentHashMap<>();
+  /** The leases that each thread holds, by name. A thread without any has no map. */
+  private final ThreadLocal<Map<String, Lease>> held = new ThreadLocal<>();
+
+  LockedAdvisor(ConfigurableBeanFactory beans) {
+    this.beans = beans;
+    this.client = SingletonSupplier.of(() -> beans.getBean(Client.class));
+    setOrder(ORDER);
+    setClassFilter(type -> !methodsOf(type).isEmpty());
+    setAdvice((MethodInterceptor) this::invoke);
+  }
+
+  @Override
+  public boolean matches(Method method, Class<?> type) {
+    return find(method, type) != null;
+  }
+
+  private LockedMethod find(Method method, Class<?> type) {
+    return methodsOf(type).get(AopUtils.getMostSpecificMethod(method, type));
+  }
+
+  /** Parses all annotations of a class when its bean is made, so that a mistake stops the service's start. */
+  private Map<Method, LockedMethod> methodsOf(Class<?> beanType) {
+    if (!AnnotationUtils.isCandidateClass(beanType, Locked.class)) {
+      return Map.of();
+    }
+    MethodIntrospector.MetadataLookup<LockedMethod> parse = method -> {
+      Locked locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
+      return locked == null ? null : new LockedMethod(method, locked, beans::resolveEmbeddedValue);
+    };
+    return methods.computeIfAbsent(
+        ClassUtils.getUserClass(beanType), type -> MethodIntrospector.selectMethods(type, parse));
+  }
+
+  private Object invoke(MethodInvocation call) throws Throwable {
+    Object target = call.getThis();
+    LockedMethod method = find(call.getMethod(), AopUtils.getTargetClass(target));
+    String name = method.name(target, call.getArguments());
+    Lease outer = held.get() == null ? null : held.get().get(name);
+    if (outer != null) {
+      outer.check();
+      return proceed(call, outer);
+    }
+    Lease lease = method.acquire(client.get(), name);
+    if (held.get() == null) {
+      held.set(new HashMap<>());
+    }
+    held.get().put(name, lease);
+    Release release = () -> {
+      held.get().remove(name);
+      if (held.get().isEmpty()) {
+        held.remove();
+      }
+      lease.close();
+    };
+    if (HAS_TRANSACTIONS && OpenTransaction.holdUntilEnd(lease, release::close)) {
+      return proceed(call, lease);
+    }
+    try (release) {
+      return proceed(call, lease);
+    }
+  }
+
+  private static Object proceed(MethodInvocation call, Lease lease) throws Throwable {
+    Lease previous = CurrentLease.replace(lease);
+    try {
+      return call.proceed();
+    } finally {
+      CurrentLease.replace(previous);
+    }
+  }
+
+  private interface Release extends AutoCloseable {
+    @Override
+    void close();
+  }
+
+  /** Registers the creator of proxies, without which the annotation would do nothing. */
+  static final class Registrar implements ImportBeanDefinitionRegistrar {
+    @Override
+    public void registerBeanDefinitions(AnnotationMetadata metadata, BeanDefinitionRegistry registry) {
+      AopConfigUtils.registerAutoProxyCreatorIfNecessary(registry);
+    }
+  }
+}

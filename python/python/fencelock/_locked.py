@@ -1,0 +1,157 @@
+"""Implements `Client.locked`: a decorator whose lock is named by the arguments of each call."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+from collections.abc import Callable, Coroutine
+from contextvars import ContextVar
+from string import Formatter
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+
+from fencelock._options import Duration, deferred_kind, timeout_seconds
+from fencelock.errors import InvalidArgumentError, NotHeldError
+from fencelock.lease import Lease
+
+if TYPE_CHECKING:
+    from fencelock import aio
+    from fencelock.lock import Lock
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+LockName = str | Callable[..., str]
+"""A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
+
+_sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
+_async_lease: ContextVar[aio.Lease] = ContextVar("fencelock.aio.current_lease")
+
+
+def current_lease() -> Lease:
+    """Returns the lease of the innermost function that `Client.locked` has decorated.
+
+    Raises:
+        NotHeldError: The caller is in no such function.
+    """
+    return _innermost(_sync_lease)
+
+
+def current_async_lease() -> aio.Lease:
+    """Returns the lease of the innermost coroutine function that `Client.locked` has decorated.
+
+    Raises:
+        NotHeldError: The caller is in no such function.
+    """
+    return _innermost(_async_lease)
+
+
+def _innermost(variable: ContextVar[R]) -> R:
+    try:
+        return variable.get()
+    except LookupError:
+        raise NotHeldError(
+            f"{variable.name}() was called outside of a function that client.locked has decorated"
+        ) from None
+
+
+class _NameFormatter(Formatter):
+    """Refuses values that would give one resource several locks, or many resources one lock."""
+
+    def convert_field(self, value: object, conversion: str | None) -> object:
+        kind = type(value)
+        if value is None:
+            raise ValueError("a value is None")
+        if kind.__repr__ is object.__repr__ and kind.__str__ is object.__str__:
+            raise ValueError(f"each {kind.__name__} would get another lock; name its id instead")
+        return super().convert_field(value, conversion)
+
+
+def _name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
+    """Returns a function that takes the arguments of `function`, and returns the lock's name."""
+    if callable(name):
+        return name
+    if not isinstance(name, str):
+        raise InvalidArgumentError('give a name such as "invoice-{id}", or a function')
+    signature, formatter = inspect.signature(function), _NameFormatter()
+    try:
+        fields = [field for _, field, _, _ in formatter.parse(name) if field is not None]
+    except ValueError as error:
+        raise InvalidArgumentError(f"lock {name!r}: {error}; write a brace as two") from None
+    for field in fields:
+        if re.split(r"[.\[]", field)[0] not in signature.parameters:
+            raise InvalidArgumentError(
+                f"lock {name!r}: {{{field}}} is no parameter of the function; write one of "
+                f"{list(signature.parameters)}, or a brace as two"
+            )
+
+    def fill(*args: object, **kwargs: object) -> str:
+        bound = signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        try:
+            return formatter.vformat(name, (), bound.arguments)
+        except (AttributeError, LookupError, TypeError, ValueError) as error:
+            message = f"lock {name!r}: the arguments give no name: {error}"
+            raise InvalidArgumentError(message) from error
+
+    return fill
+
+
+def locked(
+    create: Callable[[str], Lock], name: LockName, timeout: Duration | None
+) -> Callable[[Callable[P, R]], Callable[P, R]]:
+    """Returns the decorator for plain functions. `create` makes the lock with a name."""
+    limit = timeout_seconds(timeout)
+    # Validate the options now, so that only the name can be invalid during a call.
+    create("name")
+
+    def decorate(function: Callable[P, R]) -> Callable[P, R]:
+        if (kind := deferred_kind(function)) is not None:
+            raise TypeError(
+                f"{function!r} is {kind}: the lock would be released before its body runs; for an "
+                "`async def`, use a client of fencelock.aio"
+            )
+        name_of = _name_function(name, function)
+
+        @functools.wraps(function)
+        def call(*args: P.args, **kwargs: P.kwargs) -> R:
+            lock = create(name_of(*args, **kwargs))
+            lock._enter_timeout = limit
+            with lock as lease:
+                token = _sync_lease.set(lease)
+                try:
+                    return function(*args, **kwargs)
+                finally:
+                    _sync_lease.reset(token)
+
+        return call
+
+    return decorate
+
+
+def locked_async(
+    create: Callable[[str], aio.Lock], name: LockName, timeout: Duration | None
+) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
+    """Returns the decorator for coroutine functions. `create` makes the lock with a name."""
+    limit = timeout_seconds(timeout)
+    create("name")
+
+    def decorate(
+        function: Callable[P, Coroutine[Any, Any, R]],
+    ) -> Callable[P, Coroutine[Any, Any, R]]:
+        if deferred_kind(function) != "a coroutine function":
+            raise TypeError(f"{function!r} is not a coroutine function; decorate an `async def`")
+        name_of = _name_function(name, function)
+
+        @functools.wraps(function)
+        async def call(*args: P.args, **kwargs: P.kwargs) -> R:
+            async with create(name_of(*args, **kwargs)).acquire(limit) as lease:
+                token = _async_lease.set(lease)
+                try:
+                    return await function(*args, **kwargs)
+                finally:
+                    _async_lease.reset(token)
+
+        return call
+
+    return decorate

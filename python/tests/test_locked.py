@@ -1,0 +1,102 @@
+"""`Client.locked`, whose lock is named by the arguments of each call."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+
+import fencelock
+import fencelock.aio
+
+
+def test_the_arguments_name_the_lock(client: fencelock.Client) -> None:
+    @client.locked("{kind}-{order.id}-{row[0]}", ttl=30)
+    def name(order: object, row: list[str], kind: str = "invoice") -> str:
+        return fencelock.current_lease().name
+
+    order = SimpleNamespace(id=17)
+    assert name(order, ["a"]) == name(row=["a"], order=order) == "invoice-17-a"
+    # An argument is text, and never a template.
+    assert name(order, ["{kind}"], "b") == "b-17-{kind}"
+    assert client.inspect("invoice-17-a").holder is None
+    with pytest.raises(fencelock.NotHeldError, match="outside"):
+        fencelock.current_lease()
+
+
+def test_no_update_is_lost(client: fencelock.Client, name: str) -> None:
+    totals = [0, 0]
+
+    @client.locked(lambda account: f"{name}-{account}")
+    def add(account: int) -> None:
+        total = totals[account]
+        time.sleep(0)  # Lets another thread run.
+        totals[account] = total + 1
+
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(add, [0, 1] * 100))
+    assert totals == [100, 100]
+
+
+def test_a_taken_lock_times_out_and_a_nested_call_fails(
+    client: fencelock.Client, name: str
+) -> None:
+    @client.locked("{key}", timeout=0)
+    def attempt(key: str) -> None: ...
+
+    @client.locked("{key}")
+    def nested(key: str) -> None:
+        nested(key)
+
+    with client.lock(name), pytest.raises(fencelock.AcquireTimeoutError):
+        attempt(name)
+    with pytest.raises(fencelock.WouldDeadlockError):
+        nested(name)
+    attempt(name)
+
+
+def test_mistakes_are_reported(client: fencelock.Client) -> None:
+    def work(order: object) -> None: ...
+
+    async def later(order: object) -> None: ...
+
+    for template, words in [("a-{id}", "no parameter"), ("a-{}", "no parameter"), ("{", "brace")]:
+        with pytest.raises(fencelock.InvalidArgumentError, match=words):
+            client.locked(template)(work)
+    with pytest.raises(fencelock.InvalidArgumentError, match="TTL|ttl"):
+        client.locked("a", ttl=0)
+    with pytest.raises(TypeError, match=r"fencelock\.aio"):
+        client.locked("a")(later)
+    for value, words in [(None, "is None"), (object(), "another lock")]:
+        with pytest.raises(fencelock.InvalidArgumentError, match=words):
+            client.locked("a-{order}")(work)(value)
+
+
+def test_tasks_lose_no_update_and_a_loss_cancels_the_call(url: str, name: str) -> None:
+    client = fencelock.aio.connect(url, lazy=True)
+    totals = {name: 0}
+
+    @client.locked("{key}")
+    async def add(key: str) -> None:
+        total = totals[key]
+        await asyncio.sleep(0)
+        totals[key] = total + 1
+
+    @client.locked("{key}", ttl=1)
+    async def lose(key: str) -> None:
+        await client.force_release(fencelock.aio.current_lease().name)
+        await asyncio.Event().wait()
+
+    async def main() -> None:
+        await asyncio.gather(*(add(name) for _ in range(50)))
+        with pytest.raises(fencelock.LockLostError):
+            await lose(name)
+        await client.close()
+
+    asyncio.run(main())
+    assert totals[name] == 50
+    with pytest.raises(TypeError, match="async def"):
+        client.locked("a")(lambda: None)  # type: ignore[arg-type, return-value]
