@@ -75,6 +75,8 @@ pub struct ConnectionState<T> {
     /// Whether the connection has run a script, or was idle for long. Silence then suggests that
     /// the server has died since.
     has_served: bool,
+    /// Whether the server has served the client on another connection.
+    is_known_primary: bool,
     /// When the server was last known to be alive.
     alive_at: Moment,
     has_received: bool,
@@ -172,6 +174,7 @@ impl<T> ConnectionState<T> {
             has_received: false,
             measured_sent: None,
             refuses_watermark: false,
+            is_known_primary: false,
             bundles: None,
         };
         for command in login {
@@ -184,6 +187,12 @@ impl<T> ConnectionState<T> {
     /// Accepts only a primary: a replica that says so at the login ends the connection.
     pub fn expect_primary(&mut self) {
         self.expected_server = ExpectedServer::Primary;
+    }
+
+    /// Makes a replica's refusal mean a fail-over even at the first request, as the client already
+    /// uses this server.
+    pub fn expect_known_primary(&mut self) {
+        self.is_known_primary = true;
     }
 
     /// Makes a refused password a retryable error, as the password may be about to change.
@@ -552,7 +561,8 @@ impl<T> ConnectionState<T> {
         };
         // If this server had the locks before, it was replaced, and a retry reaches the new
         // primary. A server that never had them keeps refusing.
-        let replaced = self.has_served && self.unusable_reason == Some(UnusableReason::WrongServer);
+        let replaced = (self.has_served || self.is_known_primary)
+            && self.unusable_reason == Some(UnusableReason::WrongServer);
         // Callers retry at once only after an ambiguous error that is not marked as a refusal.
         match reply {
             Reply::Error(error) if self.is_logged_in && error.is_auth_error() => {

@@ -260,8 +260,10 @@ impl RedisProtocol {
         let server = self.servers.all.get(&number).ok_or_else(|| unparsable_reply("a lane"))?;
         let config = &self.servers.config;
         let times = Times { sent: now, deadline: now + config.connect_timeout };
+        let mut connection = self.servers.log_in(number, socket, times, Sent::Login)?;
+        connection.expect_known_primary();
         Ok(RedisLane {
-            connection: self.servers.log_in(number, socket, times, Sent::Login)?,
+            connection,
             commands: server.commands.clone(),
             mode: server.mode,
             scripts: server.scripts.clone(),
