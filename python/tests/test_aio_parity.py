@@ -54,7 +54,7 @@ def names(cls: type) -> set[str]:
 
 
 def test_the_names_are_the_same() -> None:
-    classes = {"connect"} | {cls.__name__ for cls, _ in PAIRS}
+    classes = {"connect", "current_lease"} | {cls.__name__ for cls, _ in PAIRS}
     assert set(fencelock.aio.__all__) == classes
     shared = {"Duration", "Holder", "Inspection", "LossReason", "__version__"}
     errors = {name for name in fencelock.__all__ if name.endswith("Error")}
@@ -88,6 +88,9 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
     expected = inspect.signature(sync).return_annotation
     if sync.__name__ == "connect":  # A lazy client is returned without `await`.
         assert result == f"Entering[{expected}] | {expected}"
+        return
+    if sync.__name__ == "locked":  # It decorates coroutine functions.
+        assert result == expected.replace("R]", "Coroutine[Any, Any, R]]")
         return
     assert result == (
         f"Entering[{expected}]" if sync.__qualname__ in RETURNS_ENTERING else expected
