@@ -75,12 +75,14 @@ class Run:
                 status = process.poll()
                 if process.has_printed(BROKEN_PROMISE):
                     self._stop_at_broken_promise(process)
-                if status is None and process.seconds < self.step_limit_s:
+                # Builds and checks only get the processor time that the suites leave.
+                limit_s = self.step_limit_s * (1 if process.step.pool is Pool.TESTS else 2)
+                if status is None and process.seconds < limit_s:
                     continue
                 process.stop()
                 self._running.remove(process)
                 if status is None:
-                    hang = Failure(f"no end after {self.step_limit_s:g} s", process.output())
+                    hang = Failure(f"no end after {limit_s:g} s", process.output())
                     return process, Report(failures=[hang])
                 is_ci = bool(self.environment.get("CI"))
                 return process, verdict.read_report(process, status, is_ci=is_ci)
