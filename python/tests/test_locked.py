@@ -66,7 +66,7 @@ def test_mistakes_are_reported(client: fencelock.Client) -> None:
     for template, words in [("a-{id}", "no parameter"), ("a-{}", "no parameter"), ("{", "brace")]:
         with pytest.raises(fencelock.InvalidArgumentError, match=words):
             client.locked(template)(work)
-    with pytest.raises(fencelock.InvalidArgumentError, match="TTL|ttl"):
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"TTL|ttl"):
         client.locked("a", ttl=0)
     with pytest.raises(TypeError, match=r"fencelock\.aio"):
         client.locked("a")(later)

@@ -105,14 +105,15 @@ fn script(old: bool) -> impl Strategy<Value = Op> {
     let token = || any_of(&TOKENS);
     let window = || any_of(&["3000", "10000", "30000"]);
     let acquire = (
-        (token(), ttl(), any_of(&["0", "1", "1", "1"]), any_of(&CLIENTS)),
+        (token(), ttl(), select(&[false, true, true, true][..]), any_of(&CLIENTS)),
         (any_of(modes), window(), any_of(&["0", "0", "1", "2", "5"])),
         select(vec![&b""[..], b"l", b"two words", b"\xff\x00 \n"]),
     );
     let acquire =
-        acquire.prop_map(|((token, ttl, wait, client), (mode, window, ticket), label)| {
-            let args = vec![token, ttl, wait, client, mode, window, ticket, Word(label.to_vec())];
-            ("acquire", 4, args)
+        acquire.prop_map(|((token, ttl, waits, client), (mode, window, ticket), label)| {
+            let place = [client.0, mode.0, window.0, ticket.0].join(&b' ');
+            let place = Word(if waits { place } else { Vec::new() });
+            ("acquire", 4, vec![token, ttl, place, Word(label.to_vec())])
         });
     let poll = (any_of(&CLIENTS), window(), vec((token(), ttl()), 1..4));
     let poll = poll.prop_map(|(client, window, tokens)| {

@@ -496,7 +496,7 @@ fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
         which,
         "known parameters are db, prefix, min_replicas, fence_retention, protocol, username, \
          password, password_file, master, announced, sentinel_… and tls_…; docs/reference.md also \
-         lists those of other clients",
+         lists other clients' names",
     )
 }
 

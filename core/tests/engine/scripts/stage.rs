@@ -360,7 +360,7 @@ pub(crate) fn parse_poll_reply(value: Value) -> PollReply {
             ([_, fence, Value::Int(0)], Value::BulkString(word)) if word == b"held" => {
                 State::Held(read_fence(fence))
             }
-            ([_, Value::Int(rank)], Value::BulkString(word)) if word == b"queued" => {
+            ([_, Value::Int(rank), ..], Value::BulkString(word)) if word == b"queued" => {
                 State::Queued(*rank)
             }
             ([_], Value::BulkString(word)) if word == b"gone" => State::Gone,

@@ -215,7 +215,7 @@ class Client(ClientBase):
         timeout: Duration | None = None,
         **options: Any,  # noqa: ANN401 -- those of `lock`
     ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
-        """Returns a decorator: each call holds a lock that its arguments name, as in an `async with`.
+        """Returns a decorator: each call holds the lock that its arguments name.
 
         `fencelock.aio.current_lease()` gives the function its lease. Write this decorator above one
         that commits, so that the lock outlasts the transaction.

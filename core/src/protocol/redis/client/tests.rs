@@ -142,7 +142,7 @@ fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
         "{:?}",
         driver.events
     );
-    assert_eq!(driver.commands, ["HELLO", "PING", "HELLO"]);
+    assert_eq!(driver.commands, ["HELLO", "PING", "HELLO", "PING", "HELLO", "PING", "HELLO"]);
 }
 
 #[test]
