@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -23,7 +24,7 @@ def test_the_arguments_name_the_lock(client: fencelock.Client) -> None:
     # An argument is text, and never a template.
     assert name(order, ["{kind}"], "b") == "b-17-{kind}"
     assert client.inspect("invoice-17-a").holder is None
-    with pytest.raises(fencelock.NotHeldError, match="outside"):
+    with pytest.raises(fencelock.NotHeldError, match="found no lease"):
         fencelock.current_lease()
 
 
@@ -100,3 +101,22 @@ def test_tasks_lose_no_update_and_a_loss_cancels_the_call(url: str, name: str) -
     assert totals[name] == 50
     with pytest.raises(TypeError, match="async def"):
         client.locked("a")(lambda: None)  # type: ignore[arg-type, return-value]
+
+
+def test_an_async_def_behind_a_plain_decorator_never_runs_unlocked(
+    client: fencelock.Client, url: str, name: str
+) -> None:
+    async def pay() -> str:
+        with pytest.raises(fencelock.NotHeldError, match=r"aio\.current_lease"):
+            fencelock.current_lease()
+        return fencelock.aio.current_lease().name
+
+    wrapped = functools.wraps(pay)(lambda: pay())  # noqa: PLW0108 -- it hides the `async def`
+    with pytest.raises(TypeError, match="would run without the lock"):
+        asyncio.run(client.locked(name)(wrapped)())
+
+    async def main() -> str:
+        async with fencelock.aio.connect(url) as locks:
+            return await locks.locked(name)(wrapped)()
+
+    assert asyncio.run(main()) == name

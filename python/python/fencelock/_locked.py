@@ -34,7 +34,7 @@ def current_lease() -> Lease:
     Raises:
         NotHeldError: The caller is in no such function.
     """
-    return _innermost(_sync_lease)
+    return _innermost(_sync_lease, "fencelock.aio.current_lease() in an `async def`")
 
 
 def current_async_lease() -> aio.Lease:
@@ -43,15 +43,16 @@ def current_async_lease() -> aio.Lease:
     Raises:
         NotHeldError: The caller is in no such function.
     """
-    return _innermost(_async_lease)
+    return _innermost(_async_lease, "fencelock.current_lease() in a plain function")
 
 
-def _innermost(variable: ContextVar[R]) -> R:
+def _innermost(variable: ContextVar[R], other_call: str) -> R:
     try:
         return variable.get()
     except LookupError:
         raise NotHeldError(
-            f"{variable.name}() was called outside of a function that client.locked has decorated"
+            f"{variable.name}() has found no lease; call it in a function that client.locked has "
+            f"decorated, or call {other_call}"
         ) from None
 
 
@@ -120,9 +121,17 @@ def locked(
             with lock as lease:
                 token = _sync_lease.set(lease)
                 try:
-                    return function(*args, **kwargs)
+                    result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
+            # Another decorator can hide an `async def` from the check above.
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError(
+                    f"{function!r} has returned a coroutine, which would run without the lock; "
+                    "use a client of fencelock.aio"
+                )
+            return result
 
         return call
 
@@ -139,7 +148,8 @@ def locked_async(
     def decorate(
         function: Callable[P, Coroutine[Any, Any, R]],
     ) -> Callable[P, Coroutine[Any, Any, R]]:
-        if deferred_kind(function) != "a coroutine function":
+        kinds = (deferred_kind(function), deferred_kind(inspect.unwrap(function)))
+        if "a coroutine function" not in kinds:
             raise TypeError(f"{function!r} is not a coroutine function; decorate an `async def`")
         name_of = _name_function(name, function)
 
