@@ -111,7 +111,7 @@ def test_an_async_def_behind_a_plain_decorator_never_runs_unlocked(
             fencelock.current_lease()
         return fencelock.aio.current_lease().name
 
-    wrapped = functools.wraps(pay)(lambda: pay())  # noqa: PLW0108 -- it hides the `async def`
+    wrapped = functools.wraps(pay)(lambda: pay())
     with pytest.raises(TypeError, match="would run without the lock"):
         asyncio.run(client.locked(name)(wrapped)())
 

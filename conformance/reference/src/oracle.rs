@@ -386,10 +386,11 @@ impl Oracle {
             return true;
         }
         let kept = self.record.as_ref().is_some_and(|record| record.ttl == ttl);
-        if let Some(record) = &mut self.record {
-            if record.token == Some(token) && (record.ttl < ttl || remaining < ttl) {
-                record.ttl = ttl;
-            }
+        if let Some(record) = &mut self.record
+            && record.token == Some(token)
+            && (record.ttl < ttl || remaining < ttl)
+        {
+            record.ttl = ttl;
         }
         // More remaining time than the recorded TTL means that the clock stepped back.
         let cut = self.record.as_ref().is_some_and(|record| record.token == Some(token) && kept);

@@ -75,7 +75,9 @@ fn use_each_kind(server: &TestServer, client: &Client) -> Vec<(u64, u64)> {
         let outlasts = if lock == -1 { record == -1 } else { record > lock + MINUTE_MS };
         assert!(outlasts, "{name}: the lock lasts {lock} ms, and its record {record} ms");
         let fences = (leases[0].fence(), leases[holders - 1].fence());
-        leases.into_iter().for_each(|lease| lease.release().unwrap());
+        for lease in leases {
+            lease.release().unwrap();
+        }
         eventually("the lock is free", || life_ms(server, name) == -2);
         fences
     };
@@ -179,7 +181,9 @@ fn a_renewed_lease_keeps_its_record() {
         .map(|lock| lock.acquire().unwrap());
     for minutes in [50, 100, 150] {
         server.set_clock(minutes * MINUTE_MS);
-        leases.iter().for_each(|lease| lease.renew().unwrap());
+        for lease in &leases {
+            lease.renew().unwrap();
+        }
         assert_eq!(client.list("*", 10).unwrap().len(), 2);
         assert_eq!(client.inspect("a").unwrap().holders[0].fence, Some(leases[0].fence()));
     }

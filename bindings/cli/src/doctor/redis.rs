@@ -28,7 +28,6 @@ fn config_remedy(info: &Info<'_>, name: &str, value: &str) -> String {
 
 pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let config = |name: &str, value: &str| config_remedy(info, name, value);
     // The other servers also report a version of Redis, which they imitate.
     let (name, version) = [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version")]
         .into_iter()
@@ -67,6 +66,14 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "if you use many names, set a shorter time in the URL: ?fence_retention=1h",
         ));
     }
+    findings.extend(check_durability(info));
+    findings
+}
+
+/// Checks whether locks outlast a full memory, a restart and the loss of the server.
+fn check_durability(info: &Info<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let config = |name: &str, value: &str| config_remedy(info, name, value);
     findings.push(match eviction(info.0) {
         Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
         Eviction::Untold => warning(

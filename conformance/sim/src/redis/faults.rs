@@ -82,17 +82,7 @@ impl Redis {
                 }
             }
             "flush-scripts" => return self.servers[node].scripts.clear(),
-            "expire-logins" => {
-                let has_password = self.settings.has_password;
-                self.sessions.values_mut().for_each(|session| session.is_logged_in = !has_password);
-                // The client notices only at its next request, which may be much later.
-                Disturbance {
-                    from: now,
-                    until: now + ms(10_000),
-                    outage: ms(300),
-                    ..Default::default()
-                }
-            }
+            "expire-logins" => self.expire_logins(now),
             "late-errors" => {
                 self.late_errors_until = self.late_errors_until.max(until);
                 Disturbance { shard: None, ..lasting }
@@ -128,6 +118,13 @@ impl Redis {
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    fn expire_logins(&mut self, now: Duration) -> Disturbance {
+        let has_password = self.settings.has_password;
+        self.sessions.values_mut().for_each(|session| session.is_logged_in = !has_password);
+        // The client notices only at its next request, which may be much later.
+        Disturbance { from: now, until: now + ms(10_000), outage: ms(300), ..Default::default() }
     }
 
     /// Reserves a shard for a fault that another restart, fail-over or move must not overlap.

@@ -198,7 +198,9 @@ impl RedisProtocol {
                 // The protocol ends only the last two groups of each server.
                 let groups: Vec<_> = self.lanes.open.values().map(|open| open.group).collect();
                 let end = LaneEnd { why: Error::closed(), how: Closing::Abort };
-                groups.into_iter().for_each(|group| self.end_lanes(group, &end, now));
+                for group in groups {
+                    self.end_lanes(group, &end, now);
+                }
             }
             _ => {}
         }

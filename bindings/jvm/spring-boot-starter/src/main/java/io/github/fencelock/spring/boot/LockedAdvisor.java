@@ -28,7 +28,8 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
   /** After Spring Security's checks of a method (up to 600), and before transactions, which are last. */
   private static final int ORDER = 1000;
   private static final boolean HAS_TRANSACTIONS = ClassUtils.isPresent(
-      "org.springframework.transaction.support.TransactionSynchronizationManager", LockedAdvisor.class.getClassLoader());
+      "org.springframework.transaction.support.TransactionSynchronizationManager",
+      LockedAdvisor.class.getClassLoader());
 
   private final ConfigurableBeanFactory beans;
   /** Looked up at the first call, as an advisor is made before the ordinary beans. */
