@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -120,3 +122,14 @@ def test_an_async_def_behind_a_plain_decorator_never_runs_unlocked(
             return await locks.locked(name)(wrapped)()
 
     assert asyncio.run(main()) == name
+
+
+def test_a_hidden_generator_is_refused(client: fencelock.Client, name: str) -> None:
+    def rows() -> Iterator[int]:
+        yield 1
+
+    with pytest.raises(TypeError, match="would run without the lock"):
+        client.locked(name)(lambda: rows())()
+    with pytest.raises(TypeError, match="would run without the lock"):
+        client.locked(name)(contextlib.contextmanager(rows))()
+    assert client.locked(name)(functools.wraps(rows)(lambda: list(rows())))() == [1]

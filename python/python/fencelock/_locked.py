@@ -6,6 +6,7 @@ import functools
 import inspect
 import re
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from contextvars import ContextVar
 from string import Formatter
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
@@ -98,6 +99,27 @@ def _name_function(name: LockName, function: Callable[..., object]) -> Callable[
     return fill
 
 
+def _refuse_deferred_work(function: Callable[..., object], result: object) -> None:
+    """Refuses a result that would run after the release. Other decorators can hide its kind."""
+    is_deferred = (
+        inspect.isawaitable(result)
+        or inspect.isgenerator(result)
+        or inspect.isasyncgen(result)
+        or (
+            isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
+            and deferred_kind(inspect.unwrap(function)) is not None
+        )
+    )
+    if not is_deferred:
+        return
+    if inspect.iscoroutine(result):
+        result.close()
+    raise TypeError(
+        f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
+        "decorate the `async def` itself by a client of fencelock.aio, or take the lock in the body"
+    )
+
+
 def locked(
     create: Callable[[str], Lock], name: LockName, timeout: Duration | None
 ) -> Callable[[Callable[P, R]], Callable[P, R]]:
@@ -124,13 +146,7 @@ def locked(
                     result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
-            # Another decorator can hide an `async def` from the check above.
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError(
-                    f"{function!r} has returned a coroutine, which would run without the lock; "
-                    "use a client of fencelock.aio"
-                )
+            _refuse_deferred_work(function, result)
             return result
 
         return call
