@@ -135,6 +135,8 @@
             <root>${project.basedir}/src/test/${generation}</root>
           </compileSourceRoots>
           <skipMain>true</skipMain>
+          <!-- As in Spring Boot's parent. @Locked reads the names of parameters. -->
+          <parameters>true</parameters>
           <compilerArgs>
             <arg>-Xlint:all,-processing,-classfile,-path</arg>
             <arg>-Werror</arg>

@@ -140,7 +140,7 @@ class StarterTest {
         "org.springframework.boot.actuate", "org.springframework.boot.health");
     alone.withClassLoader(without).withPropertyValues("fencelock.url=memory:").run(context ->
         assertThat(context.getBeanDefinitionNames()).filteredOn(name -> name.matches("fencelock\\w+"))
-            .containsExactlyInAnyOrder("fencelockClient", "fencelockManagedClient"));
+            .containsExactlyInAnyOrder("fencelockClient", "fencelockManagedClient", "fencelockLockedAdvisor"));
   }
 
   @Test
