@@ -360,9 +360,11 @@ pub(crate) fn parse_poll_reply(value: Value) -> PollReply {
             ([_, fence, Value::Int(0)], Value::BulkString(word)) if word == b"held" => {
                 State::Held(read_fence(fence))
             }
-            ([_, Value::Int(rank), ..], Value::BulkString(word)) if word == b"queued" => {
-                State::Queued(*rank)
-            }
+            // The third part is the token of this client's waiter that is first in the queue.
+            (
+                [_, Value::Int(rank)] | [_, Value::Int(rank), Value::BulkString(_)],
+                Value::BulkString(word),
+            ) if word == b"queued" => State::Queued(*rank),
             ([_], Value::BulkString(word)) if word == b"gone" => State::Gone,
             _ => panic!("unknown state {state:?}"),
         }
