@@ -18,9 +18,12 @@ import fencelock
 
 def stand_still():
     # A function of a PyDLL keeps the GIL, so no thread and no loop of the program runs.
+    # From "still" on, the GIL must not be given up, as `print` or a thread switch would do.
+    libc = ctypes.PyDLL(None)
+    sys.setswitchinterval(1000)
     sys.stdin.readline()
-    print("still", flush=True)
-    ctypes.PyDLL(None).read(0, ctypes.create_string_buffer(1), 1)
+    libc.write(1, b"still\\n", 6)
+    libc.read(0, ctypes.create_string_buffer(1), 1)
 
 def lock(client):
     return client.lock(sys.argv[1], ttl=0.5, renew=False)
