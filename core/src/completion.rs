@@ -31,6 +31,7 @@ use crate::session::calls::{
     busy_error, none_if_busy, params, resume,
 };
 use crate::session::lease::Watch;
+use crate::session::watch;
 
 /// An operation in progress. Dropping it cancels the operation and leaves nothing behind, unless
 /// the callback already has the outcome.
@@ -95,7 +96,7 @@ fn try_outcome(mut outcome: Outcome) -> Result<Option<Lease>> {
 }
 
 /// Runs an operation on the engine.
-fn begin<T: Send + 'static>(
+pub(crate) fn begin<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     done: impl FnOnce(T) + Send + 'static,
 ) -> Result<Operation> {
@@ -183,6 +184,21 @@ impl Client {
     ) -> Result<Operation> {
         let (client, name) = (self.0.clone(), name.to_owned());
         begin(async move { client.inspect(&name).await }, done)
+    }
+
+    /// As [`await_change_with`](Self::await_change_with).
+    ///
+    /// # Errors
+    ///
+    /// As [`begin_connect`](Self::begin_connect), and `InvalidArgument` for the name.
+    #[doc(hidden)]
+    pub fn begin_await_change(
+        &self,
+        name: &str,
+        known: Option<&str>,
+        done: impl FnOnce(Result<Inspection>) + Send + 'static,
+    ) -> Result<Operation> {
+        begin(watch::changed(&self.0.shared, name, known)?, done)
     }
 
     /// As [`force_release`](Self::force_release).

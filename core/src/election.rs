@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::base::error::Result;
 use crate::client::Client;
 use crate::lock::{Acquire, Lock};
-use crate::protocol::Holder;
+use crate::protocol::{Holder, Inspection};
+use crate::session::watch;
 
 impl Client {
     /// Describes an election: of all candidates under this name, one leads at a time.
@@ -47,6 +48,30 @@ impl Election {
         Self { lock: self.lock.ttl(ttl), ..self }
     }
 
+    /// Whether a campaign keeps waiting through an outage of any length. Default false: it fails
+    /// with `Unavailable` after 30 s without the server.
+    pub fn outlast_outage(self, outlast: bool) -> Self {
+        Self { lock: self.lock.outlast_outage(outlast), ..self }
+    }
+
+    /// Follows the leader, without being a candidate.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> fencelock::Result<()> {
+    /// # let client = fencelock::Client::connect("memory:").await?;
+    /// let election = client.election("router");
+    /// let mut watch = election.watch();
+    /// assert!(watch.changed().await?.is_none(), "nobody leads yet");
+    ///
+    /// let _lead = election.label("10.0.0.7:8080").campaign().await?;
+    /// assert_eq!(watch.changed().await?.unwrap().label, "10.0.0.7:8080");
+    /// # Ok(()) }
+    /// ```
+    pub fn watch(&self) -> LeaderWatch {
+        LeaderWatch { election: self.clone(), known: None }
+    }
+
     /// Waits until this candidate leads. It leads until it releases the lease, or
     /// [loses](crate::Lease::lost) it. It is notified of a loss before another candidate leads.
     ///
@@ -72,5 +97,45 @@ impl Election {
     /// Dropping the future changes nothing.
     pub async fn leader(&self) -> Result<Option<Holder>> {
         Ok(self.client.inspect(self.lock.name()).await?.holders.into_iter().next())
+    }
+}
+
+/// Reports each change of an election's leader; made by [`Election::watch`].
+#[derive(Debug)]
+#[must_use = "nothing happens until `changed` is called"]
+pub struct LeaderWatch {
+    election: Election,
+    /// The id of the leader that was reported last; empty if nobody led.
+    known: Option<String>,
+}
+
+impl LeaderWatch {
+    /// Waits until the leader differs from the one that was reported last, and returns it; `None`
+    /// if nobody leads. The first call reports the present state.
+    ///
+    /// The client asks the server every 250 ms, so it can miss a shorter term. An outage does not
+    /// end the wait. The leader may have changed again by the time that you use the result.
+    ///
+    /// # Errors
+    ///
+    /// `Closed` if the client is closed, `InvalidArgument` for an invalid name, and `Denied` or
+    /// `Backend` for an error that a retry can't fix.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing: the next call reports the change.
+    pub async fn changed(&mut self) -> Result<Option<Holder>> {
+        let seen = self.begin()?.await?;
+        Ok(self.record(seen))
+    }
+
+    pub(crate) fn begin(&self) -> Result<impl Future<Output = Result<Inspection>> + Send + use<>> {
+        let Election { client, lock } = &self.election;
+        watch::changed(&client.shared, lock.name(), self.known.as_deref())
+    }
+
+    pub(crate) fn record(&mut self, seen: Inspection) -> Option<Holder> {
+        self.known = Some(seen.holder.as_ref().map(|leader| leader.id.clone()).unwrap_or_default());
+        seen.holder
     }
 }

@@ -133,6 +133,8 @@
 
 // The public API.
 #[cfg(not(target_family = "wasm"))]
+mod adoption;
+#[cfg(not(target_family = "wasm"))]
 pub mod blocking;
 #[cfg(not(target_family = "wasm"))]
 mod client;
@@ -143,6 +145,9 @@ pub mod completion;
 mod drop_in;
 #[cfg(not(target_family = "wasm"))]
 mod election;
+pub mod fenced;
+#[cfg(not(target_family = "wasm"))]
+mod fenced_file;
 #[cfg(not(target_family = "wasm"))]
 mod listing;
 #[cfg(not(target_family = "wasm"))]
@@ -178,6 +183,8 @@ mod protocol;
 #[cfg(not(target_family = "wasm"))]
 mod session;
 
+pub use base::credentials::Credentials;
+pub use base::detached::detached_name;
 pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
 #[doc(hidden)]
 pub use base::expiry::{Expiry, ExpirySupport, StoredToken, TokenAction};
@@ -193,7 +200,8 @@ pub use redis_clients::url_of;
 #[cfg(not(target_family = "wasm"))]
 pub use {
     client::Client,
-    election::Election,
+    election::{Election, LeaderWatch},
+    fenced_file::FencedFile,
     lock::{Acquire, Lock, TryAcquire},
     once::Once,
     protocol::{Holder, Inspection, Waiter},

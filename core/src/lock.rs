@@ -188,6 +188,13 @@ impl Lock {
         self.set(|options| options.confirm_release = confirm)
     }
 
+    /// Whether an acquire without a timeout keeps waiting through an outage of any length. Default
+    /// false: it fails with `Unavailable` after 30 s without the server.
+    #[must_use]
+    pub fn outlast_outage(self, outlast: bool) -> Self {
+        self.set(|options| options.outlast_outage = outlast)
+    }
+
     /// How many Redis replicas must have the lock before an acquire returns, 0 to 100. So the
     /// lease outlives the loss of the primary, if one of these replicas takes over. Default 0, or
     /// the URL's `min_replicas`.
@@ -435,7 +442,9 @@ impl Lock {
     /// Whether a thread can send the attempt itself, without the engine.
     pub(crate) fn can_attempt_on_thread(&self) -> bool {
         let session = self.description.shared.session();
+        // A slow attempt on a thread is cancelled and repeated, which would end an adopted lease.
         self.description.others.is_empty()
+            && self.description.lock.options.adopt.is_none()
             && session.is_ok_and(|session| session.transport.serves_threads())
     }
 }

@@ -79,7 +79,7 @@ pub struct Script {
 }
 
 /// Returns the scripts that the model checker runs.
-pub fn scripts() -> [Script; 16] {
+pub fn scripts() -> [Script; 17] {
     [
         ("acquire", scripts::acquire()),
         ("acquire_shared", scripts::acquire_shared()),
@@ -97,6 +97,7 @@ pub fn scripts() -> [Script; 16] {
         ("release_key", scripts::release_key()),
         ("turn", scripts::turn()),
         ("inspect", scripts::inspect()),
+        ("adopt", scripts::adopt()),
     ]
     .map(|(name, script)| Script {
         name,

@@ -1,8 +1,8 @@
 //! The functions that the host calls. `README.md` documents each.
 #![expect(unsafe_code, reason = "names that are not mangled count as unsafe")]
 
-use fencelock::TokenAction;
 use fencelock::portable::{self, Group, Handshake};
+use fencelock::{Credentials, TokenAction, fenced};
 
 use crate::input::{Input, millis, text};
 use crate::instance::{
@@ -13,13 +13,19 @@ use crate::records::{Outcome, Record, kind};
 use crate::time::{moment, ms};
 
 /// The version of the interface. It increases with each change that hosts must adapt to.
-const VERSION: i32 = 5;
+const VERSION: i32 = 6;
 
 macro_rules! export {
     ($(fn $name:ident($($arg:ident: $type:ty),*) $(-> $out:ty)? $body:block)*) => {$(
         #[unsafe(no_mangle)]
         extern "C" fn $name($($arg: $type),*) $(-> $out)? $body
     )*};
+}
+
+/// Returns a record with the result's text, or with its error.
+fn respond_with_text(result: Option<fencelock::Result<String>>) -> *const Record {
+    let result = result.unwrap_or_else(|| Err(portable::closed()));
+    with(|instance| instance.respond(result.map(|text| (kind::TOLD, text))))
 }
 
 /// Converts a time limit in ms; infinity means no limit.
@@ -100,6 +106,41 @@ export! {
     fn inspect(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.inspect(call, &text(&buffer[..length]), moment(now)));
     }
+    fn watch(call: u32, name: usize, known: i32, now: f64) {
+        with_client(|client, buffer| {
+            let known = usize::try_from(known).ok().map(|length| text(&buffer[name..][..length]));
+            client.watch(call, &text(&buffer[..name]), known.as_deref(), moment(now));
+        });
+    }
+    fn detach(lease: u32, call: u32, keep: f64, now: f64) -> *const Record {
+        let keep = (!keep.is_nan()).then(|| millis(keep));
+        respond_with_text(with_client(|client, _| Some(client.detach(lease, call, keep, moment(now)))))
+    }
+    fn detached_name(length: usize) -> *const Record {
+        respond_with_text(Some(with(|instance| fencelock::detached_name(&text(&instance.input()[..length])))))
+    }
+    fn credentials(call: u32, user: i32, length: usize, now: f64) {
+        with_client(|client, buffer| {
+            let result = match usize::try_from(user) {
+                Ok(user) => Ok(Credentials::new(text(&buffer[..user]), text(&buffer[user..][..length]))),
+                Err(_) => Err(text(&buffer[..length])),
+            };
+            client.credentials(call, result, moment(now));
+        });
+    }
+    fn fenced_source() -> *const Record { respond_with_text(Some(Ok([fenced::sha1(), fenced::SOURCE].concat()))) }
+    fn fenced_name(lease: u32, has_mark: i32, now: f64) -> *const Record {
+        respond_with_text(with_client(|client, _| Some(client.fenced_name(lease, has_mark != 0, moment(now)))))
+    }
+    fn fenced_call(count: usize, length: usize) -> *const Record { with(|instance| instance.fenced_call(count, length)) }
+    fn fenced_status(status: i32, name: usize, failure: usize) -> *const Record {
+        with(|instance| {
+            let (name, failure) = instance.input()[..name + failure].split_at(name);
+            let checked = fenced::check_status(&text(name), status.into(), &text(failure));
+            instance.respond(to_response(checked))
+        })
+    }
+    fn confirm(lease: u32, now: f64) { with_client(|client, _| client.confirm(lease, moment(now))); }
     fn force_release(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.force_release(call, &text(&buffer[..length]), moment(now)));
     }

@@ -27,7 +27,7 @@ pub(crate) struct HostedClient {
 
 impl HostedClient {
     pub(crate) fn new(number: u32, description: &[u8], now: Moment) -> Result<Self> {
-        let mut input = Input::new(description, 14);
+        let mut input = Input::new(description, 15);
         let mut options = ClientOptions::new();
         if let Some(time) = input.time(0) {
             options = options.connect_timeout(time);
@@ -37,6 +37,9 @@ impl HostedClient {
         }
         if let Some(accept) = input.flag(2) {
             options = options.danger_accept_invalid_certs(accept);
+        }
+        if input.flag(14) == Some(true) {
+            options = options.credentials_from_host();
         }
         let (url, variable) = (input.text(3), input.text(4));
         if let Some(prefix) = input.text(5) {
@@ -85,7 +88,7 @@ impl HostedClient {
 
     /// Registers a lock from its encoded description, and returns its number.
     pub(crate) fn lock(&mut self, description: &[u8]) -> Result<u32> {
-        let mut input = Input::new(description, 13);
+        let mut input = Input::new(description, 15);
         let name = input.text(9).unwrap_or_default();
         let settings = LockSettings {
             ttl: input.time(0),
@@ -96,12 +99,14 @@ impl HostedClient {
             slots: input.count(5),
             linger: input.time(6),
             confirm_release: input.flag(7),
+            outlast_outage: input.flag(13),
             label: input.text(10),
             ..LockSettings::default()
         };
         // Strings must be read in the order of their indexes.
         let tick = input.text(11);
-        let settings = LockSettings { group: input.text(12), ..settings };
+        let (group, adopt) = (input.text(12), input.bytes(14).map(Into::into));
+        let settings = LockSettings { group, adopt, ..settings };
         let lock = self.client.lock(&name, &settings)?;
         Ok(self.add_lock(match tick {
             Some(tick) => self.client.once(&lock, &tick, input.time(8))?,

@@ -9,9 +9,9 @@ use fencelock::{Error, ExpirySupport, Result};
 
 use crate::host::install_panic_hook;
 use crate::hosted::HostedClient;
-use crate::log;
 use crate::records::{Outcome, Record, Records, kind, tls_as_json};
 use crate::time::{Clocks, moment, ms};
+use crate::{fenced, log};
 
 /// The minimum size of the input buffer, in bytes.
 const MIN_BUFFER_SIZE: usize = 64 * 1024;
@@ -158,6 +158,23 @@ impl Instance {
             Err(error) => self.response.add_error(0, &error),
         }
         self.response.all.as_ptr()
+    }
+
+    /// Returns the keys and arguments of a fenced call, whose description is in the buffer.
+    pub(crate) fn fenced_call(&mut self, count: usize, length: usize) -> *const Record {
+        match fenced::encode_call(&self.input()[..length], count) {
+            Ok((keys, words)) => {
+                self.response.clear();
+                self.response.add(Record { detail: keys, ..Record::new(kind::TOLD, 0) }, words);
+                self.response.all.as_ptr()
+            }
+            Err(error) => self.respond(Err(error)),
+        }
+    }
+
+    /// The input buffer.
+    pub(crate) fn input(&self) -> &[u8] {
+        &self.buffer[aligned(&self.buffer)..]
     }
 
     /// Returns a single record without a text to the host.

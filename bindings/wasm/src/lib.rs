@@ -9,6 +9,7 @@
 #[cfg(feature = "all-backends")]
 mod environment;
 mod exports;
+mod fenced;
 mod host;
 mod hosted;
 mod input;

@@ -45,6 +45,7 @@ pub(crate) mod kind {
     pub(crate) const LOG: u32 = 10;
     pub(crate) const START_TLS: u32 = 11;
     pub(crate) const WAKE: u32 = 12;
+    pub(crate) const CREDENTIALS: u32 = 13;
 }
 
 impl Record {
@@ -112,6 +113,7 @@ impl Records {
                 return self.add(Record::new(kind::START_TLS, connection), tls_as_json(tls, &host));
             }
             Event::Close(connection) => Record::new(kind::CLOSE, connection),
+            Event::CredentialsWanted { call } => Record::new(kind::CREDENTIALS, call),
             Event::Acquired { call, lease, fence, slot } => {
                 #[expect(clippy::cast_precision_loss, reason = "fences are below 2^53")]
                 let number = fence as f64;

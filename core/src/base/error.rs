@@ -358,7 +358,6 @@ impl Error {
     }
 
     /// Replaces the description of what happened.
-    #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
     #[must_use]
     pub(crate) fn with_message(mut self, what: String) -> Self {
         self.0.what = what;

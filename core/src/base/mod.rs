@@ -1,6 +1,8 @@
 //! Plain types that every other module uses: errors, times, tokens, options and URLs.
 
 pub(crate) mod clock;
+pub(crate) mod credentials;
+pub(crate) mod detached;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub mod json;

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::credentials::{CredentialCache, CredentialSource};
+use crate::base::detached::Detached;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::{Expiry, ExpirySupport, OFFER, StoredToken, needs_redis};
 use crate::base::measurement::DEFAULT_GROUP;
@@ -67,6 +69,9 @@ pub struct ClientOptions {
     pub(crate) response_timeout: Duration,
     pub(crate) tls: TlsOptions,
     pub(crate) is_observer: bool,
+    pub(crate) credentials: Option<CredentialSource>,
+    /// Where a protocol finds the results of `credentials`. Each session sets a new one.
+    pub(crate) credential_cache: Option<Arc<CredentialCache>>,
 }
 
 impl Default for ClientOptions {
@@ -77,6 +82,8 @@ impl Default for ClientOptions {
             response_timeout: Duration::from_secs(5),
             tls: TlsOptions::default(),
             is_observer: false,
+            credentials: None,
+            credential_cache: None,
         }
     }
 }
@@ -216,6 +223,11 @@ pub struct LockSettings {
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
     pub replaces: Option<String>,
+    /// Whether an acquire without a timeout keeps waiting through an outage of any length.
+    pub outlast_outage: Option<bool>,
+    /// The text of a detached lease of this lock. An acquire then takes that lease over by a single
+    /// attempt, whatever its timeout, and fails with `Lost` if the lease is gone.
+    pub adopt: Option<StoredToken>,
 }
 
 /// The options of a lock.
@@ -246,6 +258,9 @@ pub(crate) struct LockOptions {
     pub(crate) token: Option<StoredToken>,
     pub(crate) outage: Option<Duration>,
     pub(crate) replaces: Option<Arc<str>>,
+    pub(crate) outlast_outage: bool,
+    /// The text of the detached lease that an acquire takes over.
+    pub(crate) adopt: Option<StoredToken>,
 }
 
 impl Default for LockOptions {
@@ -268,6 +283,8 @@ impl Default for LockOptions {
             token: None,
             outage: None,
             replaces: None,
+            outlast_outage: false,
+            adopt: None,
         }
     }
 }
@@ -290,6 +307,8 @@ impl LockOptions {
             token,
             outage,
             replaces,
+            outlast_outage,
+            adopt,
         } = settings;
         self.ttl = ttl.unwrap_or(self.ttl);
         self.renew = renew.unwrap_or(self.renew);
@@ -312,6 +331,34 @@ impl LockOptions {
         self.token = token.clone().or(self.token.take());
         self.outage = outage.or(self.outage);
         self.replaces = replaces.as_deref().map(Arc::from).or(self.replaces.take());
+        self.outlast_outage = outlast_outage.unwrap_or(self.outlast_outage);
+        self.adopt = adopt.clone().or(self.adopt.take());
+    }
+
+    /// Whether a lease with these options can pass to another process.
+    pub(crate) fn check_passable(&self, support: ExpirySupport) -> Result<()> {
+        let is_plain = self.mode() == Mode::Exclusive
+            && (self.linger.is_none() && self.once.is_none() && !self.tries_first());
+        let (what, advice) = if support == ExpirySupport::Session {
+            (
+                "a lease on ZooKeeper belongs to its session, and can't pass to another process",
+                "use Redis, PostgreSQL or a file for detach and adopt",
+            )
+        } else if is_plain {
+            return Ok(());
+        } else {
+            (
+                "only the lease of a plain exclusive lock can pass to another process",
+                "leave shared, slots, linger and once out",
+            )
+        };
+        Err(Error::new(ErrorKind::Unsupported, what, advice))
+    }
+
+    /// Rejects a text to adopt that is damaged, or that belongs to another lock.
+    pub(crate) fn check_adoption(&self, prefix: &str, name: &str) -> Result<()> {
+        let Some(text) = &self.adopt else { return Ok(()) };
+        Detached::parse(text.as_bytes())?.check_lock(prefix, name)
     }
 
     /// Whether an acquire begins with a single attempt, whatever its timeout.
@@ -334,6 +381,9 @@ impl LockOptions {
 
     /// Rejects a fixed expiry, a chosen token or a replacement that the backend does not support.
     pub(crate) fn check_support(&self, support: ExpirySupport) -> Result<()> {
+        if self.adopt.is_some() {
+            self.check_passable(support)?;
+        }
         if self.replaces.is_some() && support == ExpirySupport::Session {
             let advice = "use Redis, PostgreSQL or a file";
             let what = "to replace a holder does not work on ZooKeeper";

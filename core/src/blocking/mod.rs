@@ -17,7 +17,7 @@ mod recipes;
 use std::fmt;
 use std::time::Duration;
 
-pub use self::recipes::{Election, Locks, Once};
+pub use self::recipes::{Election, LeaderWatch, Locks, Once};
 
 use crate::base::error::{LossReason, Result};
 use crate::base::options::{ClientOptions, check_name};
@@ -27,6 +27,7 @@ use crate::process::engine;
 use crate::process::interrupt::Interrupt;
 use crate::protocol::Inspection;
 use crate::session::calls::{WaitLimit, acquire_blocking, busy_error};
+use crate::session::watch;
 use crate::span::AcquireSpan;
 
 /// A connection to one lock server or store: the blocking form of [`crate::Client`].
@@ -194,6 +195,23 @@ impl Client {
         engine::block_on_with(async move { client.inspect(&name).await }, interrupt)
     }
 
+    /// Waits until the [id](crate::Holder::id) of the lock's first holder differs from `known`, which
+    /// is empty for a free lock. Without `known`, it returns the first state that it sees. Bindings
+    /// build [`Election::watch`] on this.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::LeaderWatch::changed`], and `Cancelled` if `interrupt` returned true.
+    #[doc(hidden)]
+    pub fn await_change_with(
+        &self,
+        name: &str,
+        known: Option<&str>,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<Inspection> {
+        engine::block_on_with(watch::changed(&self.0.shared, name, known)?, interrupt)
+    }
+
     /// As [`crate::Client::list`].
     ///
     /// # Errors
@@ -302,6 +320,12 @@ impl Lock {
     #[must_use]
     pub fn confirm_release(self, confirm: bool) -> Self {
         Self(self.0.confirm_release(confirm))
+    }
+
+    /// As [`crate::Lock::outlast_outage`].
+    #[must_use]
+    pub fn outlast_outage(self, outlast: bool) -> Self {
+        Self(self.0.outlast_outage(outlast))
     }
 
     /// As [`crate::Lock::min_replicas`].

@@ -19,6 +19,11 @@ pub struct Locks(Option<Lock>);
 #[must_use = "nothing happens until `campaign` is called"]
 pub struct Election(crate::Election);
 
+/// As [`crate::LeaderWatch`].
+#[derive(Debug)]
+#[must_use = "nothing happens until `changed` is called"]
+pub struct LeaderWatch(crate::LeaderWatch);
+
 /// As [`crate::Once`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens until it is run"]
@@ -171,6 +176,16 @@ impl Election {
         Self(self.0.ttl(ttl))
     }
 
+    /// As [`crate::Election::outlast_outage`].
+    pub fn outlast_outage(self, outlast: bool) -> Self {
+        Self(self.0.outlast_outage(outlast))
+    }
+
+    /// As [`crate::Election::watch`].
+    pub fn watch(&self) -> LeaderWatch {
+        LeaderWatch(self.0.watch())
+    }
+
     /// Blocks until this candidate leads, without limit; as [`crate::Election::campaign`].
     ///
     /// # Errors
@@ -188,6 +203,18 @@ impl Election {
     pub fn leader(&self) -> Result<Option<Holder>> {
         let election = self.0.clone();
         engine::block_on(async move { election.leader().await })?
+    }
+}
+
+impl LeaderWatch {
+    /// As [`crate::LeaderWatch::changed`].
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::LeaderWatch::changed`].
+    pub fn changed(&mut self) -> Result<Option<Holder>> {
+        let seen = engine::block_on_with(self.0.begin()?, None)?;
+        Ok(self.0.record(seen))
     }
 }
 

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::Refresher;
 use super::net::tcp::{connect_until, open_tcp};
 use super::net::tls::local_address;
 use super::net::{Stream, tls, unix};
@@ -24,6 +25,7 @@ use crate::protocol::{Address, Dial, Failure, Handshake};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dialer {
     pub(crate) tls: Option<Arc<tls::Settings>>,
+    pub(crate) credentials: Option<Arc<Refresher>>,
 }
 
 impl Dialer {
@@ -45,7 +47,7 @@ impl Dialer {
         };
         let settings = tls::Settings::with_policy(policy, first)?;
         others.iter().try_for_each(|host| settings.for_host(host).map(drop))?;
-        Ok(Self { tls: Some(Arc::new(settings)) })
+        Ok(Self { tls: Some(Arc::new(settings)), ..Self::default() })
     }
 
     /// The TLS settings for a connection to this host, if the connection has TLS.
@@ -58,7 +60,15 @@ impl Dialer {
         settings.map(|settings| settings.for_host(host)).transpose().map_err(Failure::Tls)
     }
 
+    /// Gets current credentials for the login on a new connection, if the client has a function.
+    pub(super) async fn refresh_credentials(&self, dial: &Dial) {
+        if let Some(credentials) = &self.credentials {
+            credentials.refresh(dial.deadline).await;
+        }
+    }
+
     async fn open(self, dial: Dial) -> Result<Opened, Failure> {
+        self.refresh_credentials(&dial).await;
         let (name, deadline) = (&dial.name, dial.deadline);
         let (host, port) = match &dial.to {
             Address::Host(host) => host,

@@ -6,6 +6,7 @@
 
 mod calls;
 mod connection;
+mod credentials;
 mod lanes;
 pub(crate) mod net;
 mod task;
@@ -18,6 +19,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::calls::Outcome;
 pub(crate) use self::connection::Dialer;
+pub(crate) use self::credentials::Refresher;
 use self::lanes::Lanes;
 pub(crate) use self::lanes::{ListenResult, LoopLane, WaitingThread};
 use self::task::Io;

@@ -125,6 +125,39 @@ impl Client {
         self.with_machine(now, |machine| machine.mark_done(lease, call, now));
     }
 
+    /// Ends a lease, leaves its lock taken for `keep`, and returns the text that adopts the lease.
+    /// Hand the text out only if the call ends with [`Event::Done`](super::Event::Done). The lease's
+    /// id is invalid from here on.
+    ///
+    /// # Errors
+    ///
+    /// Without an event, and without a change to the lease: as [`check`](Self::check),
+    /// `InvalidArgument` for `keep`, and `Unsupported` for a lease that can't be passed.
+    pub fn detach(
+        &mut self,
+        lease: u32,
+        call: u32,
+        keep: Option<Duration>,
+        now: Moment,
+    ) -> Result<String> {
+        self.with_machine(now, |machine| machine.detach(lease, call, keep, now))
+    }
+
+    /// Checks the lease for a [fenced](crate::fenced) write, and returns the lock's name with the
+    /// client's prefix.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
+    pub fn fenced_name(&mut self, lease: u32, has_mark: bool, now: Moment) -> Result<String> {
+        self.machine.fenced_name(lease, has_mark, now)
+    }
+
+    /// Has the server confirm a lease soon, because a resource has refused its fence.
+    pub fn confirm(&mut self, lease: u32, now: Moment) {
+        self.with_machine(now, |machine| machine.confirm(lease, now));
+    }
+
     /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
     /// on it.
     pub fn discard(&mut self, lease: u32, now: Moment) {

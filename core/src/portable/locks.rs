@@ -41,7 +41,8 @@ impl Client {
     ) -> Result<Lock> {
         options.set(settings);
         check_name(&self.settings.prefix, name)?;
-        self.check_options(&options).map_err(|error| error.at(name))?;
+        let checked = options.check_adoption(&self.settings.prefix, name);
+        checked.and_then(|()| self.check_options(&options)).map_err(|error| error.at(name))?;
         Ok(Lock::single(name.into(), options))
     }
 

@@ -14,6 +14,7 @@ mod group;
 mod host;
 mod leases;
 mod locks;
+mod logins;
 #[cfg(feature = "model")]
 mod observed;
 
@@ -39,6 +40,7 @@ pub use crate::protocol::{Address, Handshake, Holder, Inspection};
 
 use self::blocked::{CatchUp, Retries};
 use self::host::{Opening, Woken};
+use self::logins::Logins;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::base::numbered::Numbered;
@@ -78,6 +80,12 @@ pub enum Event {
     /// Close this connection. Write its [pending bytes](Client::to_write) before taking this event.
     /// The client ignores further reports about the connection.
     Close(u32),
+    /// Call the program's credentials function without blocking, then call
+    /// [`Client::credentials`]. A host that can't call it now reports a failure.
+    CredentialsWanted {
+        /// The number to pass back. The client chooses it, unlike the ids of the host's calls.
+        call: u32,
+    },
     /// A call has ended with a lease.
     Acquired {
         /// The call's id.
@@ -111,7 +119,7 @@ pub enum Event {
         /// The error for the caller.
         error: Error,
     },
-    /// A call of [`Client::inspect`] has ended.
+    /// A call of [`Client::inspect`] or [`Client::watch`] has ended.
     Told {
         /// The call's id.
         call: u32,
@@ -148,7 +156,6 @@ struct Settings {
     server: String,
     prefix: String,
     min_replicas: u32,
-    tls: Option<HostTls>,
     is_in_process: bool,
     connect_timeout: Duration,
     response_timeout: Duration,
@@ -163,6 +170,7 @@ pub struct Client {
     now: Moment,
     machine: Machine,
     protocol: AnyProtocol,
+    logins: Logins,
     woken: Arc<Woken>,
     catch_up: CatchUp,
     /// The receiver of each response; `None` if there is none.
@@ -208,13 +216,12 @@ impl Client {
         options.prefix = parsed.prefix_with(options.prefix)?;
         let (min_replicas, resources) = (parsed.min_replicas(), host.resources());
         let factory = Factory::new(parsed, &options, &resources)?;
-        let woken = Arc::new(Woken::default());
+        let (woken, options) = (Arc::new(Woken::default()), options.with_credential_cache());
         let protocol = factory.protocol(&options, id, woken.clone().into(), &resources);
         let settings = Settings {
             server: factory.to_string(),
             prefix: options.prefix.clone().unwrap_or_default(),
             min_replicas,
-            tls: factory.host_tls(&host.platform)?,
             is_in_process: factory.is_in_process(),
             connect_timeout: options.connect_timeout,
             response_timeout: options.response_timeout,
@@ -223,11 +230,13 @@ impl Client {
         let mut machine =
             Machine::new(options.response_timeout, backend.lingers, backend.expiries, tokens, now);
         machine.set_backend(backend.name);
+        machine.set_prefix(&settings.prefix);
         Ok(Self {
             settings: Arc::new(settings),
             now,
             machine,
             protocol,
+            logins: Logins::new(factory, host.platform, options.credential_cache)?,
             woken,
             catch_up: CatchUp::NONE,
             pending: Numbered::default(),
@@ -263,7 +272,7 @@ impl Client {
 
     /// The TLS settings for connections; `None` without TLS.
     pub fn tls(&self) -> Option<&HostTls> {
-        self.settings.tls.as_ref()
+        self.logins.tls.as_ref()
     }
 
     /// Turns measuring on or off. Leases and waits that were counted always report their end.
@@ -301,6 +310,16 @@ impl Client {
         let requester =
             Requester::Inspect { call, name: name.to_owned(), retries: Retries::default() };
         self.send_lock_request(requester, request, call, name, now);
+    }
+
+    /// Waits until the id of a lock's first holder differs from `known`, which is empty for a free
+    /// lock. Without `known`, any state counts. The call ends with [`Event::Told`], or with
+    /// [`Event::Failed`] after an error that is not retryable.
+    pub fn watch(&mut self, call: u32, name: &str, known: Option<&str>, now: Moment) {
+        match check_name(&self.settings.prefix, name) {
+            Ok(()) => self.with_machine(now, |machine| machine.watch(call, name, known, now)),
+            Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
+        }
     }
 
     /// Ends the current holder's lease, and grants the lock to the next waiter.
@@ -417,7 +436,7 @@ impl Client {
         self.with_machine(now, |machine| machine.take_lingering(lock, now))
     }
 
-    /// Cancels an acquire call, and releases any lock that it gets. No event follows.
+    /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
     pub fn give_up(&mut self, call: u32, now: Moment) {
         self.with_machine(now, |machine| machine.give_up(call, now));
     }
@@ -484,6 +503,7 @@ impl Client {
             return;
         }
         self.catch_up = CatchUp::NONE;
+        self.open_delayed(now);
         self.protocol.handle(Input::Timeout, now);
         self.with_machine(now, |machine| machine.handle_timeout(now));
     }
@@ -498,7 +518,10 @@ impl Client {
         if self.woken.0.load(Relaxed) {
             return Moment::PAST;
         }
-        self.protocol.poll_timeout().min(self.machine.poll_timeout())
+        self.protocol
+            .poll_timeout()
+            .min(self.machine.poll_timeout())
+            .min(self.logins.next_deadline())
     }
 
     /// Takes the next event for the host.
@@ -602,12 +625,9 @@ impl Client {
         let (protocol, now) = (&self.protocol, self.now);
         let servers = |lock: &str| protocol.status(lock);
         match event {
-            protocol::Event::Connect(connection, dial) => {
-                let (place, is_private) = (dial.to.clone(), dial.tls);
-                self.events.push_back(Event::Connect { connection, place, is_private });
-                self.opening.push((connection, Opening::Dialing(dial)));
-            }
+            protocol::Event::Connect(connection, dial) => self.open(connection, dial),
             protocol::Event::StartTls(connection, host) => {
+                self.logins.reload_certificate();
                 let name = match self.take_opening(connection) {
                     Some(Opening::Plain(name)) => name,
                     _ => host.clone(),
@@ -619,6 +639,7 @@ impl Client {
             protocol::Event::IdentifyPeer(connection) => {
                 self.protocol.handle(Input::PeerUser(connection, None), now);
             }
+            protocol::Event::Close(connection) if self.logins.forget(connection) => {}
             protocol::Event::Close(connection) => self.events.push_back(Event::Close(connection)),
             protocol::Event::Signal(signal) => self.machine.handle_signal(signal, &servers, now),
             protocol::Event::Response { id, response, is_last } => {
@@ -684,6 +705,7 @@ impl Event {
             }
             machine::Event::Done { call } => Self::done(call, None),
             machine::Event::Held { call, valid } => Self::done(call, valid),
+            machine::Event::Changed { call, inspection } => Self::Told { call, inspection },
             machine::Event::Busy { call } => Self::Busy { call },
             machine::Event::Failed { call, error } => Self::Failed { call, error },
             machine::Event::Lost { lease, reason } => Self::Lost { lease, reason },

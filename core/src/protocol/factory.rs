@@ -87,12 +87,14 @@ impl Factory {
             }
             #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
             Url::ZooKeeper(url) => {
+                options.refuse_credentials("ZooKeeper")?;
                 let ensemble = zookeeper::Ensemble::new(url, options, resources.unix_time)?;
                 Self::ZooKeeper(Arc::new(ensemble))
             }
             #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Url::Embedded(url) => {
                 EmbeddedUrl::check_tls(&options.tls)?;
+                options.refuse_credentials("a store without a server")?;
                 match url.location {
                     Location::Memory(name) => Self::Memory(name),
                     Location::File(_) => {

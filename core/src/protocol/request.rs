@@ -1,7 +1,6 @@
 //! The requests that every backend serves, and their responses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{
     Answer, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated, Waiter,
@@ -20,7 +19,7 @@ pub(crate) enum Request {
     /// Connects, as far as that is possible without knowing a lock.
     Connect,
     /// Takes the lock if it is free. Otherwise joins the queue, if `queue` is set. Idempotent per
-    /// token.
+    /// token. A claim that [adopts](Claim::adopts) a lease is `Busy` unless that lease is valid.
     Attempt { claim: Arc<Claim>, queue: bool },
     /// Returns the state of claims in one lock's queue, and serves as their heartbeat.
     Poll { claims: Vec<Arc<Claim>> },
@@ -37,8 +36,8 @@ pub(crate) enum Request {
     /// Asks for a new fence, and whether another client waits, for a lock that lingers.
     FenceRefresh { claim: Arc<Claim> },
     /// Makes a lease that is no longer renewed last until its TTL ends, even if this process exits
-    /// first. The session has already extended the lease by `keep`.
-    LetLapse { claim: Arc<Claim>, keep: Option<Duration> },
+    /// first.
+    LetLapse { claim: Arc<Claim> },
     /// Returns the holders, and the number of waiters.
     Inspect { name: Arc<str> },
     /// Inspects several locks by one request, if [`Capabilities::inspects_in_bulk`].
@@ -94,7 +93,7 @@ impl Request {
             | Self::Withdraw { claim }
             | Self::Release { claim }
             | Self::RetryRelease { claim }
-            | Self::LetLapse { claim, .. }
+            | Self::LetLapse { claim }
             | Self::FenceRefresh { claim } => Some(&claim.name),
             Self::Poll { claims } | Self::Extend { claims } | Self::Replicate { claims, .. } => {
                 claims.first().map(|claim| &*claim.name)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::clock::Moment;
+use crate::base::detached::Predecessor;
 use crate::base::error::{Error, ErrorKind, LossReason};
 use crate::base::expiry::{Expiry, StoredToken};
 use crate::base::mode::Mode;
@@ -60,6 +61,9 @@ pub struct Claim {
     pub fixed: Option<Arc<Fixed>>,
     /// Whether the token already holds the lock by an offer, which has a shorter TTL.
     pub follows_offer: bool,
+    /// Set if the claim takes this lease over. It then gets the lock in no other way, and never
+    /// joins the queue.
+    pub adopts: Option<Arc<Predecessor>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -159,6 +163,7 @@ impl Claim {
             listener: ENGINE,
             fixed: None,
             follows_offer: false,
+            adopts: None,
         }
     }
 

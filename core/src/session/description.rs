@@ -56,6 +56,7 @@ impl LockDescription {
         let (shared, name, options) = (&self.shared, &self.lock.name, &self.lock.options);
         check_name(shared.prefix(), name)?;
         let checked = options.check().and_then(|()| {
+            options.check_adoption(shared.prefix(), name)?;
             // A closed client reports `Closed` at the acquire, not here.
             let Ok(session) = shared.session() else { return Ok(()) };
             if options.once.is_some() {

@@ -631,6 +631,65 @@ impl Lease {
         Ok(session.begin(&|machine, call, now| machine.let_lapse_for(id, call, keep, now)))
     }
 
+    /// Ends the lease in this process, and returns a text by which another process takes it over:
+    /// [`Client::adopt`](crate::Client::adopt). The lock stays taken in between, for `keep` at most:
+    /// 50 ms to 24 h, and never less than the TTL, which is the default.
+    ///
+    /// The text is a secret, like a password for this one lease. It has only letters, digits and
+    /// `-_.`.
+    ///
+    /// # Errors
+    ///
+    /// `Lost` and `NotHeld` as [`check`](Self::check). `InvalidArgument` for `keep`, and
+    /// `Unsupported` on `ZooKeeper` and with `shared`, `slots`, `linger` or `once`: the lease is
+    /// still held then. After `Unavailable`, the lock is released in the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the text is lost, and the lock may stay taken for `keep`.
+    pub async fn detach(&self, keep: Option<Duration>) -> Result<String> {
+        self.begin_detach(keep)?.await
+    }
+
+    pub(crate) fn begin_detach(
+        &self,
+        keep: Option<Duration>,
+    ) -> Result<impl Future<Output = Result<String>> + Send + 'static + use<>> {
+        self.check()?;
+        let (session, (sender, receiver)) = (self.session()?, oneshot::channel());
+        let mut state = session.state();
+        let call = state.next_call();
+        let text = state.machine.detach(self.id, call, keep, Moment::now());
+        if text.is_ok() {
+            let done = |outcome| drop(sender.send(outcome));
+            state.add_receiver(call, OutcomeReceiver::Call(Box::new(done)));
+            state.notify_ended(self.id, None);
+            self.is_over.store(true, Ordering::Release);
+        }
+        session.process_output(state, CallerKind::Engine);
+        let text = text.map_err(|error| error.at(self.name()))?;
+        Ok(async move { receiver.await.unwrap_or_else(|_| Err(Error::closed())).map(|()| text) })
+    }
+
+    /// Checks the lease for a fenced write, and returns the lock's name with the client's prefix.
+    pub(crate) fn fenced_name(&self, has_mark: bool) -> Result<String> {
+        self.check()?;
+        let session = self.session()?;
+        let mut state = session.state();
+        let name = state.machine.fenced_name(self.id, has_mark, Moment::now());
+        session.process_output_if_needed(state);
+        name.map_err(|error| error.at(self.name()))
+    }
+
+    /// Has the server confirm the lease soon, because a resource has refused its fence.
+    pub(crate) fn confirm(&self) {
+        if let Some(session) = self.session.get().filter(|_| !self.is_over()) {
+            let mut state = session.state();
+            state.machine.confirm(self.id, Moment::now());
+            session.process_output(state, CallerKind::Engine);
+        }
+    }
+
     fn session(&self) -> Result<&Arc<Session>> {
         fork::detect_closed_descriptors();
         self.session.get().ok_or_else(|| Error::lost(LossReason::Forked).at(self.name()))

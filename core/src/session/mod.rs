@@ -19,6 +19,7 @@ mod slot;
 mod target;
 mod timer;
 mod transport;
+pub(crate) mod watch;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -46,7 +47,7 @@ use crate::process::event_loop::EventLoop;
 use crate::process::exit::ProcessClient;
 use crate::process::in_flight::{Count, HasInFlightCount};
 use crate::process::{engine, exit, fork, measuring};
-use crate::protocol::{Claim, Scope, ServerStatus, Signal};
+use crate::protocol::{Claim, Inspection, Scope, ServerStatus, Signal};
 
 /// A client's state in one process. A forked child creates a new one.
 #[derive(Debug)]
@@ -93,6 +94,9 @@ pub(crate) type EndCallback = Box<dyn FnOnce(Option<LossReason>) + Send>;
 /// Called at the end of a call by token, with how long the lock is held.
 pub(crate) type TokenCallback = Box<dyn FnOnce(Result<Option<Duration>>) + Send>;
 
+/// Called at the end of a watch, with the state of its lock.
+pub(crate) type WatchCallback = Box<dyn FnOnce(Result<Inspection>) + Send>;
+
 /// The result of a call. It has no lease if the lock is taken, or if the call was not an acquire.
 pub(crate) type Outcome = Result<Option<Lease>>;
 
@@ -101,6 +105,7 @@ pub(crate) enum OutcomeReceiver {
     Slot(Arc<Slot>),
     Call(Box<dyn FnOnce(Result<()>) + Send>),
     Token(TokenCallback),
+    Watch(WatchCallback),
 }
 
 /// Work that is deferred until the state's mutex is released.
@@ -113,6 +118,7 @@ enum Deferred {
     Release(CallerRequest),
     Deliver(OutcomeReceiver, Outcome),
     DeliverTokenResult(TokenCallback, Option<Duration>),
+    DeliverChange(WatchCallback, Box<Inspection>),
     /// Drops an outcome that has no receiver, which releases its lease.
     DropOutcome(Outcome),
     WakeToSpin(Arc<Slot>),
@@ -470,6 +476,12 @@ impl Session {
                 }
                 return;
             }
+            Event::Changed { call, inspection } => {
+                if let Some(OutcomeReceiver::Watch(done)) = state.remove_receiver(call) {
+                    state.deferred.push(Deferred::DeliverChange(done, inspection));
+                }
+                return;
+            }
             Event::Lost { lease, reason } => return state.notify_ended(lease, Some(reason)),
             Event::Soon { call } => {
                 if let Some(OutcomeReceiver::Slot(slot)) = state.receivers.get(&call) {
@@ -502,6 +514,10 @@ impl Session {
             Deferred::Deliver(OutcomeReceiver::Call(call), outcome) => call(outcome.map(drop)),
             Deferred::Deliver(OutcomeReceiver::Token(done), outcome) => done(outcome.map(|_| None)),
             Deferred::DeliverTokenResult(done, valid) => done(Ok(valid)),
+            Deferred::Deliver(OutcomeReceiver::Watch(done), outcome) => {
+                done(Err(outcome.err().unwrap_or_else(Error::closed)));
+            }
+            Deferred::DeliverChange(done, inspection) => done(Ok(*inspection)),
             Deferred::DropOutcome(outcome) => drop(outcome),
             Deferred::WakeToSpin(slot) => slot.wake_to_spin(),
             Deferred::NotifyEnded(end_callbacks, reason) => {

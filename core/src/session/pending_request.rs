@@ -4,17 +4,15 @@ use std::sync::Arc;
 
 use super::{CallProgress, CallerKind, Session};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, LossReason, Result};
+use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
-use crate::base::options::whole_ms;
 use crate::decisions::machine::{Caller, ReplyTo, Request, RequestTimer, Response};
 use crate::driver::{Done, LoopLane, OnPart, Outcome, Reply};
-use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;
 use crate::process::in_flight::InFlightGuard;
 use crate::process::interrupt::Interrupt;
-use crate::protocol::{Answer, Claim, Signal, why};
+use crate::protocol::{Answer, Claim, Signal};
 
 /// A request in flight. Dropping it without a response tells the machine that none will arrive.
 #[derive(Debug)]
@@ -90,12 +88,6 @@ impl PendingRequest {
     /// Sends the request through the engine.
     pub(super) fn send_by_engine(self, request: Request, deadline: Moment) {
         let Some(session) = self.session.get().cloned() else { return };
-        if let Request::LetLapse { claim, keep: Some(keep) } = request {
-            return engine::spawn(async move {
-                let kept = keep_lease(&session, claim, whole_ms(keep), deadline).await;
-                self.handle_response(kept, CallerKind::Engine);
-            });
-        }
         // A server that stores expiries keeps an abandoned lock without being asked. A drop-in
         // abandons every lease, and must not wake the engine for that.
         if matches!(request, Request::LetLapse { .. })
@@ -126,25 +118,6 @@ impl PendingRequest {
             move |reply: Reply| drop(self.handle_response(reply.response, CallerKind::Engine));
         session.transport.submit(handle, request, deadline, on_part, Box::new(done));
     }
-}
-
-/// Extends a lease for at least `keep_ms`, and then leaves it to expire.
-async fn keep_lease(
-    session: &Session,
-    claim: Arc<Claim>,
-    keep_ms: u64,
-    deadline: Moment,
-) -> Result<Response> {
-    let kept = Arc::new(Claim { ttl_ms: claim.ttl_ms.max(keep_ms), ..Claim::clone(&claim) });
-    let extended =
-        session.transport.request(Request::Extend { claims: vec![kept] }, deadline).await;
-    session.transport.request(Request::LetLapse { claim, keep: None }, deadline).await.response?;
-    let until = match extended.response {
-        Ok(Response::Extended(mut each)) => each.pop().map_or(Ok(None), |(_, until)| until),
-        response => Err(why(response)),
-    };
-    let until = until.map_err(Error::permanent)?;
-    until.map(|_| Response::Done).ok_or_else(|| Error::lost(LossReason::Refused))
 }
 
 impl Session {

@@ -34,9 +34,11 @@ impl Session {
             return Err(Error::closed());
         }
         let client_id = token::client_id()?;
-        Ok(Self::with_transport(options.response_timeout, |sink| {
+        let session = Self::with_transport(options.response_timeout, |sink| {
             target.transport(options, &client_id, sink)
-        }))
+        });
+        session.state().machine.set_prefix(options.prefix.as_deref().unwrap_or(""));
+        Ok(session)
     }
 }
 

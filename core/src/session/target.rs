@@ -10,7 +10,7 @@ use crate::base::options::ClientOptions;
 use crate::base::tls::TlsOptions;
 use crate::base::url::{Address, EmbeddedUrl, Location, RedisUrl, Url};
 use crate::driver::net::{tls, unix};
-use crate::driver::{Dialer, Driver, Sink};
+use crate::driver::{Dialer, Driver, Refresher, Sink};
 use crate::embedded::{Store, StoreLocation};
 use crate::process::per_process::PerProcess;
 use crate::process::platform::NATIVE;
@@ -38,6 +38,7 @@ impl Target {
     pub(crate) fn new(url: Url, options: &ClientOptions) -> Result<Self> {
         if let Url::Embedded(EmbeddedUrl { location: Location::File(path), group, .. }) = url {
             EmbeddedUrl::check_tls(&options.tls)?;
+            options.refuse_credentials("a file")?;
             return Ok(Self::File(Arc::new(StoreLocation::new(path.as_deref(), group, options)?)));
         }
         let factory = Factory::new(url, options, &RESOURCES)?;
@@ -59,11 +60,11 @@ impl Target {
         client: &str,
         sink: Arc<dyn Sink>,
     ) -> Transport {
-        let client = TIMED.to_owned() + client;
+        let (client, options) = (TIMED.to_owned() + client, &options.with_credential_cache());
         match self {
             Self::Protocol { factory, dialer } => Transport::Protocol(Driver::new(
                 |waker| Box::new(factory.protocol(options, client, waker, &RESOURCES)),
-                dialer.clone(),
+                Dialer { credentials: Refresher::new(options), ..dialer.clone() },
                 sink,
             )),
             Self::File(location) => {
@@ -83,7 +84,7 @@ fn redis_dialer(url: &RedisUrl, options: Option<&TlsOptions>) -> Result<Dialer> 
         }
     };
     let tls = options.map(|options| tls::Settings::new(options, host));
-    Ok(Dialer { tls: tls.transpose()?.map(Arc::new) })
+    Ok(Dialer { tls: tls.transpose()?.map(Arc::new), ..Dialer::default() })
 }
 
 /// Shows the backend's URL to people, without the password.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::attempts::Caller;
+use super::leases::Lapse;
 use crate::base::clock::Moment;
-use crate::base::error::LossReason;
+use crate::base::error::{Error, LossReason};
 use crate::decisions::wait_table::WaitTask;
 use crate::protocol::{Claim, Scope, ServerStatus};
 pub(crate) use crate::protocol::{Request, Response, release_outcome, why};
@@ -52,8 +53,13 @@ pub(crate) enum ReplyTo {
     Renew { wanted: u32 },
     /// A release that the holder waits for.
     Release { lease: u32 },
-    /// A request that leaves a lock taken until it expires. `call` waits for the response, if set.
-    LetLapse { call: Option<u32> },
+    /// The last renewal of a lease that is left to lapse. `call` waits for the outcome, if set.
+    Keep { call: Option<u32>, claim: Arc<Claim>, lapse: Lapse, deadline: Moment },
+    /// A request that leaves a lock taken until it expires. `failure` is that of the last renewal,
+    /// and `release` is withdrawn if either request fails.
+    LetLapse { call: Option<u32>, failure: Option<Error>, release: Option<Arc<Claim>> },
+    /// An inspection for a call that waits for another holder.
+    Watch { call: u32 },
     /// The release of the holder that an acquire replaces.
     Replace { caller: Caller },
     /// A request of a call that identifies its lock by an owner token, without a lease.

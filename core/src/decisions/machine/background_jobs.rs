@@ -45,6 +45,8 @@ pub(super) enum BackgroundJob {
     RetryAttempt(Caller),
     /// Retries, after a delay, a call that identifies its lock by an owner token.
     RetryTokenCall(u32),
+    /// Inspects the lock of this watch again.
+    PollWatch(u32),
 }
 
 #[derive(Debug, Default)]
@@ -100,7 +102,8 @@ impl BackgroundJobs {
             BackgroundJob::CancelOnTimeout(waiter) => Some(&*waiter.claim),
             BackgroundJob::ContinueAcquire(_)
             | BackgroundJob::RetryAttempt(_)
-            | BackgroundJob::RetryTokenCall(_) => None,
+            | BackgroundJob::RetryTokenCall(_)
+            | BackgroundJob::PollWatch(_) => None,
         })
     }
 
@@ -208,6 +211,10 @@ impl Machine {
                 self.background_jobs.remove(id);
                 return self.send_token_request(call);
             }
+            Some(&mut BackgroundJob::PollWatch(call)) => {
+                self.background_jobs.remove(id);
+                return self.send_watch_request(call);
+            }
             Some(BackgroundJob::CancelOnTimeout(_)) => return self.send_timeout_cancel(id),
             None => return,
         };
@@ -262,7 +269,8 @@ impl Machine {
             Some(
                 BackgroundJob::ContinueAcquire(_)
                 | BackgroundJob::RetryAttempt(_)
-                | BackgroundJob::RetryTokenCall(_),
+                | BackgroundJob::RetryTokenCall(_)
+                | BackgroundJob::PollWatch(_),
             )
             | None => {}
         }

@@ -91,6 +91,7 @@ impl Machine {
     fn end_waits(&mut self) {
         self.close_lingering();
         self.fail_acquires();
+        self.fail_watches();
         let effects = self.waits.table.close();
         self.apply_wait_effects(effects);
     }

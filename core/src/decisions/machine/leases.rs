@@ -1,21 +1,22 @@
 //! The machine's leases, and the host's calls on them: check, renew, release and abandon.
 
 mod keeping;
+mod lapsing;
 mod resumption;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use self::lapsing::Lapse;
 use self::resumption::ResumeState;
 use super::meter::{HoldTimes, Meter, Unhashed};
 use super::numbered::Numbered;
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::log_record::LogRecord;
-#[cfg(not(target_family = "wasm"))]
-use crate::base::options::MAX_TTL;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::decisions::done_markers;
@@ -498,6 +499,42 @@ impl Machine {
         }
     }
 
+    /// Returns the lock's name with the client's prefix, for a fenced write under this lease.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
+    pub(crate) fn fenced_name(
+        &mut self,
+        lease: u32,
+        has_mark: bool,
+        now: Moment,
+    ) -> Result<String> {
+        self.check(lease, now)?;
+        let found = self.leases.all.get(&lease).ok_or_else(|| released(""))?;
+        let lingers = found.sublease.is_some() || found.lock.options.linger.is_some();
+        let what = match self.expiries {
+            ExpirySupport::Stored if lingers => {
+                "Redis does not know the fences of a lock that lingers"
+            }
+            ExpirySupport::Stored => "",
+            _ => "the lock is not on Redis, so Redis can't see whether the lease holds",
+        };
+        if has_mark || what.is_empty() {
+            return Ok([&*self.prefix, &found.claim.name].concat());
+        }
+        let advice = "give a mark: a key beside the data, which keeps the greatest fencing token";
+        Err(Error::new(ErrorKind::Unsupported, what, advice).at(&found.claim.name))
+    }
+
+    /// Has the server confirm a lease soon, because a resource has refused its fence.
+    pub(crate) fn confirm(&mut self, lease: u32, now: Moment) {
+        self.now = now;
+        if let Some(token) = self.token(lease) {
+            self.confirm_soon(&token);
+        }
+    }
+
     /// How soon the renewed leases and the waiters need the client to run. It may be too soon.
     pub(crate) fn urgency(&self) -> Urgency {
         self.urgency.0
@@ -618,72 +655,12 @@ impl Machine {
         }
     }
 
-    /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
-    /// on it.
-    pub(crate) fn discard(&mut self, lease: u32, now: Moment) {
-        self.now = now;
-        self.let_lapse(lease, None, None);
-    }
-
-    /// Ends a held lease, and leaves its lock taken for `keep`. The call ends with [`Event::Done`]
-    /// or [`Event::Failed`].
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn let_lapse_for(&mut self, lease: u32, call: u32, keep: Duration, now: Moment) {
-        // Zero sends no renewal, which would undo a shorter expiry that the owner token has set.
-        let keep = (!keep.is_zero()).then(|| keep.min(MAX_TTL));
-        match self.check(lease, now) {
-            Ok(()) => self.let_lapse(lease, Some(call), keep),
-            Err(error) => self.fail(call, error),
-        }
-    }
-
-    /// Ends a lease, and leaves its lock taken until it expires, or for `keep`. `call` waits for
-    /// the response, if set.
-    pub(super) fn let_lapse(&mut self, lease: u32, call: Option<u32>, keep: Option<Duration>) {
-        let Some(found) = self.leases.all.get_mut(&lease) else { return };
-        found.has_handle = false;
-        if found.end(LeaseEvent::LeftToLapse, &mut self.meter.0, self.now) {
-            let (claim, sublease) = (found.claim.clone(), found.sublease);
-            if found.lock.options.renew && !found.lock.options.is_outer && call.is_none() {
-                let text = "a lease was discarded without release, so the lock stays taken until \
-                            the lease ends";
-                self.log_records.push_back(found.describe(LogRecord::warning(text), self.now));
-            }
-            if let Some(sublease) = sublease {
-                self.let_outer_lapse(sublease, call, keep);
-            } else {
-                self.leases.schedule.stop_renewing(&claim.token);
-                // The token is never withdrawn, since the lock may be kept beyond the known expiry.
-                let deadline = self.deadline_for(claim.ttl());
-                self.send_request(
-                    ReplyTo::LetLapse { call },
-                    Request::LetLapse { claim, keep },
-                    deadline,
-                );
-                self.leave_to_server(lease);
-            }
-        }
-        self.remove_if_unused(lease);
-    }
-
-    /// Handles the response to a request that leaves a lock taken.
-    pub(super) fn handle_lapse_response(&mut self, call: Option<u32>, response: Result<Response>) {
-        match (call, response) {
-            (Some(call), Ok(_)) => self.done(call),
-            (Some(call), Err(error)) => self.fail(call, error),
-            (None, Ok(_)) => {}
-            (None, Err(error)) => self.log_record(LogRecord::detail(format!(
-                "the lock of a discarded lease may become free when this process ends: {error}"
-            ))),
-        }
-    }
-
     /// Releases a lease that its holder has dropped, without waiting for the response.
     pub(crate) fn drop_lease(&mut self, lease: u32, now: Moment) {
         self.now = now;
         let found = self.leases.all.get(&lease);
         if found.is_some_and(Lease::is_unsafe_to_undo) {
-            return self.let_lapse(lease, None, None);
+            return self.let_lapse(lease, None, Lapse::AtExpiry);
         }
         if let Some(found) = found.filter(|found| found.is_held() && found.sublease.is_none()) {
             self.unconfirmed.add(&found.claim.name, lease);

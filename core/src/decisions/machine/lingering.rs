@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
-use super::leases::SubLease;
+use super::leases::{Lapse, SubLease};
 use super::numbered::{Names, Numbered};
 use super::pending_acquires::PendingAcquire;
 use super::pending_acquires::{AcquireStage, ONCE};
@@ -306,17 +306,12 @@ impl Machine {
     }
 
     /// Leaves the outer lease to expire, if this sub-lease is the current holder.
-    pub(super) fn let_outer_lapse(
-        &mut self,
-        sublease: SubLease,
-        call: Option<u32>,
-        keep: Option<Duration>,
-    ) {
+    pub(super) fn let_outer_lapse(&mut self, sublease: SubLease, call: Option<u32>, lapse: Lapse) {
         let entry = self.lingering.all.get_mut(&sublease.lock);
         let held = entry.filter(|entry| entry.table.is_held_by(sublease.holder));
         if let Some(outer) = held.and_then(|entry| entry.outer.take()) {
             self.update_lingering(sublease.lock, LingerTable::handle_lease_ended);
-            self.let_lapse(outer, call, keep);
+            self.let_lapse(outer, call, lapse);
         } else if let Some(call) = call {
             self.fail(call, Error::lost(LossReason::Expired));
         }

@@ -3,11 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ONCE;
+use crate::base::detached::Detached;
 use crate::base::error::{Error, Result};
 use crate::base::options::LockOptions;
 use crate::base::token::Token;
+use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::mark_of;
 use crate::protocol::{Claim, Mode};
+
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// A lock's name and options, and any further locks that are acquired together with it.
 #[derive(Clone, Debug)]
@@ -41,6 +46,9 @@ impl Lock {
             if self.options.replaces.is_some() || other.options.replaces.is_some() {
                 return Err(Error::invalid("replaces is for one lock", "acquire it alone"));
             }
+            if self.options.adopt.is_some() || other.options.adopt.is_some() {
+                return Err(Error::invalid("a text to adopt is for one lock", "adopt it alone"));
+            }
             if self.options.expiry.is_some() != other.options.expiry.is_some() {
                 let what = "only some of the locks have a fixed expiry";
                 return Err(Error::invalid(what, "give one to all of them, or to none"));
@@ -56,7 +64,23 @@ impl Lock {
     /// Builds a claim on this lock with the given token.
     pub(super) fn claim(&self, token: Token) -> Claim {
         let (options, token) = (&self.options, token.wanting(self.options.mode()));
-        Claim::new(self.name.clone(), token, options.ttl_ms(), options.label.clone())
+        let mut claim =
+            Claim::new(self.name.clone(), token, options.ttl_ms(), options.label.clone());
+        if let Some(text) = &options.adopt {
+            // The text was validated with the options.
+            claim.adopts = Detached::parse(text.as_bytes()).ok().map(|text| Arc::new(text.lease));
+        }
+        claim
+    }
+
+    /// The wait limit for an acquire whose caller has asked for `limit`.
+    pub(super) fn wait_limit(&self, limit: WaitLimit) -> WaitLimit {
+        match limit {
+            _ if self.options.adopt.is_some() && limit.waits() => ONCE,
+            // Only a wait without a time limit gives up during an outage.
+            WaitLimit::Forever if self.options.outlast_outage => WaitLimit::For(CENTURY),
+            limit => limit,
+        }
     }
 
     /// The number of locks that are acquired together.
@@ -91,6 +115,7 @@ impl Lock {
         options.min_replicas == 0
             && options.once.is_none()
             && options.replaces.is_none()
+            && options.adopt.is_none()
             && options.renew
             && options.mode() == Mode::Exclusive
     }

@@ -29,8 +29,10 @@ mod tokens;
 mod unconfirmed;
 mod waits;
 mod warnings;
+mod watches;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::actions::{Action, ReplyTo, Request, Response, Servers, release_outcome, why};
@@ -60,6 +62,7 @@ use self::token_calls::TokenCall;
 use self::unconfirmed::Unconfirmed;
 use self::waits::Waits;
 use self::warnings::Warnings;
+use self::watches::Watch;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
@@ -68,7 +71,7 @@ pub(crate) use crate::base::numbered;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::urgency::Urgency;
-use crate::protocol::{Granted, Signal};
+use crate::protocol::{Granted, Inspection, Signal};
 
 /// An outcome that the host must report to its users.
 #[derive(Clone, Debug)]
@@ -81,6 +84,8 @@ pub(crate) enum Event {
     /// A call by token has ended. The lock is held for `valid` from the start of the call, or
     /// without end for `Duration::MAX`. `None` if the token did not hold the lock.
     Held { call: u32, valid: Option<Duration> },
+    /// A watch has found the lock with another holder.
+    Changed { call: u32, inspection: Box<Inspection> },
     /// The lock is taken, and the call does not wait.
     Busy { call: u32 },
     /// A call has failed.
@@ -107,12 +112,15 @@ pub(crate) struct Machine {
     /// How long the server may take to respond.
     response_timeout: Duration,
     expiries: ExpirySupport,
+    /// The client's prefix. The names in requests don't have it.
+    prefix: Arc<str>,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
     pending_acquires: Numbered<Caller, PendingAcquire>,
     attempts: Numbered<Caller, Attempt>,
     token_calls: Numbered<u32, TokenCall>,
+    watches: Numbered<u32, Watch>,
     waits: Waits,
     leases: Leases,
     unconfirmed: Unconfirmed,
@@ -141,11 +149,13 @@ impl Machine {
         Self {
             response_timeout,
             expiries,
+            prefix: Arc::default(),
             tokens,
             now,
             pending_acquires: Numbered::default(),
             attempts: Numbered::default(),
             token_calls: Numbered::default(),
+            watches: Numbered::default(),
             waits: Waits::default(),
             leases: Leases::default(),
             unconfirmed: Unconfirmed::default(),
@@ -160,6 +170,10 @@ impl Machine {
             events: VecDeque::new(),
             log_records: VecDeque::new(),
         }
+    }
+
+    pub(crate) fn set_prefix(&mut self, prefix: &str) {
+        self.prefix = prefix.into();
     }
 
     /// Replaces the source of new tokens.
@@ -269,7 +283,14 @@ impl Machine {
                 self.handle_fence_refresh(lock, lease, sent, response, servers);
             }
             ReplyTo::Renew { wanted } => self.handle_renew_response(wanted, response, servers),
-            ReplyTo::LetLapse { call } => self.handle_lapse_response(call, response),
+            ReplyTo::Keep { call, claim, lapse, deadline } => {
+                self.handle_keep_response(call, (claim, lapse), deadline, response);
+            }
+            ReplyTo::LetLapse { call, failure, release } => {
+                let result = response.and_then(|_| failure.map_or(Ok(()), Err));
+                self.finish_lapse(call, release, result);
+            }
+            ReplyTo::Watch { call } => self.handle_watch_response(call, response),
             ReplyTo::Release { lease } => {
                 self.handle_release_response(lease, release_outcome(response), servers);
             }

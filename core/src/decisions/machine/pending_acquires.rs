@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use super::attempts::{Caller, GrantChannel};
 use super::background_jobs::BackgroundJob;
+use super::leases::Lapse;
 use super::meter::{AcquirePart, Unhashed, Wait};
 use super::phases::{Phase, Phases};
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, why};
 use crate::base::clock::Moment;
+use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
@@ -95,8 +97,8 @@ impl PendingAcquire {
         let tries_first = job == 0 && lock.options.tries_first();
         Self {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
+            wait_limit: lock.wait_limit(params.wait_limit),
             lock,
-            wait_limit: params.wait_limit,
             since: params.since,
             is_try: params.is_try,
             grant_channel: params.grant_channel,
@@ -171,9 +173,10 @@ impl Machine {
         }
     }
 
-    /// Cancels an acquire call, and releases any lock that it gets. No event follows.
+    /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
     pub(crate) fn give_up(&mut self, call: u32, now: Moment) {
         self.now = now;
+        self.remove_watch(call);
         if let Some(acquire) = self.cancel_acquire(Caller::Call(call)) {
             self.note_not_acquired(&acquire, Some(ErrorKind::Cancelled));
         }
@@ -509,7 +512,7 @@ impl Machine {
                     self.leases.note_marked(acquire.job);
                 }
                 match outcome {
-                    Ok(Some(marker)) => self.let_lapse(marker, Some(call), None),
+                    Ok(Some(marker)) => self.let_lapse(marker, Some(call), Lapse::AtExpiry),
                     // The marker exists: an earlier holder lost the lock but still finished the
                     // job.
                     Ok(None) => self.done(call),
@@ -523,6 +526,10 @@ impl Machine {
                 return;
             }
             Caller::Outer(_) => return,
+        };
+        let outcome = match outcome {
+            Ok(None) if acquire.lock.options.adopt.is_some() => Err(not_adoptable()),
+            outcome => outcome,
         };
         match &outcome {
             Ok(Some(_)) => {}

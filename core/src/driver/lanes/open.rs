@@ -153,6 +153,7 @@ impl Shared {
         group: LaneGroup,
         batches: bool,
     ) -> Result<(Bytes, Box<dyn Lane>)> {
+        self.dialer.refresh_credentials(dial).await;
         let (name, deadline) = (&dial.name, dial.deadline);
         let connected = |round_trip, local: Option<_>| Connected {
             round_trip,

@@ -109,7 +109,7 @@ impl Client {
                     connection: 1,
                 }))
             }
-            Request::LetLapse { claim, .. } => {
+            Request::LetLapse { claim } => {
                 store.transact(|ledger, _| ledger.let_lapse(name, &claim.token))?;
                 Response::Done
             }
@@ -183,6 +183,9 @@ impl Client {
         let request = AcquireRequest { name, token, ttl_ms, label: &claim.label, ticket };
         let sent = store.now();
         let status = store.transact(|ledger, process| {
+            if let Some(old) = &claim.adopts {
+                return ledger.adopt(request, old, process);
+            }
             let requester = Requester { client: &self.id, process };
             ledger.acquire(request, queue, requester, window_ns(claim.ttl()))
         })?;

@@ -24,6 +24,7 @@ pub(crate) use self::tables::{
 pub(crate) use self::types::Requester;
 pub use self::types::{AcquireRequest, ClaimStatus, Grant, HolderRecord, QueuePosition};
 use super::{Granted, Mode, Released};
+use crate::base::detached::Predecessor;
 use crate::base::token::Token;
 
 /// How many holders of a lock an observer sees at most.
@@ -132,6 +133,25 @@ impl<'a, E: TransactionError> Ledger<'a, E> {
             return self.join(request, requester, window_ns);
         }
         Ok(ClaimStatus::Busy { remaining: self.remaining(request.name)?.0 })
+    }
+
+    /// Takes a detached lease over, with a new token and a new fence.
+    fn adopt(
+        &mut self,
+        request: AcquireRequest<'_>,
+        old: &Predecessor,
+        process: &str,
+    ) -> Result<ClaimStatus, E> {
+        let granted = match self.capped_holder(request.name)? {
+            Some(holder) if holder.token == request.token => {
+                self.confirm(request.name, holder, request.ttl_ms)?
+            }
+            Some(holder) if holder.token == old.token && holder.fence == int(old.fence) => {
+                self.grant(request, 0, process)?
+            }
+            _ => return Ok(ClaimStatus::Busy { remaining: None }),
+        };
+        Ok(ClaimStatus::Held(granted))
     }
 
     /// Takes a lock without an exclusive holder, unless waiters are ahead or its sharers leave no

@@ -18,6 +18,7 @@ use super::wire::{Message, Row, ServerError};
 use super::{errors, replacement};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
+use crate::base::credentials::CredentialCache;
 use crate::base::error::{Error, Result};
 use crate::base::log::log;
 use crate::base::panics::caught;
@@ -45,6 +46,7 @@ const RECONNECT_PAUSES: (Duration, Duration) =
 /// What the links of a client share.
 pub(super) struct LinkContext {
     pub(super) database: Arc<Database>,
+    pub(super) credentials: Option<Arc<CredentialCache>>,
     pub(super) prefix: String,
     pub(super) connect_timeout: Duration,
     pub(super) response_timeout: Duration,

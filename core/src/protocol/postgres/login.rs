@@ -6,6 +6,7 @@ use md5::{Digest, Md5};
 
 use super::connection::{Connection, garbled};
 use super::database::{ALPN, Database, Server, TRUST_TARGET};
+use super::link::LinkContext;
 use super::scram::{Channel, Scram};
 use super::wire::{Message, TLS_REQUEST};
 use super::{channel_binding, errors};
@@ -19,7 +20,7 @@ use crate::protocol::tasks::{Stream, connect};
 use crate::protocol::{Failure, Handshake};
 
 const EXPIRED_ADVICE: &str = "this password worked before: if it is a short-lived token or is rotated, \
-    keep it fresh in a file, and name that as password_file";
+    give a function as credentials, or keep it fresh in a password_file";
 
 /// A connection that is ready for statements.
 pub(super) struct LoggedIn {
@@ -31,17 +32,18 @@ pub(super) struct LoggedIn {
 
 /// Opens a connection. The deadline applies only to connecting; the caller limits the total time.
 pub(super) async fn open(
-    database: &Database,
+    context: &LinkContext,
     server: &Server,
     deadline: Moment,
 ) -> Result<LoggedIn> {
+    let database = &*context.database;
     let stream = connect(server.dial(deadline)).await?;
     if server.socket().is_some() {
         check_peer(database, server, &stream).await?;
-        return log_in(database, server, stream, None).await;
+        return log_in(context, server, stream, None).await;
     }
     if database.tls.is_none() {
-        return log_in(database, server, stream, None).await;
+        return log_in(context, server, stream, None).await;
     }
     let offer = if database.url.is_direct {
         b'S'
@@ -52,7 +54,7 @@ pub(super) async fn open(
     match offer {
         b'S' => {}
         b'N' if database.ssl_mode == SslMode::Prefer => {
-            return log_in(database, server, stream, None).await;
+            return log_in(context, server, stream, None).await;
         }
         b'N' => {
             return Err(Error::new(
@@ -66,7 +68,7 @@ pub(super) async fn open(
         _ => return Err(garbled(&server.to_string())),
     }
     let (failure, may_go_plain) = match start_tls(database, server, stream).await {
-        Ok((stream, tls)) => match log_in(database, server, stream, Some(tls)).await {
+        Ok((stream, tls)) => match log_in(context, server, stream, Some(tls)).await {
             Ok(logged_in) => {
                 server.has_fallen_back.store(false, Relaxed);
                 return Ok(logged_in);
@@ -86,7 +88,7 @@ pub(super) async fn open(
             failure.what()
         );
     }
-    let plain = log_in(database, server, stream, None).await;
+    let plain = log_in(context, server, stream, None).await;
     plain.map_err(|error| if errors::is_hba_refusal(&error) { failure } else { error })
 }
 
@@ -132,14 +134,18 @@ async fn check_peer(database: &Database, server: &Server, stream: &Stream) -> Re
 }
 
 async fn log_in(
-    database: &Database,
+    context: &LinkContext,
     server: &Server,
     stream: Stream,
     tls: Option<Handshake>,
 ) -> Result<LoggedIn> {
+    let database = &*context.database;
+    let credentials = context.credentials.as_ref().map(|cache| cache.get()).transpose()?;
+    let user = credentials.as_ref().and_then(|given| given.user.as_deref());
+    let user = user.unwrap_or(database.user());
     let mut connection = Connection::new(stream, server.to_string());
     let mut parameters =
-        vec![("user", database.user()), ("database", database.name()), ("client_encoding", "UTF8")];
+        vec![("user", user), ("database", database.name()), ("client_encoding", "UTF8")];
     // Send no default name: PgBouncer would leave it in the sessions of its pool.
     let name = database.url.application_name.as_deref();
     parameters.extend(name.map(|name| ("application_name", name)));
@@ -150,6 +156,8 @@ async fn log_in(
     let mut login = Login {
         database,
         server,
+        user,
+        password: credentials.as_ref().map(|given| &*given.password),
         tls,
         scram: None,
         was_challenged: false,
@@ -168,7 +176,10 @@ async fn log_in(
                     && !login.is_finished
                     && database.url.password.is_some()
                     && database.has_logged_in.load(Relaxed);
-                return Err(if may_have_expired {
+                // An administrator can't change a password at the server and at its source at once.
+                return Err(if credentials.is_some() && refused.kind() == ErrorKind::Denied {
+                    refused.retryable()
+                } else if may_have_expired {
                     refused.advise(EXPIRED_ADVICE)
                 } else {
                     refused
@@ -188,6 +199,9 @@ async fn log_in(
 struct Login<'a> {
     database: &'a Database,
     server: &'a Server,
+    user: &'a str,
+    /// The password from the credentials function, if the client has one.
+    password: Option<&'a str>,
     tls: Option<Handshake>,
     /// The SCRAM exchange, kept until the server has proved that it knows the password, too.
     scram: Option<Scram>,
@@ -199,7 +213,10 @@ struct Login<'a> {
 
 impl Login<'_> {
     async fn step(&mut self, connection: &mut Connection, step: u32, data: &[u8]) -> Result<()> {
-        let password = || self.database.password(self.server);
+        let password = || match self.password {
+            Some(password) => Ok(password.to_owned()),
+            None => self.database.password(self.server),
+        };
         let must_bind = self.database.url.binding == Binding::Require;
         self.check_request(step)?;
         self.was_challenged |= step != 0;
@@ -210,7 +227,7 @@ impl Login<'_> {
             (0, None) => self.is_finished = true,
             (3, None) => connection.output.login(format!("{}\0", password()?).as_bytes()),
             (5, None) => {
-                let inner = md5_hex(format!("{}{}", password()?, self.database.user()).as_bytes());
+                let inner = md5_hex(format!("{}{}", password()?, self.user).as_bytes());
                 let outer = md5_hex(&[inner.as_bytes(), data].concat());
                 connection.output.login(format!("md5{outer}\0").as_bytes());
             }

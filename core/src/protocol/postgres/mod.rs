@@ -58,6 +58,7 @@ const CAPABILITIES: Capabilities = Capabilities {
 pub(crate) fn protocol(database: Arc<Database>, options: &ClientOptions) -> Box<dyn Protocol> {
     Box::new(Tasks::new(Arc::new(PostgresService::new(LinkContext {
         database,
+        credentials: options.credential_cache.clone(),
         prefix: options.prefix.clone().unwrap_or_default(),
         connect_timeout: options.connect_timeout,
         response_timeout: options.response_timeout,
@@ -137,7 +138,7 @@ impl PostgresService {
                 let renewed = self.extend(&claims, deadline).await;
                 Response::Extended(claims.into_iter().zip(renewed).collect())
             }
-            Request::LetLapse { claim, .. } => {
+            Request::LetLapse { claim } => {
                 self.context.grants.take(&claim.token);
                 Response::Done
             }

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::connection::{Connection, garbled, silent};
-use super::database::{Database, Server};
+use super::database::Server;
 use super::link::LinkContext;
 use super::login::{self, LoggedIn};
 use super::statements::Statement;
@@ -99,7 +99,7 @@ pub(super) async fn open(
 async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, ConnectionInfo)> {
     let deadline = now() + context.connect_timeout;
     let timeout = context.connect_timeout.max(context.response_timeout);
-    let primary = find_primary(&context.database, deadline, timeout).await?;
+    let primary = find_primary(context, deadline, timeout).await?;
     let LoggedIn { mut connection, encrypted, .. } = primary.logged_in;
     let schema = schema::ensure(&mut connection, &context.database, primary.has_schema).await?;
     let (client, session) = (context.database.random_id()?, primary.session);
@@ -141,12 +141,16 @@ fn listen(output: &mut Output, client: &str, has_plpgsql: bool) {
 
 /// Tries the hosts in parallel, each after a short delay or after the previous one's failure. A
 /// former primary may drop packets, and must not hold up the others.
-async fn find_primary(database: &Database, deadline: Moment, timeout: Duration) -> Result<Primary> {
-    let mut servers = database.servers.iter();
+async fn find_primary(
+    context: &LinkContext,
+    deadline: Moment,
+    timeout: Duration,
+) -> Result<Primary> {
+    let mut servers = context.database.servers.iter();
     let (mut tries, mut failures) = (Vec::<Boxed<'_, _>>::new(), Vec::new());
     loop {
         if let Some(server) = servers.next() {
-            tries.push(Box::pin(log_in_to_primary(database, server, deadline, timeout)));
+            tries.push(Box::pin(log_in_to_primary(context, server, deadline, timeout)));
         } else if tries.is_empty() {
             break;
         }
@@ -185,13 +189,13 @@ async fn take_first_finished<T>(futures: &mut Vec<Boxed<'_, T>>) -> T {
 /// Logs in by the deadline, and checks that the server is a supported primary. Each statement may
 /// take `timeout`.
 async fn log_in_to_primary(
-    database: &Database,
+    context: &LinkContext,
     server: &Server,
     deadline: Moment,
     timeout: Duration,
 ) -> Result<Primary> {
     let begun = now();
-    let login = timeout_at(deadline, login::open(database, server, deadline));
+    let login = timeout_at(deadline, login::open(context, server, deadline));
     let mut logged_in = login.await.unwrap_or_else(|_| Err(silent(server)))?;
     let connection = &mut logged_in.connection;
     connection.timeout = timeout;

@@ -64,6 +64,10 @@ pub(super) fn read_claim_status(
         ["busy"] => Some(Answer::Busy { retry_at: now }),
         ["paused", ms] => return Err(crash_pause_error(ms)),
         ["gone"] => Some(Answer::Gone),
+        ["open"] => {
+            let what = "a transaction of the process that detached the lease is still open";
+            return Err(Error::unavailable(what).advise("adopt the lease when that has ended"));
+        }
         ["full"] => return Err(queue_full()),
         ["kind", "r"] => return Err(mode_conflict(Mode::Shared)),
         ["kind", _] => return Err(mode_conflict(Mode::Slots(0))),

@@ -142,6 +142,11 @@ impl CommandBuilder {
         let statement = if is_first { FIRST_ACQUIRE } else { ACQUIRE };
         let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
         let (ttl, ticket) = (claim.ttl_ms.to_string(), claim.ticket.to_string());
+        if let Some(old) = &claim.adopts {
+            let values =
+                [name, text(&claim.token), ttl, label, text(&old.token), old.fence.to_string()];
+            return Call::unprepared("SELECT fencelock.adopt($1, $2, $3, $4, $5, $6)", values);
+        }
         let mut call = Call::new(statement, [name, text(&claim.token), ttl, label, ticket]);
         if !queues {
             call.values.extend([None, None]);

@@ -347,7 +347,7 @@ pub(super) fn expired_login(error: &ServerError) -> Error {
     Error::new(
         ErrorKind::Denied,
         format!("the connection's login has expired: {error}"),
-        "try again; if the password or token changes, keep it current in a password_file",
+        "try again; if the password or token changes, give credentials or a password_file",
     )
     .retryable()
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::command::Command;
 use crate::base::error::Result;
-use crate::base::url::{Host, Login, RedisUrl};
+use crate::base::url::{Host, Login, RedisUrl, Secret};
 
 impl RedisUrl {
     /// Returns a connection's first commands: the login, and the choice of the database. If
@@ -40,12 +40,6 @@ impl RedisUrl {
 }
 
 impl Login {
-    /// Whether a password that is refused may be the right one soon: an administrator can't change
-    /// the password at the server and in a file at once.
-    pub(crate) fn may_change(&self) -> bool {
-        self.password_file.is_some()
-    }
-
     /// The command that logs in, if one is needed. `read` reads the password from a file.
     pub(crate) fn auth_command(
         &self,
@@ -60,11 +54,15 @@ impl Login {
             }
             (None, None) => return Ok(None),
         };
-        let mut auth = Command::new("AUTH");
-        if let Some(username) = &self.username {
-            auth.arg(username.reveal());
-        }
-        auth.arg(password);
-        Ok(Some(auth))
+        Ok(Some(auth(self.username.as_ref().map(Secret::reveal), password)))
     }
+}
+
+pub(super) fn auth(user: Option<&str>, password: &str) -> Command {
+    let mut auth = Command::new("AUTH");
+    if let Some(user) = user {
+        auth.arg(user);
+    }
+    auth.arg(password);
+    auth
 }

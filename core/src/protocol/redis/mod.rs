@@ -6,10 +6,12 @@
 pub(crate) mod call;
 pub(crate) mod client;
 mod command;
+mod command_keys;
 pub(crate) mod connection;
 mod correlation;
 pub(crate) mod errors;
 pub(crate) mod eviction;
+pub(crate) mod fenced;
 pub(crate) mod inspection;
 mod login;
 pub(crate) mod protocol;

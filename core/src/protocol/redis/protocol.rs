@@ -86,7 +86,7 @@ const ALL_KEYS: &str = "fqwhi";
 /// Adds the lock's key, and the side keys with these suffix letters, all in one hash slot. A name
 /// with a hash tag gets a different infix, as `x` and `{x}` would otherwise share side keys. A name
 /// whose braces form no tag, such as `job:{}`, is prefixed with a tag in its slot.
-fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
+pub(super) fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
     command.arg(lock);
     // Put together by hand: formatting would cost more than the rest of the command.
     let mut side = String::with_capacity(lock.len() + ":flt:q{}".len());
@@ -211,6 +211,12 @@ impl CommandBuilder {
     pub fn acquire(&self, claim: &Claim, queue: bool, mode: PushMode) -> Call {
         if let Some(fixed) = &claim.fixed {
             return self.acquire_fixed(claim, fixed);
+        }
+        if let Some(old) = &claim.adopts {
+            let mut call = self.granting_call(scripts::adopt(), &claim.name, EXCLUSIVE_KEYS);
+            call.add_owner_token(claim).number(claim.ttl_ms);
+            call.command.arg(old.token.as_bytes()).number(old.fence).arg(&*claim.label);
+            return self.with_retention(call, 5);
         }
         let mode = if claim.listener == ENGINE { mode } else { self.mode };
         let mut call = match claim.token.mode() {

@@ -110,6 +110,10 @@ script! {
     acquire_fixed, OWNER_ID
 }
 script! {
+    /// Takes a detached lease over.
+    adopt, OWNER_ID
+}
+script! {
     /// Checks, changes or ends the expiry of a lock by its value.
     expire, NUMBER_ID
 }

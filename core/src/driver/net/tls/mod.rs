@@ -3,6 +3,7 @@
 
 mod given;
 mod handshake;
+mod identity;
 mod no_sigpipe;
 mod pem;
 #[cfg(feature = "postgres")]

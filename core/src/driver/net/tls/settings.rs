@@ -4,20 +4,18 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, RootCertStore, SignatureScheme, SupportedProtocolVersion};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
 use super::given::GivenRoots;
+use super::identity::{Identity, ReadKey};
 use super::verifier::{Unchecked, Verifier};
-use super::x509::Certificate;
 use crate::base::error::{Error, Result};
-use crate::base::tls::{TlsOptions, TlsVersion};
+use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
-/// How to open a TLS connection to one server. Nothing in it changes, so a forked child may use it,
-/// too.
+/// How to open a TLS connection to one server. It has no mutex, so a forked child may use it, too.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(super) config: Arc<ClientConfig>,
@@ -47,17 +45,16 @@ impl Settings {
                     WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
                 builder.build().map_err(|error| unusable(&error))?
             };
-        let key = options.key.as_ref().map(|key| key.key("tls_key")).transpose()?;
-        Self::build(options, host, versions(options), verifier, key)
+        Self::build(options, host, versions(options), verifier, Pem::key)
     }
 
-    /// Builds the settings around a verifier. `key` is the content of `options.key`.
+    /// Builds the settings around a verifier. `read_key` parses `options.key`.
     pub(super) fn build(
         options: &TlsOptions,
         host: &str,
         versions: &[&'static SupportedProtocolVersion],
         verifier: Arc<dyn ServerCertVerifier>,
-        key: Option<PrivateKeyDer<'static>>,
+        read_key: ReadKey,
     ) -> Result<Self> {
         let name = server_name(options.server_name.as_deref().unwrap_or(host))?;
         let provider = Arc::new(ring::default_provider());
@@ -66,9 +63,9 @@ impl Settings {
             .map_err(|error| unusable(&error))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match (&options.cert, key) {
+        let mut config = match (options.cert.clone(), options.key.clone()) {
             (Some(cert), Some(key)) => {
-                let identity = Identity::new(cert.certificates("tls_cert")?, key, &provider)?;
+                let identity = Identity::new(cert, key, read_key, provider)?;
                 config.with_client_cert_resolver(Arc::new(identity))
             }
             _ => config.with_no_client_auth(),
@@ -88,46 +85,6 @@ impl Settings {
     pub(crate) fn for_host(&self, host: &str) -> Result<Self> {
         let name = if self.has_given_name { self.name.clone() } else { server_name(host)? };
         Ok(Self { name, ..self.clone() })
-    }
-}
-
-/// The client's certificate and key. The resolver of rustls refuses certificates of version 1.
-#[derive(Debug)]
-struct Identity(Arc<CertifiedKey>);
-
-impl Identity {
-    fn new(
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-        provider: &CryptoProvider,
-    ) -> Result<Self> {
-        let refused = |why: &dyn fmt::Display, advice| {
-            Error::invalid(format!("tls_cert and tls_key can't be used: {why}"), advice)
-        };
-        let key = provider.key_provider.load_private_key(key).map_err(|error| {
-            refused(&error, "give a key of RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")
-        })?;
-        let own = chain.first().and_then(Certificate::read).filter(Certificate::is_version_1);
-        let certified = CertifiedKey::new(chain, key);
-        let matched = match (own, certified.key.public_key()) {
-            (Some(own), Some(key)) if own.public_key().is_ok_and(|own| own == *key) => Ok(()),
-            (Some(_), _) => Err(rustls::InconsistentKeys::KeyMismatch.into()),
-            (None, _) => certified.keys_match(),
-        };
-        matched.map_err(|error| {
-            refused(&error, "give a certificate and the key that belongs to it")
-        })?;
-        Ok(Self(Arc::new(certified)))
-    }
-}
-
-impl ResolvesClientCert for Identity {
-    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.clone())
-    }
-
-    fn has_certs(&self) -> bool {
-        true
     }
 }
 

@@ -81,6 +81,31 @@ BEGIN
     RETURN answer;
 END $$;
 
+-- Takes over the detached lease that has the token `detached` and the fence `f`. Returns `fence 0`, `busy` if that lease is gone,
+-- `open` while a transaction is open under its fence, `paused remaining` or `unready`.
+CREATE OR REPLACE FUNCTION fencelock.adopt(l text, t text, ttl bigint, label text, detached text, f bigint) RETURNS text
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+DECLARE r fencelock.lock; was fencelock.lock; now bigint; opens bigint; x record;
+BEGIN
+    PERFORM fencelock.enter('500ms');
+    r := fencelock.row(l, false); was := r; now := fencelock.clock();
+    opens := fencelock.opens(now, ttl, 20000);
+    IF opens IS NULL THEN RETURN 'unready'; END IF;
+    IF opens > 0 THEN RETURN 'paused ' || (opens - now) / 1000; END IF;
+    IF r.name IS NULL THEN RETURN 'busy'; END IF;
+    x := fencelock.confirm(r, t, ttl, now); r := x.r;
+    IF x.held IS NULL THEN
+        IF r.token IS DISTINCT FROM detached OR r.fence <> f OR r.until <= now THEN RETURN 'busy'; END IF;
+        IF NOT fencelock.may_mint(was) THEN RETURN 'open'; END IF;
+        r := fencelock.give(r, t, ttl, label, 0, now);
+    END IF;
+    -- A crash must not bring the detached lease back, or it could be adopted twice.
+    PERFORM set_config('synchronous_commit', 'on', true);
+    PERFORM fencelock.save(r, was);
+    RETURN r.fence || ' 0';
+END $$;
+
 -- Returns the state of a client's waiters on one lock, and records their heartbeat. The result is `unready`, or a
 -- comma-separated list of `fence slot`, `queued rank remaining ticket [paused]` or `gone`.
 CREATE OR REPLACE FUNCTION fencelock.poll(l text, tokens text[], ttls bigint[], client text, push boolean) RETURNS text

@@ -1,14 +1,17 @@
 //! The settings of a Redis client.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::credentials::{CredentialCache, Credentials};
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
 use crate::base::tls::handshake;
-use crate::base::url::{self, Host, RedisUrl, parse_password_file};
+use crate::base::url::{self, Host, RedisUrl, Secret, parse_password_file};
 use crate::protocol::Address;
 use crate::protocol::redis::command::Command;
+use crate::protocol::redis::login::auth;
 
 /// How many bytes of a password file are read. A file that reaches this size is refused.
 const PASSWORD_LIMIT: usize = 65_537;
@@ -25,6 +28,7 @@ pub(crate) struct Config {
     pub(super) prefix: String,
     pub(super) connect_timeout: Duration,
     read: ReadFile,
+    credentials: Option<Arc<CredentialCache>>,
 }
 
 /// Compares only the client ids, which are unique.
@@ -53,7 +57,8 @@ impl Config {
         read: ReadFile,
     ) -> Self {
         let prefix = options.prefix.clone().unwrap_or_default();
-        Self { url, client, prefix, connect_timeout: options.connect_timeout, read }
+        let credentials = options.credential_cache.clone();
+        Self { url, client, prefix, connect_timeout: options.connect_timeout, read, credentials }
     }
 
     pub(super) fn has_tls(&self) -> bool {
@@ -80,7 +85,18 @@ impl Config {
 
     /// The command that logs a connection in, if one is needed.
     pub(super) fn login(&self) -> Result<Option<Command>> {
-        self.url.login.auth_command(|path| self.password(path))
+        let Some(cache) = &self.credentials else {
+            return self.url.login.auth_command(|path| self.password(path));
+        };
+        let Credentials { user, password } = cache.get()?;
+        let user = user.as_deref().or(self.url.login.username.as_ref().map(Secret::reveal));
+        Ok((user.is_some() || !password.is_empty()).then(|| auth(user, &password)))
+    }
+
+    /// Whether a login that is refused may be accepted soon: an administrator can't change the
+    /// password at the server and at its source at once.
+    pub(super) fn login_may_change(&self) -> bool {
+        self.url.login.password_file.is_some() || self.credentials.is_some()
     }
 
     /// The command that logs in to a Sentinel, if Sentinels have a login of their own.

@@ -344,7 +344,7 @@ impl RunningQuery {
             },
             Awaiting::Login => {
                 if self.query == Query::Slots {
-                    let may_change = config.url.login.may_change();
+                    let may_change = config.login_may_change();
                     let accepted = reply.into_result();
                     accepted.map_err(|error| if may_change { error.retryable() } else { error })?;
                 }

@@ -423,7 +423,7 @@ impl Servers {
         logged_in: T,
     ) -> Result<ConnectionState<T>> {
         let mut state = ConnectionState::new(&self.login(server)?, socket.round_trip, times);
-        if self.config.url.login.may_change() {
+        if self.config.login_may_change() {
             state.expect_new_password();
         }
         if server != 0 {

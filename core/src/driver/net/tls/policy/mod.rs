@@ -16,8 +16,8 @@ use super::settings::{Settings, given_roots, system_certificates, versions};
 use super::verifier::{self, Policy, Presented, Rejection, Unchecked, Verifier};
 use super::x509::Certificate;
 use crate::base::error::Result;
-use crate::base::tls::TlsVersion;
 use crate::base::tls::policy::{ListFiles, TlsPolicy, Trust};
+use crate::base::tls::{Pem, TlsVersion};
 
 impl Settings {
     pub(crate) fn with_policy(policy: &TlsPolicy, host: &str) -> Result<Self> {
@@ -43,8 +43,7 @@ impl Settings {
             Some(TlsVersion::V1_2) => &[&rustls::version::TLS12],
             _ => versions(options),
         };
-        let key = options.key.as_ref().map(|key| key.key_in_pem_or_der("tls_key")).transpose()?;
-        let mut settings = Self::build(options, host, versions, verifier, key)?;
+        let mut settings = Self::build(options, host, versions, verifier, Pem::key_in_pem_or_der)?;
         let config = Arc::make_mut(&mut settings.config);
         config.enable_sni = policy.sends_name;
         config.alpn_protocols.extend(policy.alpn.map(Vec::from));

@@ -1,0 +1,261 @@
+//! Credentials that rotate. The program's function returns them, and a cache hands them to the
+//! protocol, which can't wait for that function.
+//!
+//! Before each new connection, a driver calls [`CredentialCache::prepare`]. It runs the function
+//! away from the engine, and passes the result to [`CredentialCache::store`].
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::log::log;
+use crate::base::options::ClientOptions;
+use crate::base::sync::Mutex;
+
+/// How long a result also serves further connections, which often open together.
+const FRESH_FOR: Duration = Duration::from_millis(250);
+/// How long a connection waits for the function if earlier credentials may still work.
+const WAIT_FOR_NEWER: Duration = Duration::from_millis(500);
+/// After this time, a call that has not returned no longer prevents another one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A user and a password, as the function of [`ClientOptions::credentials`] returns them. `Debug`
+/// hides the password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    pub(crate) user: Option<String>,
+    pub(crate) password: String,
+}
+
+impl Credentials {
+    /// A user with a password or an access token. An empty user stands for the URL's.
+    pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
+        Self { user: Some(user.into()).filter(|user| !user.is_empty()), password: password.into() }
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+/// The program's function. An error is the text of its failure.
+pub(crate) type CredentialFunction = Arc<dyn Fn() -> Result<Credentials, String> + Send + Sync>;
+
+/// Where a client's credentials come from.
+#[derive(Clone)]
+pub(crate) enum CredentialSource {
+    Function(CredentialFunction),
+    /// The host of a portable client calls the function.
+    Host,
+}
+
+impl fmt::Debug for CredentialSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CredentialSource")
+    }
+}
+
+impl ClientOptions {
+    /// A function that returns the user and the password for Redis or PostgreSQL, in place of the
+    /// URL's. Use it for passwords that rotate, and for tokens of IAM, Entra or Vault.
+    ///
+    /// The function is called before new connections are opened, on a thread of its own, and may
+    /// block. Let it cache a token for as long as that is valid. If it fails, or takes more than
+    /// 500 ms, its last result is used. A refused login is retried, so leases survive a rotation.
+    ///
+    /// ```
+    /// use fencelock::{ClientOptions, Credentials};
+    /// let options = ClientOptions::new().credentials(|| {
+    ///     std::fs::read_to_string("/run/secrets/token").map(|token| Credentials::new("app", token))
+    /// });
+    /// # let _ = options;
+    /// ```
+    pub fn credentials<E: fmt::Display>(
+        mut self,
+        function: impl Fn() -> Result<Credentials, E> + Send + Sync + 'static,
+    ) -> Self {
+        let function = move || function().map_err(|error| error.to_string());
+        self.credentials = Some(CredentialSource::Function(Arc::new(function)));
+        self
+    }
+
+    /// For a portable client: the host supplies credentials whenever the client asks for them.
+    #[doc(hidden)]
+    pub fn credentials_from_host(mut self) -> Self {
+        self.credentials = Some(CredentialSource::Host);
+        self
+    }
+
+    /// Returns the options for one session, with an empty cache if there is a function.
+    pub(crate) fn with_credential_cache(&self) -> Self {
+        Self { credential_cache: self.credentials.as_ref().map(|_| Arc::default()), ..self.clone() }
+    }
+
+    /// Fails if there is a function, which this backend can't use.
+    pub(crate) fn refuse_credentials(&self, backend: &str) -> Result<()> {
+        if self.credentials.is_none() {
+            return Ok(());
+        }
+        let what = format!("the option credentials does not work on {backend}");
+        Err(Error::new(ErrorKind::Unsupported, what, "leave it out, or use Redis or PostgreSQL"))
+    }
+}
+
+/// The last results of the function, for one session.
+#[derive(Debug, Default)]
+pub(crate) struct CredentialCache(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    credentials: Option<Credentials>,
+    /// Why the last call has failed, if it has.
+    failure: Option<String>,
+    stored_at: Option<Moment>,
+    /// The number of the last call that has returned.
+    stored_call: u32,
+    last_call: u32,
+    /// When the last call began, while it runs.
+    running_since: Option<Moment>,
+}
+
+/// What a driver does before it opens a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Refresh {
+    /// The number of the call to start; `None` if one is running.
+    pub(crate) call: Option<u32>,
+    /// Until when the connection waits for a result.
+    pub(crate) until: Moment,
+}
+
+impl CredentialCache {
+    /// Plans a connection that has to be open by `deadline`; `None` if it need not wait.
+    pub(crate) fn prepare(&self, deadline: Moment, now: Moment) -> Option<Refresh> {
+        let mut state = self.0.lock();
+        if state.stored_at.is_some_and(|at| now.since(at) < FRESH_FOR) {
+            return None;
+        }
+        let is_running = state.running_since.is_some_and(|since| now.since(since) < CALL_TIMEOUT);
+        if !is_running {
+            (state.last_call, state.running_since) = (state.last_call + 1, Some(now));
+        }
+        let left = deadline.since(now);
+        let until = match (&state.credentials, state.running_since) {
+            // The wait counts from the call, so that a function that hangs delays no retry.
+            (Some(_), Some(since)) => (since + WAIT_FOR_NEWER).min(now + left / 2),
+            // Leave time for the error to name the function, and not the server.
+            _ => now + (left - left / 10),
+        };
+        Some(Refresh { call: (!is_running).then_some(state.last_call), until })
+    }
+
+    /// Stores the result of a call, unless a later call has returned first.
+    pub(crate) fn store(&self, call: u32, result: Result<Credentials, String>, now: Moment) {
+        let has_nul = |new: &Credentials| {
+            new.password.contains('\0') || new.user.as_ref().is_some_and(|user| user.contains('\0'))
+        };
+        let result = result.and_then(|new| {
+            if has_nul(&new) { Err("its result has a NUL character".to_owned()) } else { Ok(new) }
+        });
+        let mut state = self.0.lock();
+        if call <= state.stored_call || call > state.last_call {
+            return;
+        }
+        (state.stored_call, state.stored_at) = (call, Some(now));
+        if call == state.last_call {
+            state.running_since = None;
+        }
+        match result {
+            Ok(new) => (state.credentials, state.failure) = (Some(new), None),
+            Err(why) => {
+                let is_news = state.failure.replace(why.clone()).is_none();
+                let has_fallback = state.credentials.is_some();
+                drop(state);
+                if is_news && has_fallback {
+                    log!(
+                        warn,
+                        "the credentials function failed, so its last result is used: {why}"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns the newest credentials.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` if the function has never returned any.
+    pub(crate) fn get(&self) -> Result<Credentials> {
+        let state = self.0.lock();
+        state.credentials.clone().ok_or_else(|| {
+            let what = match &state.failure {
+                Some(why) => format!("the credentials function failed: {why}"),
+                None => "the credentials function did not return in time".to_owned(),
+            };
+            Error::unavailable(what).advise("check that function and its service, then try again")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Moment {
+        Moment::from_nanos(0) + Duration::from_millis(ms)
+    }
+
+    fn password(cache: &CredentialCache) -> String {
+        cache.get().unwrap().password
+    }
+
+    #[test]
+    fn connections_that_open_together_share_one_call() {
+        let cache = CredentialCache::default();
+        assert_eq!(
+            cache.prepare(at(5000), at(0)),
+            Some(Refresh { call: Some(1), until: at(4500) })
+        );
+        assert_eq!(cache.prepare(at(5000), at(0)).unwrap().call, None);
+        assert!(cache.get().unwrap_err().to_string().contains("did not return in time"));
+        cache.store(1, Ok(Credentials::new("", "one")), at(10));
+        assert_eq!(cache.prepare(at(5000), at(200)), None);
+        assert_eq!(
+            cache.prepare(at(5300), at(300)),
+            Some(Refresh { call: Some(2), until: at(800) })
+        );
+    }
+
+    #[test]
+    fn a_failure_keeps_the_last_result() {
+        let cache = CredentialCache::default();
+        cache.prepare(at(5000), at(0));
+        cache.store(1, Err("no vault".to_owned()), at(0));
+        assert!(cache.get().unwrap_err().to_string().contains("failed: no vault"));
+        for (call, result) in [(2, Ok("one")), (3, Err("down")), (4, Ok("a\0b"))] {
+            let now = at(u64::from(call) * 1000);
+            cache.prepare(at(9000), now);
+            cache.store(call, result.map(|new| Credentials::new("", new)).map_err(Into::into), now);
+            assert_eq!(password(&cache), "one");
+        }
+    }
+
+    #[test]
+    fn a_call_that_hangs_is_replaced_and_its_late_result_ignored() {
+        let cache = CredentialCache::default();
+        cache.prepare(at(5000), at(0));
+        assert_eq!(cache.prepare(at(20_000), at(10_000)).unwrap().call, Some(2));
+        cache.store(2, Ok(Credentials::new("", "new")), at(10_000));
+        cache.store(1, Ok(Credentials::new("", "old")), at(11_000));
+        assert_eq!(password(&cache), "new");
+    }
+
+    #[test]
+    fn debug_hides_the_password() {
+        assert!(!format!("{:?}", Credentials::new("app", "canary")).contains("canary"));
+    }
+}

@@ -1,0 +1,132 @@
+//! The text by which a lease passes to another process (`docs/protocol.md`, "Passing a lease").
+
+use std::fmt::Write;
+
+use crate::base::error::{Error, LossReason, Result};
+use crate::base::options::MAX_NAME_BYTES;
+use crate::base::token::Token;
+
+/// The lease that an adoption takes over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Predecessor {
+    pub(crate) token: Token,
+    /// Tells the lease from a later grant to its token, which a delayed request can cause.
+    pub(crate) fence: u64,
+}
+
+/// A lease that its holder has left on the server for another process.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Detached {
+    pub(crate) lease: Predecessor,
+    pub(crate) prefix: String,
+    pub(crate) name: String,
+}
+
+impl Detached {
+    /// Returns `TOKEN.FENCE.PREFIX.NAME`. The last two are in hex, so that the text is safe in a
+    /// URL, a shell and JSON.
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = format!("{}.{}", self.lease.token.reveal(), self.lease.fence);
+        for part in [&self.prefix, &self.name] {
+            text.push('.');
+            for byte in part.bytes() {
+                // Writing to a `String` can't fail.
+                let _ = write!(text, "{byte:02x}");
+            }
+        }
+        text
+    }
+
+    /// Parses a text, and ignores white space around it. The error never quotes the text.
+    pub(crate) fn parse(text: &[u8]) -> Result<Self> {
+        let parse = || {
+            let mut parts = std::str::from_utf8(text.trim_ascii()).ok()?.split('.');
+            let token = Token::parse(parts.next()?.as_bytes())?;
+            let lease = Predecessor { token, fence: parts.next()?.parse().ok()? };
+            let (prefix, name) = (from_hex(parts.next()?)?, from_hex(parts.next()?)?);
+            (parts.next().is_none() && !name.is_empty()).then_some(Self { lease, prefix, name })
+        };
+        parse().ok_or_else(|| {
+            Error::invalid(
+                "the text to adopt is not one that detach has returned",
+                "pass the result of lease.detach() whole and unchanged",
+            )
+        })
+    }
+
+    /// Fails unless the lease is one of this lock.
+    pub(crate) fn check_lock(&self, prefix: &str, name: &str) -> Result<()> {
+        if self.prefix != prefix {
+            return Err(Error::invalid(
+                format!("the lease has the prefix {:?}, and this client {prefix:?}", self.prefix),
+                "adopt it with a client that has the same prefix",
+            ));
+        }
+        if self.name != name {
+            return Err(Error::invalid(
+                format!("the text is that of a lease on {:?}", self.name),
+                "adopt it with that lock, or by client.adopt",
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn from_hex(hex: &str) -> Option<String> {
+    let (pairs, []) = hex.as_bytes().as_chunks() else { return None };
+    let byte = |&[high, low]: &[u8; 2]| {
+        u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
+    };
+    if pairs.len() > MAX_NAME_BYTES {
+        return None;
+    }
+    String::from_utf8(pairs.iter().map(byte).collect::<Option<_>>()?).ok()
+}
+
+/// Returns the name of the lock whose lease a text of `detach` stands for.
+///
+/// # Errors
+///
+/// `InvalidArgument` for any other text.
+pub fn detached_name(text: &str) -> Result<String> {
+    Detached::parse(text.as_bytes()).map(|detached| detached.name)
+}
+
+/// The error of an adoption that did not find its lease.
+pub(crate) fn not_adoptable() -> Error {
+    Error::lost(LossReason::Refused)
+        .with_message("the detached lease has ended, or was adopted before".to_owned())
+        .advise("skip the work if the text came twice; otherwise detach with a longer keep")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn detached(prefix: &str, name: &str) -> Detached {
+        let lease = Predecessor { token: Token::from_bits(7), fence: 1 << 52 };
+        Detached { lease, prefix: prefix.to_owned(), name: name.to_owned() }
+    }
+
+    #[test]
+    fn any_name_survives_the_text() {
+        for (prefix, name) in [("", "a"), ("a.b:", "ü. \0\n'$"), ("", &"x".repeat(512))] {
+            let text = detached(prefix, name).to_text();
+            assert!(
+                text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+            );
+            let parsed = Detached::parse(format!(" {text}\r\n").as_bytes());
+            assert_eq!(parsed, Ok(detached(prefix, name)));
+        }
+    }
+
+    #[test]
+    fn a_damaged_text_is_refused_and_not_shown() {
+        let text = detached("p", "name").to_text();
+        let (odd, longer) = (&text[..text.len() - 1], format!("{text}.00"));
+        for damaged in ["", "fl1-", &text[..26], odd, &longer, &text.replace("6e", "+e")] {
+            let error = detached_name(damaged).unwrap_err().to_string();
+            assert!(error.contains("detach") && !error.contains("fl1-"), "{error}");
+        }
+    }
+}

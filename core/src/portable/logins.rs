@@ -1,0 +1,111 @@
+//! Keeps what a new connection logs in with current: credentials from the host's function, and the
+//! client's certificate.
+
+use std::sync::Arc;
+
+use super::host::Opening;
+use super::{Client, Event};
+use crate::base::clock::Moment;
+use crate::base::credentials::{CredentialCache, Credentials, Refresh};
+use crate::base::error::Result;
+use crate::base::platform::Platform;
+use crate::base::tls::policy::HostTls;
+use crate::protocol::Dial;
+use crate::protocol::factory::Factory;
+
+#[derive(Clone, Debug)]
+pub(super) struct Logins {
+    factory: Factory,
+    platform: Platform,
+    pub(super) tls: Option<HostTls>,
+    credentials: Option<Arc<CredentialCache>>,
+    /// The connections that wait for credentials, each until its moment. The host does not know
+    /// them yet.
+    delayed: Vec<(u32, Dial, Moment)>,
+}
+
+impl Logins {
+    pub(super) fn new(
+        factory: Factory,
+        platform: Platform,
+        credentials: Option<Arc<CredentialCache>>,
+    ) -> Result<Self> {
+        let tls = factory.host_tls(&platform)?;
+        Ok(Self { factory, platform, tls, credentials, delayed: Vec::new() })
+    }
+
+    /// Reads the client's certificate again. The last one stays if the files can't be read.
+    pub(super) fn reload_certificate(&mut self) {
+        if let Some(tls) = self.tls.as_mut().filter(|tls| tls.cert.is_some())
+            && let Ok(Some(current)) = self.factory.host_tls(&self.platform)
+        {
+            (tls.cert, tls.key) = (current.cert, current.key);
+        }
+    }
+
+    /// When a delayed connection is opened even without new credentials.
+    pub(super) fn next_deadline(&self) -> Moment {
+        self.delayed.iter().map(|(.., until)| *until).min().unwrap_or(Moment::NEVER)
+    }
+
+    /// Forgets a delayed connection, and returns whether it was one.
+    pub(super) fn forget(&mut self, connection: u32) -> bool {
+        self.delayed.extract_if(.., |(delayed, ..)| *delayed == connection).count() > 0
+    }
+}
+
+impl Client {
+    /// Passes the result of the host's function for [`Event::CredentialsWanted`], or the text of its
+    /// failure.
+    pub fn credentials(&mut self, call: u32, result: Result<Credentials, String>, now: Moment) {
+        if let Some(cache) = &self.logins.credentials {
+            cache.store(call, result, now);
+        }
+        self.open_delayed(Moment::NEVER);
+    }
+
+    /// Has the host open a connection, once the credentials for its login are current.
+    pub(super) fn open(&mut self, connection: u32, dial: Dial) {
+        let cache = self.logins.credentials.as_ref();
+        match cache.and_then(|cache| cache.prepare(dial.deadline, self.now)) {
+            Some(Refresh { call, until }) => {
+                self.events.extend(call.map(|call| Event::CredentialsWanted { call }));
+                self.logins.delayed.push((connection, dial, until));
+            }
+            None => self.open_now(connection, dial),
+        }
+    }
+
+    /// Opens the delayed connections that are due by `moment`.
+    pub(super) fn open_delayed(&mut self, moment: Moment) {
+        let due = self.logins.delayed.extract_if(.., |(.., until)| *until <= moment);
+        for (connection, dial, _) in due.collect::<Vec<_>>() {
+            self.open_now(connection, dial);
+        }
+    }
+
+    fn open_now(&mut self, connection: u32, dial: Dial) {
+        let (place, is_private) = (dial.to.clone(), dial.tls);
+        if is_private {
+            self.logins.reload_certificate();
+        }
+        self.events.push_back(Event::Connect { connection, place, is_private });
+        self.opening.push((connection, Opening::Dialing(dial)));
+    }
+}
+
+/// The model checker's clients have neither credentials nor certificates.
+#[cfg(feature = "model")]
+impl PartialEq for Logins {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+#[cfg(feature = "model")]
+impl Eq for Logins {}
+
+#[cfg(feature = "model")]
+impl std::hash::Hash for Logins {
+    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
+}
