@@ -425,9 +425,9 @@ impl Lease {
         self.0.hand_on()
     }
 
-    /// Ends the lease's scope without blocking, if its lock lingers or has `confirm_release` off.
-    /// The release goes out on this loop's connection, or on the calling thread's. If this returns
-    /// false, nothing was done: release the lease, which also reports a loss.
+    /// Ends the lease's scope without blocking, if its lock lingers, has `confirm_release` off, or
+    /// was detached. The release goes out on this loop's connection, or on the calling thread's. If
+    /// this returns false, nothing was done: release the lease, which also reports a loss.
     #[doc(hidden)]
     pub fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
         self.0.leave_at_once(event_loop)

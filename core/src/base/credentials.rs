@@ -147,7 +147,7 @@ impl CredentialCache {
             // The wait counts from the call, so that a function that hangs delays no retry.
             (Some(_), Some(since)) => (since + WAIT_FOR_NEWER).min(now + left / 2),
             // Leave time for the error to name the function, and not the server.
-            _ => now + (left - left / 10),
+            _ => now + left / 10 * 9,
         };
         Some(Refresh { call: (!is_running).then_some(state.last_call), until })
     }

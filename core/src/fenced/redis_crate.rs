@@ -92,10 +92,8 @@ impl Fenced<'_> {
     }
 
     fn call_for(&self, commands: &[Cmd]) -> Result<ScriptCall, Error> {
-        fn word(arg: Arg<&[u8]>) -> &[u8] {
-            // The other kind of argument is the cursor of a scan, which begins at 0.
-            if let Arg::Simple(word) = arg { word } else { b"0" }
-        }
+        // The other kind of argument is the cursor of a scan, which begins at 0.
+        let word = |arg| if let Arg::Simple(word) = arg { word } else { &b"0"[..] };
         let words = commands.iter().map(|command| command.args_iter().map(word).collect());
         self.script_call(&words.collect::<Vec<_>>())
     }

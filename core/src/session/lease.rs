@@ -74,6 +74,8 @@ pub struct Lease {
     awaits_retries: bool,
     /// Whether the lease was released or resumed, which invalidates its id.
     is_over: AtomicBool,
+    /// Whether the lease was detached, so that the end of its scope has nothing to do.
+    is_detached: AtomicBool,
     /// The leases of other clients that were acquired together with this one, until the caller
     /// takes them.
     pub(crate) others: Mutex<VecDeque<Self>>,
@@ -131,6 +133,7 @@ impl Lease {
             confirms,
             awaits_retries,
             is_over: AtomicBool::new(false),
+            is_detached: AtomicBool::new(false),
             others: Mutex::default(),
             group: None,
             is_from_try_acquire: false,
@@ -566,7 +569,7 @@ impl Lease {
     /// false.
     pub(crate) fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
         if self.confirms && !self.is_sublease || self.is_over() {
-            return false;
+            return self.is_detached.load(Ordering::Acquire);
         }
         let Ok(session) = self.session() else { return false };
         let mut state = session.state();
@@ -664,6 +667,7 @@ impl Lease {
             let done = |outcome| drop(sender.send(outcome));
             state.add_receiver(call, OutcomeReceiver::Call(Box::new(done)));
             state.notify_ended(self.id, None);
+            self.is_detached.store(true, Ordering::Release);
             self.is_over.store(true, Ordering::Release);
         }
         session.process_output(state, CallerKind::Engine);
