@@ -23,9 +23,11 @@ pub(crate) type InspectionParts = (Vec<HolderParts>, u64);
 
 #[pymethods]
 impl Client {
-    /// Connects. A lazy client connects at its first use.
+    /// Connects. A lazy client connects at its first use. `credentials` is the id of a function in
+    /// `fencelock/_credentials.py`.
     #[new]
-    #[pyo3(signature = (url, prefix, connect_timeout, response_timeout, tls, lazy, /))]
+    #[pyo3(signature = (url, prefix, connect_timeout, response_timeout, tls, lazy, credentials=None, /))]
+    #[expect(clippy::too_many_arguments, reason = "each is an argument of Python's")]
     fn new(
         py: Python<'_>,
         url: &Bound<'_, PyString>,
@@ -34,9 +36,13 @@ impl Client {
         response_timeout: Option<f64>,
         tls: Option<TlsParts<'_>>,
         lazy: bool,
+        credentials: Option<u64>,
     ) -> PyResult<Self> {
         let url = text(url)?;
-        let options = options(py, prefix, connect_timeout, response_timeout, tls)?;
+        let mut options = options(py, prefix, connect_timeout, response_timeout, tls)?;
+        if let Some(id) = credentials {
+            options = options.credentials(move || crate::credentials::fetch(id));
+        }
         let inner = run_wait(py, |interrupt| match interrupt {
             _ if lazy => blocking::Client::lazy(&url, options),
             Some(interrupt) => blocking::Client::connect_interruptible(&url, options, interrupt),
@@ -63,6 +69,34 @@ impl Client {
         let name = text(name)?;
         let seen = run_wait(py, |interrupt| self.inner.inspect_with(&name, interrupt))?;
         Ok(inspection_parts(seen))
+    }
+
+    /// Waits until the id of the lock's first holder differs from `known`, which is empty for a free
+    /// lock. Returns the same as `inspect`.
+    #[pyo3(signature = (name, known, /))]
+    fn await_change(
+        &self,
+        py: Python<'_>,
+        name: &str,
+        known: Option<&str>,
+    ) -> PyResult<InspectionParts> {
+        let seen = run_wait(py, |interrupt| self.inner.await_change_with(name, known, interrupt))?;
+        Ok(inspection_parts(seen))
+    }
+
+    /// Starts `await_change`, and sends its outcome to `port`.
+    #[pyo3(signature = (port, number, name, known, /))]
+    fn begin_await_change(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        name: &str,
+        known: Option<&str>,
+    ) -> PyResult<Operation> {
+        begin_operation(py, || {
+            self.inner.begin_await_change(name, known, port.outcomes.inspect_callback(number))
+        })
     }
 
     /// Releases a lock by force. Returns whether it was held.
@@ -249,6 +283,13 @@ fn holder_parts(holder: Holder) -> HolderParts {
     let ttl = holder.ttl.map(|time| time.as_secs_f64());
     let remaining = holder.remaining.map(|time| time.as_secs_f64());
     (holder.id, holder.foreign, holder.fence, ttl, remaining, holder.label, holder.slot)
+}
+
+/// Returns the name of the lock whose lease a text of `detach` stands for.
+#[pyfunction]
+#[pyo3(signature = (detached, /))]
+pub(crate) fn detached_name(py: Python<'_>, detached: &Bound<'_, PyString>) -> PyResult<String> {
+    fencelock::detached_name(&text(detached)?).map_err(|error| to_exception(py, &error))
 }
 
 /// Returns the URL to use: the argument, otherwise `FENCELOCK_URL`.

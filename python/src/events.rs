@@ -5,7 +5,7 @@ use fencelock_bridge::{Event, Outcome, log, queue};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
-use crate::port::Port;
+use crate::port::{Custom, Port};
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
@@ -20,7 +20,9 @@ pub(crate) fn next_event(py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
 #[pyfunction]
 #[pyo3(signature = (port, number, /))]
 pub(crate) fn begin_next_event(port: &Port, number: u64) {
-    let send = port.outcomes.callback(number, Outcome::Custom);
+    let send = port.outcomes.callback(number, |event: Option<Event>| {
+        event.map(Custom::Event).map_or(Outcome::Done, Outcome::Custom)
+    });
     queue().next_then(move |event| send(Ok(event)));
 }
 

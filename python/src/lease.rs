@@ -4,7 +4,7 @@ use std::ffi::c_ulong;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fencelock::{LossReason, blocking};
-use fencelock_bridge::{Event, queue};
+use fencelock_bridge::{Event, Outcome, queue};
 use pyo3::exceptions::PyResourceWarning;
 use pyo3::prelude::*;
 
@@ -12,7 +12,7 @@ use crate::calls::{run_detached, run_wait, with_signal_checks};
 use crate::error::to_exception;
 use crate::interpreter::Thread;
 use crate::options::from_seconds;
-use crate::port::{Operation, Port, begin_operation};
+use crate::port::{Custom, Operation, Port, begin_operation};
 
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
@@ -116,6 +116,38 @@ impl Lease {
 
     fn release(&self, py: Python<'_>) -> PyResult<()> {
         with_signal_checks(py, |interrupt| run_detached(py, || self.inner.release_with(interrupt)))
+    }
+
+    /// Ends the lease, and returns the text that adopts it within `keep` seconds.
+    #[pyo3(signature = (keep, /))]
+    fn detach(&self, py: Python<'_>, keep: Option<f64>) -> PyResult<String> {
+        let keep = keep.map(|time| from_seconds(py, time)).transpose()?;
+        run_wait(py, |interrupt| self.inner.detach_with(keep, interrupt))
+    }
+
+    /// Starts `detach`, and sends its outcome to `port`.
+    #[pyo3(signature = (port, number, keep, /))]
+    fn begin_detach(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        keep: Option<f64>,
+    ) -> PyResult<Operation> {
+        let keep = keep.map(|time| from_seconds(py, time)).transpose()?;
+        let done = port.outcomes.callback(number, |text| Outcome::Custom(Custom::Text(text)));
+        begin_operation(py, || self.inner.begin_detach(keep, done))
+    }
+
+    /// Checks the lease for a fenced call, and returns the lock's name with the client's prefix.
+    #[pyo3(signature = (has_mark, /))]
+    fn fenced_name(&self, py: Python<'_>, has_mark: bool) -> PyResult<String> {
+        self.inner.fenced_name(has_mark).map_err(|error| to_exception(py, &error))
+    }
+
+    /// Has the server confirm the lease soon, as Redis has refused its fence.
+    fn confirm(&self) {
+        self.inner.confirm();
     }
 
     /// Releases the lease if the client keeps the lock for its next caller (`linger`). Otherwise it

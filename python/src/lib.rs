@@ -3,9 +3,12 @@
 
 mod calls;
 mod client;
+mod credentials;
 mod entering;
 mod error;
 mod events;
+mod fenced;
+mod fenced_file;
 mod interpreter;
 mod lease;
 mod leaving;
@@ -27,13 +30,19 @@ mod _native {
     #[pymodule_export]
     use super::calls::{close_all, note_main_thread_ended};
     #[pymodule_export]
-    use super::client::{Client, resolve_url};
+    use super::client::{Client, detached_name, resolve_url};
+    #[pymodule_export]
+    use super::credentials::{CredentialsRequest, stop_credentials};
     #[pymodule_export]
     use super::entering::Entering;
     #[pymodule_export]
     use super::error::{error_kinds, loss_reasons, make_error, use_errors};
     #[pymodule_export]
     use super::events::{begin_next_event, forward_log, generation, next_event, stop_events};
+    #[pymodule_export]
+    use super::fenced::{check_fenced_status, fenced_call, fenced_script};
+    #[pymodule_export]
+    use super::fenced_file::FencedFile;
     #[pymodule_export]
     use super::lease::Lease;
     #[pymodule_export]

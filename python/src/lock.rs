@@ -27,9 +27,14 @@ impl Settings {
     /// Converts the options. Durations are in seconds.
     #[new]
     #[pyo3(signature = (
-        ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release, /
+        ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release,
+        outlast_outage=false, /
     ))]
-    #[expect(clippy::too_many_arguments, reason = "each is an option of Python's")]
+    #[expect(
+        clippy::too_many_arguments,
+        clippy::fn_params_excessive_bools,
+        reason = "each is an option of Python's"
+    )]
     fn new(
         py: Python<'_>,
         ttl: f64,
@@ -42,6 +47,7 @@ impl Settings {
         slots: Option<u32>,
         linger: Option<f64>,
         confirm_release: bool,
+        outlast_outage: bool,
     ) -> PyResult<Self> {
         let time = |time: Option<f64>| time.map(|time| from_seconds(py, time)).transpose();
         Ok(Self(LockSettings {
@@ -56,6 +62,7 @@ impl Settings {
             slots,
             linger: time(linger)?,
             confirm_release: Some(confirm_release),
+            outlast_outage: Some(outlast_outage),
             ..LockSettings::default()
         }))
     }
@@ -89,6 +96,15 @@ impl Lock {
             ..LockSettings::default()
         };
         let inner = self.inner.clone().settings(&settings);
+        inner.check().map_err(|error| to_exception(py, &error))?;
+        Ok(Self { inner })
+    }
+
+    /// Returns the lock whose acquire takes over the detached lease with this text.
+    #[pyo3(signature = (text, /))]
+    fn adopting(&self, py: Python<'_>, text: &str) -> PyResult<Self> {
+        let adopt = Some(text.as_bytes().into());
+        let inner = self.inner.clone().settings(&LockSettings { adopt, ..LockSettings::default() });
         inner.check().map_err(|error| to_exception(py, &error))?;
         Ok(Self { inner })
     }

@@ -11,11 +11,30 @@ use crate::calls::check_running;
 use crate::client::inspection_parts;
 use crate::error::to_exception;
 use crate::events;
+use crate::fenced_file::FencedFile;
 use crate::lease::Lease;
 use crate::options::to_seconds;
 
-/// An outcome with its operation's number. Python's extra variant is the process's next event.
-type Numbered = fencelock_bridge::Numbered<u64, Option<Event>>;
+/// An outcome with its operation's number.
+type Numbered = fencelock_bridge::Numbered<u64, Custom>;
+
+/// The outcomes that only Python has. `Debug` hides them, as some are secrets.
+pub(crate) enum Custom {
+    /// The process's next event.
+    Event(Event),
+    /// The text of a detached lease.
+    Text(String),
+    /// A fenced file that was opened.
+    File(fencelock::FencedFile),
+    /// The content of a fenced file.
+    Content(Vec<u8>),
+}
+
+impl std::fmt::Debug for Custom {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Custom(..)")
+    }
+}
 
 /// The queue of outcomes of one event loop. A closed loop drops its reader, and with it the port.
 /// Leases that arrive later are released.
@@ -64,18 +83,18 @@ impl Port {
     }
 }
 
-fn to_python(
-    py: Python<'_>,
-    outcome: Result<Outcome<Option<Event>>, Error>,
-) -> PyResult<Py<PyAny>> {
+fn to_python(py: Python<'_>, outcome: Result<Outcome<Custom>, Error>) -> PyResult<Py<PyAny>> {
     match outcome {
-        Ok(Outcome::Done | Outcome::Busy | Outcome::Custom(None)) => Ok(py.None()),
+        Ok(Outcome::Done | Outcome::Busy) => Ok(py.None()),
         Ok(Outcome::Granted(lease)) => Lease::from(lease).into_py_any(py),
         Ok(Outcome::Inspected(seen)) => inspection_parts(seen).into_py_any(py),
         Ok(Outcome::WasHeld(was_held)) => was_held.into_py_any(py),
         Ok(Outcome::HeldFor(valid)) => valid.map(to_seconds).into_py_any(py),
         Ok(Outcome::Ended(reason)) => reason.map(LossReason::name).into_py_any(py),
-        Ok(Outcome::Custom(Some(event))) => events::to_python(py, event),
+        Ok(Outcome::Custom(Custom::Event(event))) => events::to_python(py, event),
+        Ok(Outcome::Custom(Custom::Text(text))) => text.into_py_any(py),
+        Ok(Outcome::Custom(Custom::File(file))) => FencedFile(file).into_py_any(py),
+        Ok(Outcome::Custom(Custom::Content(content))) => content.into_py_any(py),
         Err(error) => Ok(to_exception(py, &error).into_value(py).into_any()),
     }
 }

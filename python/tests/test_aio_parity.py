@@ -34,6 +34,8 @@ PAIRS = [
     (fencelock.Locks, fencelock.aio.Locks),
     (fencelock.Leases, fencelock.aio.Leases),
     (fencelock.Election, fencelock.aio.Election),
+    (fencelock.Fenced, fencelock.aio.Fenced),
+    (fencelock.FencedFile, fencelock.aio.FencedFile),
 ]
 BLOCKING_METHODS = {
     "acquire",
@@ -46,6 +48,9 @@ BLOCKING_METHODS = {
     "connect",
     "once",
     "leader",
+    "run",
+    "read",
+    "replace",
 }
 
 
@@ -54,7 +59,7 @@ def names(cls: type) -> set[str]:
 
 
 def test_the_names_are_the_same() -> None:
-    classes = {"connect", "current_lease"} | {cls.__name__ for cls, _ in PAIRS}
+    classes = {"connect", "current_lease", "fenced"} | {cls.__name__ for cls, _ in PAIRS}
     assert set(fencelock.aio.__all__) == classes
     shared = {"Duration", "Holder", "Inspection", "LossReason", "__version__"}
     errors = {name for name in fencelock.__all__ if name.endswith("Error")}
@@ -65,7 +70,10 @@ def test_the_names_are_the_same() -> None:
         assert names(sync) <= names(aio)
 
 
-FUNCTIONS = [(fencelock.connect, fencelock.aio.connect)] + [
+FUNCTIONS = [
+    (fencelock.connect, fencelock.aio.connect),
+    (fencelock.fenced, fencelock.aio.fenced),
+] + [
     (getattr(sync, name), getattr(aio, name))
     for sync, aio in PAIRS
     for name in dir(sync)
@@ -99,7 +107,8 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
 
 def test_scopes_and_decorators_are_there_in_both() -> None:
     for sync, aio in PAIRS:
-        if sync is fencelock.Election:  # An election is entered through `campaign`.
+        # An election is entered through `campaign`, and the fenced classes have nothing to close.
+        if sync in (fencelock.Election, fencelock.Fenced, fencelock.FencedFile):
             continue
         assert hasattr(sync, "__enter__")
         assert not hasattr(sync, "__aenter__")

@@ -14,7 +14,7 @@ import fencelock.aio
 README = Path(__file__).parents[1] / "README.md"
 MODULES = ["", ".client", ".lock", ".lease", "._distributed"]
 MODULES += [".aio", ".aio.client", ".aio.lock", ".aio.lease", ".measurements", ".otel"]
-MODULES += [".recipes", ".aio.recipes"]
+MODULES += [".recipes", ".aio.recipes", "._fenced_file", ".aio._fenced_file"]
 
 pytestmark = pytest.mark.usefixtures("url")
 
@@ -26,6 +26,11 @@ def test_examples_in_docstrings(module: str) -> None:
     )
     assert outcome.attempted > 0
     assert outcome.failed == 0
+
+
+@pytest.mark.server
+def test_the_example_of_fenced() -> None:
+    test_examples_in_docstrings("._fenced")
 
 
 @pytest.mark.parametrize("module", [fencelock, fencelock.aio], ids=["sync", "aio"])

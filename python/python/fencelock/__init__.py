@@ -41,6 +41,8 @@ except ImportError as error:
 
 from fencelock import _exit as _exit
 from fencelock._distributed import DistributedLock
+from fencelock._fenced import Fenced, fenced
+from fencelock._fenced_file import FencedFile
 from fencelock._locked import current_lease
 from fencelock._native import __version__
 from fencelock._options import Duration
@@ -75,6 +77,8 @@ __all__ = [
     "DistributedLock",
     "Duration",
     "Election",
+    "Fenced",
+    "FencedFile",
     "FencelockError",
     "Holder",
     "Inspection",
@@ -93,6 +97,7 @@ __all__ = [
     "__version__",
     "connect",
     "current_lease",
+    "fenced",
 ]
 
 if TYPE_CHECKING:

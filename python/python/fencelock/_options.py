@@ -93,6 +93,15 @@ def check_count(value: int, name: str, minimum: int = 0) -> int:
     return value
 
 
+def check_fence(value: int) -> int:
+    """Returns `value` if it is an int that the engine can take. The engine checks its range."""
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**64:
+        raise InvalidArgumentError(
+            f"the fence is {short_repr(value)}; give the fencing token of a lease, as an int"
+        )
+    return value
+
+
 def timeout_seconds(timeout: Duration | None) -> float | None:
     """Converts the timeout of `acquire` to seconds. The error says what replaces -1 and False."""
     try:

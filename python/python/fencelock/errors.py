@@ -7,7 +7,7 @@ are also a built-in exception, such as `TimeoutError`.
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from fencelock import _native
 
@@ -158,10 +158,16 @@ class UnsupportedError(FencelockError):
 
 
 class BackendError(FencelockError):
-    """The server responded with an error."""
+    """The server responded with an error.
+
+    Attributes:
+        replies: After a failed command of `Fenced.run`, the reply to each command, with errors as
+            text. Otherwise None.
+    """
 
     code = 11
     kind = "backend"
+    replies: list[Any] | None = None
 
 
 class InternalError(FencelockError):

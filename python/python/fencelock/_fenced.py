@@ -1,0 +1,169 @@
+"""Commands that Redis runs only for a lock's holder, sent by the program's own Redis client."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, ClassVar, TypeAlias
+
+from fencelock import _native
+from fencelock._base import LeaseBase
+from fencelock._options import check_fence, check_str
+from fencelock._redis_clients import RedisClient
+from fencelock._redis_sending import Sender
+from fencelock.errors import BackendError, InvalidArgumentError
+
+Word: TypeAlias = str | bytes | bytearray | memoryview | int | float
+Command: TypeAlias = Sequence[Word]
+"""A tuple or a list of words, such as `("SET", "total", 5)`."""
+
+SHA1, SOURCE = _native.fenced_script()
+
+
+def check_lease(lease: object) -> _native.Lease:
+    """Returns the engine's lease for a lease of either API, and raises for other values."""
+    if not isinstance(lease, LeaseBase):
+        raise InvalidArgumentError(
+            f"the lease is of type {type(lease).__name__}; give the lease of `with "
+            "client.lock(name) as lease`, or leave it out and give fence="
+        )
+    return lease._native
+
+
+class FencedBase:
+    """The parts of both `Fenced` classes that never wait."""
+
+    __slots__ = ("_fence", "_lease", "_mark", "_name", "_sender")
+
+    _is_async: ClassVar[bool]
+
+    def __init__(
+        self,
+        client: RedisClient,
+        lease: LeaseBase | None,
+        name: str | None,
+        fence: int | None,
+        mark: str | bytes | None,
+    ) -> None:
+        """Not for direct use: call `fenced`."""
+        self._lease = None if lease is None else check_lease(lease)
+        if self._lease is not None and name is None and fence is None:
+            self._name, self._fence = self._lease.name, self._lease.fence
+        elif self._lease is None and name is not None and fence is not None:
+            self._name, self._fence = check_str(name, "the name"), check_fence(fence)
+        else:
+            raise InvalidArgumentError("give fenced() either a lease, or both name= and fence=")
+        if mark is not None and not isinstance(mark, (str, bytes)):
+            raise InvalidArgumentError(
+                f"the mark is of type {type(mark).__name__}; give the name of a key beside the data"
+            )
+        self._sender = Sender(client, is_async=self._is_async)
+        self._mark = self._sender.encode(mark) if isinstance(mark, str) else mark
+
+    def _build_call(self, commands: tuple[Command, ...]) -> tuple[bytes, ...]:
+        """Checks the lease, and returns the words that follow the script in `EVALSHA`."""
+        lease, mark = self._lease, self._mark
+        name = self._name if lease is None else lease.fenced_name(mark is not None)
+        if self._sender.encoder is not None:
+            commands = tuple(map(self._encode_command, commands))
+        return _native.fenced_call(name, self._fence, mark, commands)
+
+    def _encode_command(self, command: Command) -> Command:
+        if not isinstance(command, (tuple, list)):
+            # `fenced_call` has the error for this.
+            return command
+        return [self._sender.encode(word) if isinstance(word, str) else word for word in command]
+
+    def _read_reply(self, reply: list[Any]) -> list[Any]:
+        """Returns the replies of the commands, or raises the error that the status stands for."""
+        status, replies = reply[0], reply[1:]
+        if status == 1:
+            return replies
+        if status == 0 and self._lease is not None:
+            self._lease.confirm()
+        failure = reply[-status] if status < 0 else b""
+        if isinstance(failure, str):
+            failure = failure.encode(errors="replace")
+        try:
+            _native.check_fenced_status(self._name, status, failure)
+        except BackendError as error:
+            error.replies = replies
+            raise
+        return replies
+
+    def __repr__(self) -> str:
+        """Shows the lock's name and the fence."""
+        module = "fencelock.aio" if self._is_async else "fencelock"
+        return f"<{module}.Fenced {self._name!r} fence={self._fence}>"
+
+
+class Fenced(FencedBase):
+    """Runs Redis commands only under one fencing token. `fenced` returns it.
+
+    Threads may share it if they may share the Redis client.
+    """
+
+    __slots__ = ()
+
+    _is_async = False
+
+    def run(self, *commands: Command) -> list[Any]:
+        """Checks the fencing token and runs the commands, in one atomic script.
+
+        The call is never repeated, whatever the client's `retry` is. After a connection error or a
+        timeout of the client, all commands may have run, or none.
+
+        Args:
+            commands: Each is a tuple or a list of up to 7,000 words: str, bytes, int or float.
+
+        Returns:
+            The server's reply to each command, such as `b"OK"`, an int, a list or None. Texts are
+            str if the client has `decode_responses`. Lua rounds integers above 2^53.
+
+        Raises:
+            LockLostError: The lease was lost, or Redis refused the token. No command has run.
+            NotHeldError: The lease was released.
+            BackendError: A command failed. The others have run, and `replies` has all replies.
+            InvalidArgumentError: A command is malformed, or can't run in a script, such as `BLPOP`.
+            UnsupportedError: There is no mark, and the lock has `linger` or is not on Redis.
+            Exception: The Redis client's own errors.
+        """
+        call, sender = self._build_call(commands), self._sender
+        try:
+            return self._read_reply(sender.send("EVALSHA", SHA1, *call))
+        except sender.no_script_error:
+            pass
+        return self._read_reply(sender.send("EVAL", SOURCE, *call))
+
+
+def fenced(
+    client: RedisClient,
+    lease: LeaseBase | None = None,
+    mark: str | bytes | None = None,
+    *,
+    name: str | None = None,
+    fence: int | None = None,
+) -> Fenced:
+    """Returns an object whose commands Redis runs only for the lock's holder.
+
+    Args:
+        client: A client or a cluster client of redis-py or valkey-py.
+        lease: The lease to write under.
+        mark: A key that keeps the greatest fencing token. The commands then run unless a greater
+            token has used that key, so the lock may be on any backend. Reads must be fenced, too.
+            By default, they run if the lease holds at that instant: the data must be in the lock's
+            database, and in a cluster in its slot.
+        name: With `fence`, in place of a lease: the lock's name, with the client's prefix.
+        fence: The fencing token, for a process that has no lease.
+
+    Raises:
+        InvalidArgumentError: An argument can't be used. The client must not be a pipeline, nor have
+            an `execute_command` of its own, which may add a prefix to keys.
+
+    Examples:
+        >>> import os, fencelock, redis
+        >>> r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+        >>> with r, fencelock.connect(r) as client, client.lock("cart-7") as lease:
+        ...     fencelock.fenced(r, lease).run(("SET", "{cart-7}:n", 5), ("INCR", "{cart-7}:n"))
+        [b'OK', 6]
+    """
+    return Fenced(client, lease, name, fence, mark)
