@@ -159,3 +159,23 @@ def test_a_loss_fails_the_task_only_if_it_checks_the_lease(
     task = define(app, lose, lock_name="a")
     assert task.apply([False]).get() == "sent"
     assert isinstance(task.apply([True]).result, fencelock.LockLostError)
+
+
+def test_a_body_that_would_run_after_the_release_is_refused(app: Any) -> None:
+    async def pay() -> None: ...
+
+    def rows() -> Iterator[int]:
+        yield 1
+
+    for function in (pay, rows):
+        task = app.task(base=LockedTask, shared=False, lazy=False)(function)
+        with pytest.raises(TypeError, match="would run without the lock"):
+            task()
+    assert list(define(app, lambda _: rows())(1)) == [1]
+
+
+def test_a_set_in_the_lock_name_is_refused(app: Any) -> None:
+    task = define(app, lock_name="customer-{customer}")
+    with pytest.raises(fencelock.InvalidArgumentError, match="sorted"):
+        task({"a", "b"})
+    assert task.lock_for([None, {"unused"}], {}).name == "customer-None"

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import Callable, Iterator, MutableMapping
+from collections.abc import AsyncIterator, Callable, Iterator, MutableMapping
 from typing import Annotated, Any
 
 import anyio
@@ -32,7 +32,8 @@ async def call(app: FastAPI, path: str, sent: Callable[[], object] = int) -> tup
         messages.append(message)
 
     scope = {"type": "http", "method": "GET", "path": path, "query_string": b"", "headers": []}
-    await app(scope, receive, send)
+    # From this version on, a streaming response does not poll `receive` for a disconnect.
+    await app(scope | {"asgi": {"spec_version": "2.4"}}, receive, send)
     return messages[0]["status"], json.loads(messages[1]["body"]), dict(messages[0]["headers"])
 
 
@@ -160,3 +161,20 @@ def test_names_and_options_are_validated(client: fencelock.Client) -> None:
             locked("a", **options)
     with pytest.raises(fencelock.InvalidArgumentError):
         locked("a-{}")
+
+
+@pytest.mark.parametrize("scope", ["request", "function"])
+def test_a_handler_that_yields_holds_the_lock(client: fencelock.Client, scope: Any) -> None:
+    app = FastAPI()
+
+    @app.get("/sync")
+    def rows(lease: Annotated[Lease, locked("rows", scope=scope)]) -> Iterator[bool]:
+        yield lease.is_held()
+
+    @app.get("/async")
+    async def stream(lease: Annotated[Lease, locked("rows", scope=scope)]) -> AsyncIterator[bool]:
+        yield lease.is_held()
+
+    for path in ("/sync", "/async"):
+        assert get(app, path)[:2] == (200, True)
+        assert client.inspect("rows").holder is None

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -133,3 +134,39 @@ def test_a_hidden_generator_is_refused(client: fencelock.Client, name: str) -> N
     with pytest.raises(TypeError, match="would run without the lock"):
         client.locked(name)(contextlib.contextmanager(rows))()
     assert client.locked(name)(functools.wraps(rows)(lambda: list(rows())))() == [1]
+
+
+def test_missing_parentheses_are_reported(client: fencelock.Client, url: str) -> None:
+    advice = r"write @client\.locked\("
+
+    def settle(number=0, *others):  # type: ignore[no-untyped-def]  # noqa: ANN001, ANN002, ANN202
+        return number
+
+    def notify(callback: object) -> None: ...
+
+    async def pay() -> str:
+        return "paid"
+
+    decorators: list[Any] = [client.locked, fencelock.aio.connect(url, lazy=True).locked]
+    for locked in decorators:
+        for function in (notify, pay):
+            with pytest.raises(TypeError, match=advice):
+                locked(function)
+        # This one could be a function that returns the name, so only its call shows the mistake.
+        for args in ((), (17,), (print, 2)):
+            with pytest.raises(TypeError, match=advice):
+                locked(settle)(*args)
+        with pytest.raises(TypeError, match=advice):
+            locked(settle)(number=17)
+
+
+def test_a_set_in_a_name_is_refused(client: fencelock.Client) -> None:
+    def work(ids: object) -> str:
+        return fencelock.current_lease().name
+
+    for ids in ({"a", "b"}, frozenset("a"), [1, ({"a"},)], {"ids": {"a"}}):
+        with pytest.raises(fencelock.InvalidArgumentError, match="sorted"):
+            client.locked("a-{ids}")(work)(ids)
+    with pytest.raises(fencelock.InvalidArgumentError, match="sorted"):
+        client.locked(lambda ids: ids)(work)({"a", "b"})
+    assert client.locked("a-{ids}")(work)(sorted({2, 1})) == "a-[1, 2]"

@@ -6,11 +6,12 @@ import functools
 import inspect
 import re
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from contextlib import suppress
 from contextvars import ContextVar
-from string import Formatter
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+from fencelock._deferred import refuse_deferred_work
+from fencelock._names import StrictNameFormatter
 from fencelock._options import Duration, deferred_kind, timeout_seconds
 from fencelock.errors import InvalidArgumentError, NotHeldError
 from fencelock.lease import Lease
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 
 LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
@@ -57,25 +59,13 @@ def _innermost(variable: ContextVar[R], other_call: str) -> R:
         ) from None
 
 
-class _NameFormatter(Formatter):
-    """Refuses values that would give one resource several locks, or many resources one lock."""
-
-    def convert_field(self, value: object, conversion: str | None) -> object:
-        kind = type(value)
-        if value is None:
-            raise ValueError("a value is None")
-        if kind.__repr__ is object.__repr__ and kind.__str__ is object.__str__:
-            raise ValueError(f"each {kind.__name__} would get another lock; name its id instead")
-        return super().convert_field(value, conversion)
-
-
 def _name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
     """Returns a function that takes the arguments of `function`, and returns the lock's name."""
     if callable(name):
         return name
     if not isinstance(name, str):
         raise InvalidArgumentError('give a name such as "invoice-{id}", or a function')
-    signature, formatter = inspect.signature(function), _NameFormatter()
+    signature, formatter = inspect.signature(function), StrictNameFormatter()
     try:
         fields = [field for _, field, _, _ in formatter.parse(name) if field is not None]
     except ValueError as error:
@@ -99,25 +89,33 @@ def _name_function(name: LockName, function: Callable[..., object]) -> Callable[
     return fill
 
 
-def _refuse_deferred_work(function: Callable[..., object], result: object) -> None:
-    """Refuses a result that would run after the release. Other decorators can hide its kind."""
-    is_deferred = (
-        inspect.isawaitable(result)
-        or inspect.isgenerator(result)
-        or inspect.isasyncgen(result)
-        or (
-            isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
-            and deferred_kind(inspect.unwrap(function)) is not None
-        )
+def _missing_parentheses_error(name: object) -> TypeError:
+    return TypeError(
+        f"client.locked has got {getattr(name, '__qualname__', type(name).__name__)} as the lock's "
+        'name; write @client.locked("invoice-{id}"), with a name or a function that returns one'
     )
-    if not is_deferred:
-        return
-    if inspect.iscoroutine(result):
-        result.close()
-    raise TypeError(
-        f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
-        "decorate the `async def` itself by a client of fencelock.aio, or take the lock in the body"
-    )
+
+
+def _check_parentheses(name: LockName, decorate: DecoratorT) -> DecoratorT:
+    """Reports `@client.locked` without parentheses, which passes the decorated function as `name`.
+
+    If that could be a function that returns a name, only the first call shows the mistake.
+    """
+    if not callable(name):
+        return decorate
+    returns = ""
+    with suppress(NameError):  # From Python 3.14 on, this evaluates the annotations.
+        returns = getattr(name, "__annotations__", {}).get("return", "")
+    if deferred_kind(name) is not None or returns is None or returns == "None":
+        raise _missing_parentheses_error(name)
+
+    def checked(*args: object, **kwargs: object) -> object:
+        given = (*args, *kwargs.values())
+        if len(given) != 1 or not callable(given[0]) or kwargs.keys() - {"function"}:
+            raise _missing_parentheses_error(name)
+        return decorate(*given)
+
+    return cast("DecoratorT", checked)
 
 
 def locked(
@@ -146,12 +144,12 @@ def locked(
                     result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
-            _refuse_deferred_work(function, result)
+            refuse_deferred_work(function, result, strict=True)
             return result
 
         return call
 
-    return decorate
+    return _check_parentheses(name, decorate)
 
 
 def locked_async(
@@ -174,10 +172,12 @@ def locked_async(
             async with create(name_of(*args, **kwargs)).acquire(limit) as lease:
                 token = _async_lease.set(lease)
                 try:
-                    return await function(*args, **kwargs)
+                    result = await function(*args, **kwargs)
                 finally:
                     _async_lease.reset(token)
+            refuse_deferred_work(function, result)
+            return result
 
         return call
 
-    return decorate
+    return _check_parentheses(name, decorate)

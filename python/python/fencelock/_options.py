@@ -119,6 +119,8 @@ def check_str(value: object, name: str) -> str:
     advice = "give a str"
     if isinstance(value, bytes):
         advice += ", such as its decode()"
+    elif isinstance(value, (set, frozenset)):
+        advice += ', such as ",".join(sorted(…)), as a set has no fixed order'
     elif value is not None and not callable(value):
         advice += ", such as str(…) of it"
     # The value is not shown, as it may be a URL object with a password.

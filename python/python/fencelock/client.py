@@ -272,8 +272,8 @@ class Client(ClientBase):
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or
-                `"invoice-{order.id}"`. A value must not be None, nor print as its address. The name
-                may also be a function that takes the same arguments.
+                `"invoice-{order.id}"`. A value must not be None or a set, nor print as its address.
+                The name may also be a function that takes the same arguments.
             timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
             options: Options of `lock`, such as `ttl` and `shared`.
 

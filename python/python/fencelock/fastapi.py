@@ -14,6 +14,7 @@ from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 
 from fencelock import _servers, aio
+from fencelock._deferred import has_kind
 from fencelock._options import Duration, timeout_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.aio import Lease
@@ -53,7 +54,8 @@ def locked(
         status_code: The HTTP status if the lock is taken. Default 409.
         scope: With `"request"`, the lock is released last: after the response, the background
             tasks, and the end of all other dependencies, which may commit. With `"function"`, it is
-            released before the response, so the handler must commit. Default `"request"`.
+            released before the response, so the handler must commit. A handler with `yield` runs
+            during the response, so it always gets `"request"`. Default `"request"`.
         client: The client to use. Default: the process's client for `FENCELOCK_URL`.
         options: Options of `Client.lock`, such as `ttl` and `shared`.
 
@@ -79,7 +81,8 @@ def locked(
     ) -> AsyncIterator[Lease]:
         lock = _create_lock(client or _shared_client(None), lock_name, options)
         async with AsyncExitStack() as local_stack:
-            stack = local_stack if scope == "function" else _outermost_stack(connection)
+            is_local = scope == "function" and not _handler_yields(connection)
+            stack = local_stack if is_local else _outermost_stack(connection)
             lease = await _acquire(lock, limit, status_code)
             stack.push_async_callback(_release, lease)
             try:
@@ -126,6 +129,12 @@ async def _release(lease: Lease) -> None:
     # Ignore a lost lease: the handler's work is already committed, and the loss is already logged.
     with suppress(LockLostError):
         await lease.__aexit__(None, None, None)
+
+
+def _handler_yields(connection: HTTPConnection) -> bool:
+    """Whether the handler is a generator, whose body FastAPI runs after the scope "function"."""
+    handler = connection.scope["route"].dependant.call
+    return has_kind(handler, "a generator function", "an async generator function")
 
 
 def _outermost_stack(connection: HTTPConnection) -> AsyncExitStack:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
 from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
 from fencelock._base import LockBase
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
 from fencelock._own_waits import explain_own_wait, this_thread
@@ -248,14 +249,16 @@ class Lock(LockBase[Lease]):
 
         Raises:
             TypeError: The function is asynchronous or a generator. The lock would be released
-                before its body runs.
+                before its body runs. If another decorator hides that, the call raises this error.
         """
         _reject_async_or_generator(function)
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
             with self:
-                return function(*args, **kwargs)
+                result = function(*args, **kwargs)
+            refuse_deferred_work(function, result)
+            return result
 
         return locked
 

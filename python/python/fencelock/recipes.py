@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from fencelock import _greenlets, _native
 from fencelock._base import LeaseBase, LockBase
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import (
     Duration,
@@ -300,7 +301,7 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     with lock as lease:
         if lease._native.is_done:
             return False
-        job(*job_arguments(job, lease))
+        refuse_deferred_work(job, job(*job_arguments(job, lease)))
         _mark_done(lease._native)
     return True
 

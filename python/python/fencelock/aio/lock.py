@@ -21,6 +21,7 @@ from typing import (
 
 from fencelock import _ending, _hints
 from fencelock._base import ClientBase, LockBase, OnLost
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
 from fencelock._scopes import (
@@ -266,7 +267,8 @@ class Lock(LockBase[Lease]):
         """Decorates a coroutine function: each call holds the lock, as in an `async with`.
 
         Raises:
-            TypeError: The function is not asynchronous, or a generator.
+            TypeError: The function is not asynchronous, or a generator. If another decorator hides
+                that, or does not await the function, the call raises this error.
         """
         call = getattr(function, "__call__", None)  # noqa: B004 -- inspects callable objects
         if not (inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(call)):
@@ -278,7 +280,9 @@ class Lock(LockBase[Lease]):
         @functools.wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> R:
             async with self:
-                return await function(*args, **kwargs)
+                result = await function(*args, **kwargs)
+            refuse_deferred_work(function, result)
+            return result
 
         return locked
 

@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, check_callback, timeout_seconds
 from fencelock._scopes import (
@@ -231,6 +232,7 @@ async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
             return False
         result = job(*job_arguments(job, lease))
         if inspect.isawaitable(result):
-            await result
+            result = await result
+        refuse_deferred_work(job, result)
         await run_operation(lease._native.begin_mark_done)
     return True

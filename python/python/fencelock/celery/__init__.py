@@ -18,6 +18,8 @@ from celery.exceptions import Retry
 from kombu.utils import json
 
 from fencelock import _events, _native, _servers
+from fencelock._deferred import refuse_deferred_work
+from fencelock._names import NameFormatter
 from fencelock._options import Duration, timeout_seconds, to_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.client import Client
@@ -130,7 +132,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         arguments = bound.arguments
         if self.lock_name is not None:
             try:
-                return self.lock_name.format_map(arguments)
+                return NameFormatter().vformat(self.lock_name, (), arguments)
             except KeyError as error:
                 self._reject(f"it has no parameter {error}; correct lock_name")
             except (AttributeError, IndexError, TypeError, ValueError) as error:
@@ -166,6 +168,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         Raises:
             FencelockError: The same errors as `Lock.acquire`. With `when_locked="retry"`, an outage
                 is retried.
+            TypeError: The task is an `async def` or a generator, which would run without the lock.
         """
         if not self._takes_lock():
             return super().__call__(*args, **kwargs)
@@ -183,6 +186,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
                 raise
         finally:
             _leases.reset(outer)
+        refuse_deferred_work(self.run, result)
         return result
 
     def _acquire(self, lock: Lock) -> Lease | None:

@@ -1,0 +1,78 @@
+"""Detects a function that has returned its work instead of doing it under the lock.
+
+A plain decorator can hide an `async def` or a generator function, so only the result shows this.
+"""
+
+from __future__ import annotations
+
+import inspect
+import opcode
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, Final
+
+from fencelock._options import deferred_kind
+
+_BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
+
+
+def has_kind(function: Callable[..., object], *kinds: str) -> bool:
+    """Whether `function`, or one that it wraps, has one of these kinds of `deferred_kind`."""
+    found = inspect.unwrap(function, stop=lambda one: deferred_kind(one) in kinds)
+    return deferred_kind(found) in kinds
+
+
+def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
+    frame = generator.ag_frame
+    if frame is None or generator.ag_running:
+        return False
+    if (is_suspended := getattr(generator, "ag_suspended", None)) is not None:
+        return not is_suspended
+    # Python 3.11 lacks `ag_suspended`. There, a new frame rests at the instruction that made it.
+    return frame.f_code.co_code[frame.f_lasti] == opcode.opmap["RETURN_GENERATOR"]
+
+
+def _is_own_body(function: Callable[..., object], result: object) -> bool:
+    """Whether `result` surely is the body of `function`, which has not begun."""
+    if isinstance(result, CoroutineType):
+        return inspect.getcoroutinestate(result) == inspect.CORO_CREATED
+    if isinstance(result, GeneratorType):
+        is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
+        return is_new and has_kind(function, "a generator function")
+    return (
+        isinstance(result, AsyncGeneratorType)
+        and _is_unstarted(result)
+        and has_kind(function, "an async generator function")
+    )
+
+
+def _may_run_later(function: Callable[..., object], result: object) -> bool:
+    return (
+        isinstance(result, _BODY_TYPES)
+        or inspect.isawaitable(result)
+        or (
+            isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
+            and deferred_kind(inspect.unwrap(function)) is not None
+        )
+    )
+
+
+def refuse_deferred_work(
+    function: Callable[..., object], result: object, *, strict: bool = False
+) -> None:
+    """Refuses a result that is the function's own body, which would run after the release.
+
+    Programs may return a future, a task or some generator on purpose. Only `strict` refuses those.
+
+    Raises:
+        TypeError: The result is refused.
+    """
+    if not (_may_run_later if strict else _is_own_body)(function, result):
+        return
+    if isinstance(result, CoroutineType):
+        result.close()
+    raise TypeError(
+        f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
+        "decorate the `async def` itself by a client of fencelock.aio, or take the lock in the body"
+    )
