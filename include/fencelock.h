@@ -9,8 +9,9 @@
 // Conventions
 //
 // Status. Functions return an int32_t: FENCELOCK_OK (0), or the number of an error, which is never
-//   reused. Exceptions are fencelock_error_code, fencelock_error_message, fencelock_version and
-//   fencelock_abi_version, which return their results directly.
+//   reused. Exceptions are fencelock_error_code, fencelock_error_message, fencelock_version,
+//   fencelock_abi_version, fencelock_fenced_source and fencelock_fenced_sha1, which return their
+//   results directly.
 // Errors. The last parameter `error` may be NULL. Otherwise a failure sets *error to an error that
 //   says more; free it with fencelock_error_free.
 // Results. Other out-parameters are written on success only. They must point to writable memory,
@@ -21,7 +22,7 @@
 // Texts. Names, prefixes, labels and PEM texts are a pointer and a length in bytes; a length of 0
 //   needs no pointer. URLs, paths, host names and TLS versions end in NUL. Texts are UTF-8, at most
 //   64 KiB, PEM texts at most 16 MiB. They must not change during the call. fencelock copies what
-//   it keeps.
+//   it keeps. A file's content, a mark and the words of a command may be any bytes, and longer.
 // Times are in ms, unless a name says otherwise. The timeout FENCELOCK_FOREVER is no limit.
 // Threads. Every function may be called from any thread, but not from a signal handler. Several
 //   threads may use one handle at the same time. If a thread frees it, running calls continue to
@@ -217,6 +218,16 @@
 #define FENCELOCK_EVENT_LOST 3
 
 /**
+ * A detach that `fencelock_begin_detach` began has ended.
+ */
+#define FENCELOCK_EVENT_DETACH 4
+
+/**
+ * A wait that `fencelock_leader_watch_begin_next` began has ended.
+ */
+#define FENCELOCK_EVENT_LEADER 5
+
+/**
  * No log.
  */
 #define FENCELOCK_LOG_OFF 0
@@ -267,6 +278,11 @@
 #define FENCELOCK_INSTRUMENT_HISTOGRAM 3
 
 /**
+ * A text or other bytes that a function has returned; `fencelock_buffer_data` reads them.
+ */
+typedef struct fencelock_buffer fencelock_buffer;
+
+/**
  * A cancel token. When it is fired, it ends every wait that uses it, and later ones at once.
  */
 typedef struct fencelock_cancel fencelock_cancel;
@@ -282,6 +298,17 @@ typedef struct fencelock_client fencelock_client;
 typedef struct fencelock_client_options fencelock_client_options;
 
 /**
+ * A queue of requests for credentials, for a program that can't be called on another thread.
+ */
+typedef struct fencelock_credential_source fencelock_credential_source;
+
+/**
+ * A client's request for a user and a password. `fencelock_credentials_set` or
+ * `fencelock_credentials_fail` answers it, and frees it.
+ */
+typedef struct fencelock_credentials fencelock_credentials;
+
+/**
  * An error: what happened, to which lock, and what to do. It never shows a password or an owner
  * token.
  */
@@ -293,9 +320,20 @@ typedef struct fencelock_error fencelock_error;
 typedef struct fencelock_event fencelock_event;
 
 /**
+ * A file that a holder reads and replaces as a whole. Once a holder has opened it, the calls of all
+ * holders with a smaller fencing token fail. The folder `FILE.fence` keeps the greatest token.
+ */
+typedef struct fencelock_fenced_file fencelock_fenced_file;
+
+/**
  * The holders and the number of waiters of a lock, at one moment.
  */
 typedef struct fencelock_inspection fencelock_inspection;
+
+/**
+ * Reports each change of a lock's holder, such as the leader of an election.
+ */
+typedef struct fencelock_leader_watch fencelock_leader_watch;
 
 /**
  * One holding of a lock, from its grant until it is released or lost. It is renewed in the
@@ -307,6 +345,21 @@ typedef struct fencelock_lease fencelock_lease;
  * Options of a lock. An option that is not set has its default.
  */
 typedef struct fencelock_options fencelock_options;
+
+/**
+ * The call of the script that runs commands only under a fencing token.
+ */
+typedef struct fencelock_script_call fencelock_script_call;
+
+/**
+ * Called when a client needs credentials. It has to answer the request before it returns.
+ */
+typedef void (*fencelock_credentials_callback)(void *userdata, fencelock_credentials *request);
+
+/**
+ * Called when fencelock no longer needs `userdata`.
+ */
+typedef void (*fencelock_destroy_callback)(void *userdata);
 
 /**
  * Called when a lease is lost, with one of `FENCELOCK_LOSS_…`.
@@ -451,6 +504,25 @@ typedef struct {
 } fencelock_owner_token;
 
 /**
+ * A Redis command as a list of words, beginning with its name.
+ */
+typedef struct {
+  /**
+   * The number of words.
+   */
+  size_t count;
+  /**
+   * The words.
+   */
+  const char *const *words;
+  /**
+   * The length of each word, which may then contain any bytes. NULL if all are texts that end in
+   * NUL.
+   */
+  const size_t *lengths;
+} fencelock_command;
+
+/**
  * The whole result of a call in one struct, for languages in which each call into C is slow.
  */
 typedef struct {
@@ -491,6 +563,87 @@ extern "C" {
 #endif // __cplusplus
 
 /**
+ * Ends the lease in this process, and gives a text by which another process takes it over:
+ * `fencelock_adopt`. The lock stays taken in between, for `keep_ms` at most: 50 ms to 24 h, and
+ * never less than the TTL, which 0 stands for. The text is a secret, and has only letters, digits
+ * and `-_.`. Free it with `fencelock_buffer_free`.
+ *
+ * Afterwards the lease is as if released: no loss is reported, and `fencelock_leave` does nothing.
+ * It still has to be freed. Blocks for the response timeout at most (5 s by default). Any thread.
+ *
+ * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. The lease is still held after
+ * `FENCELOCK_INVALID_ARGUMENT`, and after `FENCELOCK_UNSUPPORTED`: on `ZooKeeper`, and for a lock
+ * that is shared, has slots, lingers or runs a job once. After `FENCELOCK_UNAVAILABLE`, the lock is
+ * released in the background. `FENCELOCK_WOULD_DEADLOCK` from a callback.
+ */
+int32_t fencelock_lease_detach(fencelock_lease *lease,
+                               uint64_t keep_ms,
+                               fencelock_buffer **text,
+                               fencelock_error **error);
+
+/**
+ * Begins to detach the lease, and returns at once. From then on, the lease is not held. The result
+ * comes as one event `FENCELOCK_EVENT_DETACH` with this `userdata`. `*text` is set now, and can be
+ * read when that event's outcome was a success; free it in any case. Otherwise as
+ * `fencelock_lease_detach`. Any thread.
+ *
+ * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`, `FENCELOCK_INVALID_ARGUMENT`,
+ * `FENCELOCK_UNSUPPORTED`. There is no event then, and the lease is unchanged.
+ */
+int32_t fencelock_begin_detach(fencelock_lease *lease,
+                               uint64_t keep_ms,
+                               void *userdata,
+                               fencelock_buffer **text,
+                               fencelock_error **error);
+
+/**
+ * Gives the name of the lock, without the prefix, whose lease a text of `fencelock_lease_detach`
+ * stands for. Free `*name` with `fencelock_buffer_free`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also for any other text.
+ */
+int32_t fencelock_detached_name(const char *text,
+                                size_t text_len,
+                                fencelock_buffer **name,
+                                fencelock_error **error);
+
+/**
+ * Takes over the lease that `fencelock_lease_detach` has turned into this text. The new lease has
+ * a greater fencing token, and a text works only once. No waiter gets the lock in between.
+ * `options` and `*lease` are as with `fencelock_acquire`. Blocks for the response timeout at most
+ * (5 s by default). Any thread.
+ *
+ * Errors: `FENCELOCK_LOST` if the lease has ended, or was adopted before.
+ * `FENCELOCK_INVALID_ARGUMENT` for a damaged text, or one from a client with another prefix.
+ * `FENCELOCK_UNSUPPORTED` as `fencelock_lease_detach`. Otherwise as `fencelock_try_acquire`: after
+ * `FENCELOCK_UNAVAILABLE`, call again with the same text.
+ */
+int32_t fencelock_adopt(fencelock_client *client,
+                        const char *text,
+                        size_t text_len,
+                        const fencelock_options *options,
+                        fencelock_lease **lease,
+                        fencelock_error **error);
+
+/**
+ * Gets the `*data_len` bytes of a buffer. A NUL follows them, so a text can be used as a C string.
+ * The buffer owns the bytes, which are valid until it is freed. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if `fencelock_begin_detach` has not filled the buffer.
+ */
+int32_t fencelock_buffer_data(const fencelock_buffer *buffer,
+                              const char **data,
+                              size_t *data_len,
+                              fencelock_error **error);
+
+/**
+ * Frees a buffer; NULL does nothing. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_buffer_free(fencelock_buffer *buffer);
+
+/**
  * Makes a cancel token; free it with `fencelock_cancel_free`. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if `cancel` is NULL.
@@ -499,7 +652,7 @@ int32_t fencelock_cancel_new(fencelock_cancel **cancel, fencelock_error **error)
 
 /**
  * Fires a token. Every call that waits with it ends with `FENCELOCK_CANCELLED` within about 50 ms,
- * and leaves nothing behind. An acquire that `fencelock_begin_acquire` began with it ends at once.
+ * and leaves nothing behind. A wait that was begun with it in the background ends at once.
  * A call that already has its lease keeps the lease. Firing again does nothing. Any thread, but
  * not from a signal handler.
  *
@@ -571,7 +724,7 @@ int32_t fencelock_client_close_within(fencelock_client *client,
 int32_t fencelock_client_fd(fencelock_client *client, int *fd, fencelock_error **error);
 
 /**
- * Frees a client; NULL does nothing. Waits that `fencelock_begin_acquire` began are cancelled.
+ * Frees a client; NULL does nothing. Waits that were begun in the background are cancelled.
  * Events are dropped, and their leases are released. Running calls of other threads continue to
  * their end. The program's own leases last until they are released, freed or lost;
  * `fencelock_client_close` ends them. Does not block. Any thread.
@@ -643,7 +796,7 @@ int32_t fencelock_client_options_set_tls_ca_pem(fencelock_client_options *option
 
 /**
  * Sets the client certificate, followed by its chain. It needs a key: `set_tls_key_…`. `path` ends
- * in NUL, and names a PEM file that is read when connecting. Any thread.
+ * in NUL, and names a PEM file that is read for each connection. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -664,7 +817,7 @@ int32_t fencelock_client_options_set_tls_cert_pem(fencelock_client_options *opti
 
 /**
  * Sets the private key of the client certificate, not encrypted. `path` ends in NUL, and names a
- * PEM file that is read when connecting. Any thread.
+ * PEM file that is read for each connection. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -739,6 +892,98 @@ int32_t fencelock_client_options_set_cancel(fencelock_client_options *options,
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if they were freed before.
  */
 int32_t fencelock_client_options_free(fencelock_client_options *options);
+
+/**
+ * Makes a source of credentials; free it with `fencelock_credential_source_free`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if `source` is NULL.
+ */
+int32_t fencelock_credential_source_new(fencelock_credential_source **source,
+                                        fencelock_error **error);
+
+/**
+ * As `fencelock_client_options_set_credentials`, but clients put their requests into `source`. A
+ * call that needs a connection waits for the answer, so make it on another thread than the one that
+ * answers, or begin it in the background. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_client_options_set_credential_source(fencelock_client_options *options,
+                                                       fencelock_credential_source *source,
+                                                       fencelock_error **error);
+
+/**
+ * Gets a descriptor that is readable when `fencelock_credential_source_next` has a request. The
+ * source owns it. Otherwise as `fencelock_client_fd`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_INTERNAL` if there are no more descriptors.
+ */
+int32_t fencelock_credential_source_fd(fencelock_credential_source *source,
+                                       int *fd,
+                                       fencelock_error **error);
+
+/**
+ * Takes the next request, without blocking: NULL in `*request` if there is none. Answer it at any
+ * time, with `fencelock_credentials_set` or `fencelock_credentials_fail`. Any thread.
+ *
+ * Errors: as `fencelock_credential_source_fd`.
+ */
+int32_t fencelock_credential_source_next(fencelock_credential_source *source,
+                                         fencelock_credentials **request,
+                                         fencelock_error **error);
+
+/**
+ * Frees a source and closes its descriptor; NULL does nothing. Clients that use it keep the last
+ * credentials that they got. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_credential_source_free(fencelock_credential_source *source);
+
+/**
+ * Sets a function that gives the user and the password for Redis or PostgreSQL, in place of the
+ * URL's. Use it for passwords that rotate, and for access tokens. It is called before new
+ * connections are opened, each time on a thread of its own, and may block. Calls may overlap. If it
+ * fails, or takes more than 500 ms, its last result is used. A call may still run after its client
+ * was freed.
+ *
+ * `destroy` may be NULL. Otherwise it is called once with `userdata`, on a thread of its own, when
+ * neither options nor a client nor a running call need it. It is not called if this function fails,
+ * or while the process ends. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`. With other backends, `fencelock_connect` fails with
+ * `FENCELOCK_UNSUPPORTED`.
+ */
+int32_t fencelock_client_options_set_credentials(fencelock_client_options *options,
+                                                 fencelock_credentials_callback callback,
+                                                 void *userdata,
+                                                 fencelock_destroy_callback destroy,
+                                                 fencelock_error **error);
+
+/**
+ * Answers a request with a user and a password, which are copied. An empty user stands for the
+ * URL's. On success, the request is freed. Does not block. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_credentials_set(fencelock_credentials *request,
+                                  const char *user,
+                                  size_t user_len,
+                                  const char *password,
+                                  size_t password_len,
+                                  fencelock_error **error);
+
+/**
+ * Answers a request with the reason why there are no credentials. The reason appears in errors and
+ * in the log, so it must contain no password. On success, the request is freed. Does not block. Any
+ * thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_credentials_fail(fencelock_credentials *request,
+                                   const char *reason,
+                                   size_t reason_len,
+                                   fencelock_error **error);
 
 /**
  * The status of an error: one of the numbers from `FENCELOCK_ACQUIRE_TIMEOUT` on. For an invalid
@@ -832,9 +1077,10 @@ int32_t fencelock_event_userdata(const fencelock_event *event,
  *
  * `FENCELOCK_EVENT_ACQUIRE`: as `fencelock_acquire`; on success, free `*lease` with
  * `fencelock_lease_free`. `FENCELOCK_EVENT_RELEASE`: as `fencelock_release`.
- * `FENCELOCK_EVENT_LOST`: `FENCELOCK_LOST`, with the reason in the error. For the latter two,
- * `lease` may be NULL, and is not written to. A lease that the program does not take is released
- * when the event is freed. Any thread.
+ * `FENCELOCK_EVENT_LOST`: `FENCELOCK_LOST`, with the reason in the error.
+ * `FENCELOCK_EVENT_DETACH`: as `fencelock_lease_detach`. `FENCELOCK_EVENT_LEADER`: as
+ * `fencelock_leader_watch_next`. Except for an acquire, `lease` may be NULL, and is not written to.
+ * A lease that the program does not take is released when the event is freed. Any thread.
  *
  * Errors: those of the call; `FENCELOCK_INVALID_ARGUMENT` also if the outcome was taken before.
  */
@@ -848,6 +1094,131 @@ int32_t fencelock_event_outcome(fencelock_event *event,
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
  */
 int32_t fencelock_event_free(fencelock_event *event);
+
+/**
+ * The script of fenced writes, for `EVAL`. The text ends in NUL, and is always valid. Any thread.
+ */
+const char *fencelock_fenced_source(void);
+
+/**
+ * The hash of that script, for `EVALSHA`. The text ends in NUL, and is always valid. Any thread.
+ */
+const char *fencelock_fenced_sha1(void);
+
+/**
+ * Interprets the script's reply, which is an array: a status, and then each command's reply. For a
+ * negative status, `failure` is the text at the index `-status`; otherwise it may be empty. `lease`
+ * or `name` are those of `fencelock_fenced_call`. A positive status is always a success. Does not
+ * block. Any thread.
+ *
+ * Errors: `FENCELOCK_LOST` if the token was refused, and no command has run. The client then asks
+ * the server whether the lease has ended. `FENCELOCK_BACKEND` if a command has failed; the others
+ * have run. `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_fenced_check(const fencelock_lease *lease,
+                               const char *name,
+                               size_t name_len,
+                               int64_t status,
+                               const char *failure,
+                               size_t failure_len,
+                               fencelock_error **error);
+
+/**
+ * Checks the lease for a fenced write, and gives the lock's name with the client's prefix. This is
+ * for a program that builds the script's call elsewhere. `has_mark` is 0 or not 0. Free `*name` with
+ * `fencelock_buffer_free`. Does not block. Any thread.
+ *
+ * Errors: as `fencelock_fenced_call`.
+ */
+int32_t fencelock_lease_fenced_name(const fencelock_lease *lease,
+                                    int32_t has_mark,
+                                    fencelock_buffer **name,
+                                    fencelock_error **error);
+
+/**
+ * Asks the server in the background whether the lease still holds. Call it when a resource has
+ * refused the fencing token; `fencelock_fenced_check` does so itself. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_lease_confirm(const fencelock_lease *lease, fencelock_error **error);
+
+/**
+ * Opens a file under the lease of an exclusive lock, which is checked only now. `path` ends in NUL.
+ * The file need not exist, but its folder must. Free `*file` with `fencelock_fenced_file_free`.
+ * Blocks on the file system. Any thread.
+ *
+ * Errors: as `fencelock_lease_check` and `fencelock_fenced_file_open`.
+ */
+int32_t fencelock_lease_fenced_file(const fencelock_lease *lease,
+                                    const char *path,
+                                    fencelock_fenced_file **file,
+                                    fencelock_error **error);
+
+/**
+ * As `fencelock_lease_fenced_file`, for a process that was only told the fencing token. Any thread.
+ *
+ * Errors: `FENCELOCK_LOST` if a holder with a greater token has opened the file.
+ * `FENCELOCK_INVALID_ARGUMENT`, also if the path is a folder, or its folder is missing.
+ * `FENCELOCK_DENIED` without permission, and `FENCELOCK_BACKEND` for any other failure of the file
+ * system. `FENCELOCK_WOULD_DEADLOCK` from a callback.
+ */
+int32_t fencelock_fenced_file_open(const char *path,
+                                   uint64_t fence,
+                                   fencelock_fenced_file **file,
+                                   fencelock_error **error);
+
+/**
+ * As `fencelock_fenced_file_open`, and the file's errors name this lock, unless `name` is empty. Any
+ * thread.
+ *
+ * Errors: as `fencelock_fenced_file_open`.
+ */
+int32_t fencelock_fenced_file_open_for(const char *path,
+                                       uint64_t fence,
+                                       const char *name,
+                                       size_t name_len,
+                                       fencelock_fenced_file **file,
+                                       fencelock_error **error);
+
+/**
+ * Reads the whole file: NULL in `*content` if it does not exist. Free `*content` with
+ * `fencelock_buffer_free`. Blocks on the file system. Any thread.
+ *
+ * Errors: as `fencelock_fenced_file_open`.
+ */
+int32_t fencelock_fenced_file_read(const fencelock_fenced_file *file,
+                                   fencelock_buffer **content,
+                                   fencelock_error **error);
+
+/**
+ * Replaces the file atomically with any bytes, and blocks until the disk has them. The file keeps
+ * its permissions. Any thread.
+ *
+ * Errors: as `fencelock_fenced_file_open`. The file is unchanged then, unless
+ * `fencelock_error_ambiguous` marks the error.
+ */
+int32_t fencelock_fenced_file_replace(const fencelock_fenced_file *file,
+                                      const char *content,
+                                      size_t content_len,
+                                      fencelock_error **error);
+
+/**
+ * Gives the file's absolute path, with all symbolic links resolved. Free `*path` with
+ * `fencelock_buffer_free`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_fenced_file_path(const fencelock_fenced_file *file,
+                                   fencelock_buffer **path,
+                                   fencelock_error **error);
+
+/**
+ * Frees the handle of a file; NULL does nothing. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_fenced_file_free(fencelock_fenced_file *file);
 
 /**
  * Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
@@ -1072,6 +1443,67 @@ int32_t fencelock_inspection_holder_id(const fencelock_inspection *inspection,
 int32_t fencelock_inspection_free(fencelock_inspection *inspection);
 
 /**
+ * Makes a watch that follows the holder of a lock, without joining its queue. Nothing is sent yet.
+ * `name` is as with `fencelock_acquire`, and is checked by the first wait. Free `*watch` with
+ * `fencelock_leader_watch_free`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_leader_watch_new(fencelock_client *client,
+                                   const char *name,
+                                   size_t name_len,
+                                   fencelock_leader_watch **watch,
+                                   fencelock_error **error);
+
+/**
+ * Blocks until the leader differs from the one that was reported last. The first call reports the
+ * present state. The leader is the inspection's holder 0, and without a holder, nobody leads. Free
+ * `*inspection` with `fencelock_inspection_free`.
+ *
+ * The client asks the server every 250 ms, so it can miss a shorter term. An outage does not end
+ * the wait, but `cancel` does, which may be NULL. The next call then reports the change. Any
+ * thread.
+ *
+ * Errors: `FENCELOCK_CANCELLED`, `FENCELOCK_CLOSED`, `FENCELOCK_INVALID_ARGUMENT`,
+ * `FENCELOCK_DENIED`, `FENCELOCK_BACKEND`; `FENCELOCK_WOULD_DEADLOCK` from a callback.
+ */
+int32_t fencelock_leader_watch_next(fencelock_leader_watch *watch,
+                                    fencelock_cancel *cancel,
+                                    fencelock_inspection **inspection,
+                                    fencelock_error **error);
+
+/**
+ * As `fencelock_leader_watch_next`, but returns at once. The result comes as one event
+ * `FENCELOCK_EVENT_LEADER` with this `userdata`. When that event's outcome was a success,
+ * `fencelock_leader_watch_last` gives the new state. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_CLOSED`, `FENCELOCK_INTERNAL`. After an error,
+ * there is no event.
+ */
+int32_t fencelock_leader_watch_begin_next(fencelock_leader_watch *watch,
+                                          fencelock_cancel *cancel,
+                                          void *userdata,
+                                          fencelock_error **error);
+
+/**
+ * Gives the state that the watch has reported last; NULL before the first one. Free `*inspection`
+ * with `fencelock_inspection_free`. Sends no request. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_leader_watch_last(const fencelock_leader_watch *watch,
+                                    fencelock_inspection **inspection,
+                                    fencelock_error **error);
+
+/**
+ * Frees a watch; NULL does nothing. A wait that has begun continues until its token is fired. Any
+ * thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_leader_watch_free(fencelock_leader_watch *watch);
+
+/**
  * The fencing token. It is larger than that of every earlier lease of this lock, and below 2^53.
  * Pass it to the resource with each write, and let the resource reject smaller ones. Any thread.
  *
@@ -1206,8 +1638,8 @@ int32_t fencelock_release(fencelock_lease *lease, fencelock_error **error);
 /**
  * Ends the lease's scope. That is `fencelock_release`, unless
  * `fencelock_options_set_confirm_release` has turned off the wait for the reply. Then the release
- * is sent, and repeated in the background until the server has it. The lease still has to be
- * freed. Any thread.
+ * is sent, and repeated in the background until the server has it. After
+ * `fencelock_lease_detach`, the call does nothing. The lease still has to be freed. Any thread.
  *
  * Errors: as `fencelock_release`. Without the wait, `FENCELOCK_LOST` only for a loss that the
  * client knows of, and never `FENCELOCK_UNAVAILABLE`.
@@ -1566,6 +1998,28 @@ int32_t fencelock_options_set_replaces(fencelock_options *options,
                                        fencelock_error **error);
 
 /**
+ * Sets whether an acquire without a timeout keeps waiting through an outage of any length: 0 or not
+ * 0. Default 0: it fails with `FENCELOCK_UNAVAILABLE` after 30 s without the server. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_outlast_outage(fencelock_options *options,
+                                             int32_t outlast,
+                                             fencelock_error **error);
+
+/**
+ * Sets a text of `fencelock_lease_detach`, which is copied. An acquire then acts as
+ * `fencelock_adopt`, whatever its timeout, so an event loop can adopt by `fencelock_begin_acquire`.
+ * `fencelock_detached_name` gives the name to acquire. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_adopt(fencelock_options *options,
+                                    const char *text,
+                                    size_t text_len,
+                                    fencelock_error **error);
+
+/**
  * Adds a lock that is acquired together with the one of the call: both or none. Further calls add
  * more, up to 100 locks. `other` has the options of this lock, or is NULL for the defaults; both
  * are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
@@ -1674,6 +2128,75 @@ int32_t fencelock_token_action(fencelock_client *client,
                                int32_t *was_held,
                                uint64_t *valid_ms,
                                fencelock_error **error);
+
+/**
+ * As `fencelock_fenced_call`, with flat buffers. Their numbers have 32 bits, in little-endian order,
+ * and a word is its length followed by its bytes. `commands` has, for each command, the number of
+ * its words and these words. `call` gets the number of the script's keys, that of its arguments, and
+ * then all of them as words.
+ *
+ * `*call_len` is the size of the result. If that exceeds `call_capacity`, the function succeeds
+ * without writing to `call`: call it again with more room. Any thread.
+ *
+ * Errors: as `fencelock_fenced_call`.
+ */
+int32_t fencelock_fenced_call_packed(const fencelock_lease *lease,
+                                     const char *name,
+                                     size_t name_len,
+                                     uint64_t fence,
+                                     const char *mark,
+                                     size_t mark_len,
+                                     const uint8_t *commands,
+                                     size_t commands_len,
+                                     uint8_t *call,
+                                     size_t call_capacity,
+                                     size_t *call_len,
+                                     fencelock_error **error);
+
+/**
+ * Builds the call that makes Redis run all `commands` under a fencing token, or none. Send
+ * `fencelock_script_call_command` with your own Redis client, and pass the reply to
+ * `fencelock_fenced_check`. Free `*call` with `fencelock_script_call_free`.
+ *
+ * Pass either `lease`, with an empty `name` and a `fence` of 0, or NULL with the lock's name
+ * including its prefix and the fencing token. If `mark` is NULL, the commands run while the lease
+ * holds, and the data must be on the lock's server. Otherwise `mark` is a key in any Redis, and they
+ * run if no greater token has used it. Does not block. Any thread.
+ *
+ * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
+ * lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,
+ * has more than 7,000 words, or can't run in a script.
+ */
+int32_t fencelock_fenced_call(const fencelock_lease *lease,
+                              const char *name,
+                              size_t name_len,
+                              uint64_t fence,
+                              const char *mark,
+                              size_t mark_len,
+                              const fencelock_command *commands,
+                              size_t command_count,
+                              fencelock_script_call **call,
+                              fencelock_error **error);
+
+/**
+ * Gets the command to send: `EVALSHA` if `with_source` is 0, otherwise `EVAL`. Send the first, and
+ * the second only after the error `NOSCRIPT`. Never repeat a command whose reply was lost, as it may
+ * have run. The words don't end in NUL. The call owns them, and they are valid until it is freed.
+ * Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_script_call_command(const fencelock_script_call *call,
+                                      int32_t with_source,
+                                      fencelock_command *command,
+                                      fencelock_error **error);
+
+/**
+ * Frees a call; NULL does nothing. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_script_call_free(fencelock_script_call *call);
 
 /**
  * Acquires a lock on the calling thread if that is quick, and otherwise continues in the

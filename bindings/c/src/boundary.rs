@@ -80,6 +80,8 @@ impl<T> Out<T> {
 const MAX_TEXT_LEN: usize = 64 * 1024;
 /// The maximum length of a PEM text, which may contain hundreds of certificates.
 const MAX_PEM_LEN: usize = 16 * 1024 * 1024;
+/// The maximum length of other data. It rejects a negative number that was cast to a length.
+const MAX_DATA_LEN: usize = 1 << 40;
 
 /// Borrows certificates or a key from a pointer and a length.
 pub(crate) fn pem<'a>(
@@ -96,6 +98,25 @@ fn bytes<'a>(
     name: &str,
     longest: usize,
 ) -> Result<&'a [u8], Failure> {
+    array(pointer.cast(), length, name, longest)
+}
+
+/// Borrows the program's own data, such as a file's content, from a pointer and a length.
+pub(crate) fn data<'a>(
+    pointer: *const c_char,
+    length: usize,
+    name: &str,
+) -> Result<&'a [u8], Failure> {
+    bytes(pointer, length, name, MAX_DATA_LEN)
+}
+
+/// Borrows an array of at most `longest` elements from a pointer and a length.
+pub(crate) fn array<'a, T>(
+    pointer: *const T,
+    length: usize,
+    name: &str,
+    longest: usize,
+) -> Result<&'a [T], Failure> {
     if length == 0 {
         return Ok(&[]);
     }
@@ -103,13 +124,14 @@ fn bytes<'a>(
         return Err(Failure::invalid(format!("{name} is NULL, but its length is {length}")));
     }
     if length > longest {
+        let unit = if size_of::<T>() == 1 { "bytes" } else { "elements" };
         return Err(Failure::invalid(format!(
-            "the length of {name} is {length}, above the maximum of {longest} bytes"
+            "the length of {name} is {length}, above the maximum of {longest} {unit}"
         )));
     }
     // SAFETY: the pointer is not NULL and the length is bounded. The header requires `length`
-    // readable bytes that don't change during the call.
-    Ok(unsafe { std::slice::from_raw_parts(pointer.cast(), length) })
+    // readable elements that don't change during the call.
+    Ok(unsafe { std::slice::from_raw_parts(pointer, length) })
 }
 
 /// Borrows a token, which may contain any bytes, from a pointer and a length.

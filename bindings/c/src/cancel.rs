@@ -8,7 +8,7 @@ use fencelock::fork_generation;
 use crate::boundary::{Out, run_export};
 use crate::error::fencelock_error;
 use crate::handle::{self, Kind, Registry};
-use crate::queue::PendingAcquire;
+use crate::queue::PendingCall;
 
 /// A cancel token. When it is fired, it ends every wait that uses it, and later ones at once.
 #[derive(Debug)]
@@ -19,8 +19,8 @@ pub struct fencelock_cancel {
 #[derive(Debug)]
 pub(crate) struct Cancel {
     fired: AtomicBool,
-    /// The background acquires that use this token, and are cancelled when it fires.
-    begun: Mutex<Vec<Weak<PendingAcquire>>>,
+    /// The background calls that use this token, and are cancelled when it fires.
+    begun: Mutex<Vec<Weak<PendingCall>>>,
     generation: u64,
 }
 
@@ -34,8 +34,8 @@ impl Cancel {
         self.fired.load(Ordering::Acquire)
     }
 
-    /// Registers a background acquire, so that firing the token cancels it.
-    pub(crate) fn register(&self, begun: &Arc<PendingAcquire>) {
+    /// Registers a background call, so that firing the token cancels it.
+    pub(crate) fn register(&self, begun: &Arc<PendingCall>) {
         // In a forked child, the parent's operations don't continue, and the list may stay locked.
         if self.generation == fork_generation() {
             let mut list = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,7 +44,7 @@ impl Cancel {
             }
             list.push(Arc::downgrade(begun));
         }
-        // If the token fired before the registration, `fire` has missed this acquire.
+        // If the token fired before the registration, `fire` has missed this call.
         if self.is_fired() {
             begun.cancel();
         }
@@ -89,7 +89,7 @@ pub unsafe extern "C" fn fencelock_cancel_new(
 }
 
 /// Fires a token. Every call that waits with it ends with `FENCELOCK_CANCELLED` within about 50 ms,
-/// and leaves nothing behind. An acquire that `fencelock_begin_acquire` began with it ends at once.
+/// and leaves nothing behind. A wait that was begun with it in the background ends at once.
 /// A call that already has its lease keeps the lease. Firing again does nothing. Any thread, but
 /// not from a signal handler.
 ///

@@ -147,7 +147,7 @@ pub unsafe extern "C" fn fencelock_client_fd(
     })
 }
 
-/// Frees a client; NULL does nothing. Waits that `fencelock_begin_acquire` began are cancelled.
+/// Frees a client; NULL does nothing. Waits that were begun in the background are cancelled.
 /// Events are dropped, and their leases are released. Running calls of other threads continue to
 /// their end. The program's own leases last until they are released, freed or lost;
 /// `fencelock_client_close` ends them. Does not block. Any thread.

@@ -46,7 +46,7 @@ impl ClientSettings {
 }
 
 /// Changes a client's options.
-fn update_client_options(
+pub(crate) fn update_client_options(
     export: &str,
     options: *mut fencelock_client_options,
     error: *mut *mut fencelock_error,
@@ -159,7 +159,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca_pem(
 }
 
 /// Sets the client certificate, followed by its chain. It needs a key: `set_tls_key_…`. `path` ends
-/// in NUL, and names a PEM file that is read when connecting. Any thread.
+/// in NUL, and names a PEM file that is read for each connection. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -190,7 +190,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert_pem(
 }
 
 /// Sets the private key of the client certificate, not encrypted. `path` ends in NUL, and names a
-/// PEM file that is read when connecting. Any thread.
+/// PEM file that is read for each connection. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]

@@ -77,6 +77,10 @@ pub const FENCELOCK_EVENT_ACQUIRE: i32 = 1;
 pub const FENCELOCK_EVENT_RELEASE: i32 = 2;
 /// A lease that `fencelock_lease_watch` watches was lost.
 pub const FENCELOCK_EVENT_LOST: i32 = 3;
+/// A detach that `fencelock_begin_detach` began has ended.
+pub const FENCELOCK_EVENT_DETACH: i32 = 4;
+/// A wait that `fencelock_leader_watch_begin_next` began has ended.
+pub const FENCELOCK_EVENT_LEADER: i32 = 5;
 
 /// No log.
 pub const FENCELOCK_LOG_OFF: i32 = 0;

@@ -36,6 +36,21 @@ pub(crate) enum Payload {
     Acquired(Result<Lease, Failure>),
     Released(Result<(), Failure>),
     Lost(Loss),
+    /// The end of a call whose result goes into a handle; `kind` is one of `FENCELOCK_EVENT_…`.
+    Finished {
+        kind: i32,
+        outcome: Result<Delivery, Failure>,
+    },
+}
+
+/// Stores a call's result in its handle. That happens when the program takes the event's outcome, so
+/// that a result which loses against a cancel changes nothing.
+pub(crate) struct Delivery(Box<dyn FnOnce() + Send>);
+
+impl Delivery {
+    pub(crate) fn new(store: impl FnOnce() + Send + 'static) -> Self {
+        Self(Box::new(store))
+    }
 }
 
 /// The loss of a lease that the program may have freed since.
@@ -96,7 +111,7 @@ impl Events {
 
     pub(crate) fn queue(&self) -> Result<Arc<Queue>, Failure> {
         if self.is_client_freed() {
-            return Err(Failure::invalid("the lease's client was freed, so it has no more events"));
+            return Err(Failure::invalid("the client was freed, so it has no more events"));
         }
         self.queue.get_or_try(Queue::new)
     }
@@ -122,7 +137,7 @@ impl QueuedEvent {
     pub(crate) fn is_wanted(&self) -> bool {
         match &self.what {
             Payload::Lost(loss) => loss.wanted.load(Ordering::Acquire),
-            Payload::Acquired(_) | Payload::Released(_) => true,
+            Payload::Acquired(_) | Payload::Released(_) | Payload::Finished { .. } => true,
         }
     }
 
@@ -131,6 +146,7 @@ impl QueuedEvent {
             Payload::Acquired(_) => FENCELOCK_EVENT_ACQUIRE,
             Payload::Released(_) => FENCELOCK_EVENT_RELEASE,
             Payload::Lost(_) => FENCELOCK_EVENT_LOST,
+            Payload::Finished { kind, .. } => kind,
         }
     }
 }
@@ -143,6 +159,10 @@ impl Payload {
             Self::Acquired(outcome) => outcome.map(Some),
             Self::Released(outcome) => outcome.map(|()| None),
             Self::Lost(loss) => Err(loss.to_failure()),
+            Self::Finished { outcome, .. } => {
+                outcome?.0();
+                Ok(None)
+            }
         }
     }
 }
@@ -232,9 +252,10 @@ pub unsafe extern "C" fn fencelock_event_userdata(
 ///
 /// `FENCELOCK_EVENT_ACQUIRE`: as `fencelock_acquire`; on success, free `*lease` with
 /// `fencelock_lease_free`. `FENCELOCK_EVENT_RELEASE`: as `fencelock_release`.
-/// `FENCELOCK_EVENT_LOST`: `FENCELOCK_LOST`, with the reason in the error. For the latter two,
-/// `lease` may be NULL, and is not written to. A lease that the program does not take is released
-/// when the event is freed. Any thread.
+/// `FENCELOCK_EVENT_LOST`: `FENCELOCK_LOST`, with the reason in the error.
+/// `FENCELOCK_EVENT_DETACH`: as `fencelock_lease_detach`. `FENCELOCK_EVENT_LEADER`: as
+/// `fencelock_leader_watch_next`. Except for an acquire, `lease` may be NULL, and is not written to.
+/// A lease that the program does not take is released when the event is freed. Any thread.
 ///
 /// Errors: those of the call; `FENCELOCK_INVALID_ARGUMENT` also if the outcome was taken before.
 #[unsafe(no_mangle)]

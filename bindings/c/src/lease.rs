@@ -26,6 +26,8 @@ pub(crate) struct Lease {
     /// Whether the lease came from an event loop, whose connection then also sends its release.
     of_loop: bool,
     generation: u64,
+    /// Whether the lease was detached, so that the end of its scope has nothing to do.
+    detached: AtomicBool,
     /// Whether the lease's handle still exists: after it was freed, no callback may run.
     pub(crate) wanted: Arc<AtomicBool>,
     watches: Mutex<Vec<completion::Operation>>,
@@ -39,6 +41,7 @@ impl Lease {
             client: client.clone(),
             of_loop: false,
             generation: fork_generation(),
+            detached: AtomicBool::new(false),
             wanted: Arc::new(AtomicBool::new(true)),
             watches: Mutex::default(),
             callbacks: Mutex::default(),
@@ -47,6 +50,14 @@ impl Lease {
 
     pub(crate) fn of_loop(inner: blocking::Lease, client: &Arc<Client>) -> Self {
         Self { of_loop: true, ..Self::new(inner, client) }
+    }
+
+    pub(crate) fn set_detached(&self) {
+        self.detached.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_detached(&self) -> bool {
+        self.detached.load(Ordering::Acquire)
     }
 
     /// Adds an item to one of this lease's lists. A forked child skips that, as the list may be
@@ -323,8 +334,8 @@ pub unsafe extern "C" fn fencelock_release(
 
 /// Ends the lease's scope. That is `fencelock_release`, unless
 /// `fencelock_options_set_confirm_release` has turned off the wait for the reply. Then the release
-/// is sent, and repeated in the background until the server has it. The lease still has to be
-/// freed. Any thread.
+/// is sent, and repeated in the background until the server has it. After
+/// `fencelock_lease_detach`, the call does nothing. The lease still has to be freed. Any thread.
 ///
 /// Errors: as `fencelock_release`. Without the wait, `FENCELOCK_LOST` only for a loss that the
 /// client knows of, and never `FENCELOCK_UNAVAILABLE`.
@@ -336,7 +347,7 @@ pub unsafe extern "C" fn fencelock_leave(
     run_export("fencelock_leave", error, || {
         let lease = handle::find::<Lease>(lease)?;
         refuse_in_callback()?;
-        Ok(lease.inner.leave()?)
+        if lease.is_detached() { Ok(()) } else { Ok(lease.inner.leave()?) }
     })
 }
 

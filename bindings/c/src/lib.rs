@@ -7,25 +7,34 @@
 #![expect(non_camel_case_types, reason = "C's names")]
 #![expect(clippy::missing_safety_doc, reason = "the header's top says what pointers must be")]
 
+pub mod adoption;
 mod boundary;
+pub mod buffer;
 pub mod callbacks;
 pub mod cancel;
 pub mod client;
 pub mod client_options;
 pub mod codes;
+pub mod credential_source;
+pub mod credentials;
 pub mod error;
 pub mod events;
+pub mod fenced;
+pub mod fenced_file;
 pub mod fields;
 pub mod former;
 mod handle;
 pub mod inspection;
+pub mod leader_watch;
 pub mod lease;
 pub mod lock;
 pub mod log;
 pub mod measurements;
 pub mod options;
 pub mod owner_token;
+pub mod packed_call;
 mod queue;
+pub mod script_call;
 pub mod shared;
 mod sync;
 pub mod threads;

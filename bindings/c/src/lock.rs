@@ -29,14 +29,21 @@ impl AcquireArgs {
         name_len: usize,
         options: *const fencelock_options,
     ) -> Result<Self, Failure> {
+        Self::new(client, text(name, name_len, "name")?, Settings::of(options)?)
+    }
+
+    pub(crate) fn new(
+        client: *mut fencelock_client,
+        name: &str,
+        settings: Settings,
+    ) -> Result<Self, Failure> {
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let settings = Settings::of(options)?;
-        let lock = settings.apply_to(client.inner.lock(text(name, name_len, "name")?));
+        let lock = settings.apply_to(client.inner.lock(name));
         Ok(Self { client, lock, settings })
     }
 
     /// Runs a blocking acquire, which the cancel token of the options can interrupt.
-    fn run_blocking<T>(
+    pub(crate) fn run_blocking<T>(
         &self,
         call: impl FnOnce(Option<&mut (dyn FnMut() -> bool + Send)>) -> Result<T, Error>,
     ) -> Result<T, Failure> {

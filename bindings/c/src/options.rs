@@ -383,6 +383,41 @@ pub unsafe extern "C" fn fencelock_options_set_replaces(
     })
 }
 
+/// Sets whether an acquire without a timeout keeps waiting through an outage of any length: 0 or not
+/// 0. Default 0: it fails with `FENCELOCK_UNAVAILABLE` after 30 s without the server. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_outlast_outage(
+    options: *mut fencelock_options,
+    outlast: i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    let export = "fencelock_options_set_outlast_outage";
+    update_options(export, options, error, |settings: &mut Settings| {
+        settings.lock.outlast_outage = Some(outlast != 0);
+        Ok(())
+    })
+}
+
+/// Sets a text of `fencelock_lease_detach`, which is copied. An acquire then acts as
+/// `fencelock_adopt`, whatever its timeout, so an event loop can adopt by `fencelock_begin_acquire`.
+/// `fencelock_detached_name` gives the name to acquire. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_adopt(
+    options: *mut fencelock_options,
+    text: *const c_char,
+    text_len: usize,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    update_options("fencelock_options_set_adopt", options, error, |settings: &mut Settings| {
+        settings.lock.adopt = Some(self::text(text, text_len, "text")?.as_bytes().into());
+        Ok(())
+    })
+}
+
 /// Adds a lock that is acquired together with the one of the call: both or none. Further calls add
 /// more, up to 100 locks. `other` has the options of this lock, or is NULL for the defaults; both
 /// are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers

@@ -11,8 +11,9 @@ use fencelock_bridge::{Completions, Sender};
 
 use crate::cancel::Cancel;
 use crate::client::Client;
+use crate::codes::FENCELOCK_EVENT_ACQUIRE;
 use crate::error::Failure;
-use crate::events::{Loss, Payload, QueuedEvent};
+use crate::events::{Delivery, Loss, Payload, QueuedEvent};
 use crate::lease::Lease;
 use crate::lock::AcquireArgs;
 use crate::threads::RequestLimiter;
@@ -45,15 +46,17 @@ pub(crate) struct Queue {
     threads: RequestLimiter,
     sender: Sender<QueuedEvent>,
     ready: Mutex<VecDeque<QueuedEvent>>,
-    begun: Arc<Mutex<HashMap<u64, Arc<PendingAcquire>>>>,
+    begun: Arc<Mutex<HashMap<u64, Arc<PendingCall>>>>,
     /// How many other calls may still report an outcome.
     unreported: Arc<AtomicUsize>,
     last: AtomicU64,
 }
 
-/// An acquire in progress. Its outcome or a cancel ends it, whichever comes first.
-pub(crate) struct PendingAcquire {
+/// An acquire, a detach or a wait for a leader in progress. Its outcome or a cancel ends it, whichever comes first.
+pub(crate) struct PendingCall {
     number: u64,
+    /// The kind of its event: one of `FENCELOCK_EVENT_…`.
+    kind: i32,
     /// The name for the error of a cancel; `None` for several locks.
     lock: Option<String>,
     userdata: usize,
@@ -61,11 +64,11 @@ pub(crate) struct PendingAcquire {
     cancel: Option<Arc<Cancel>>,
     decided: AtomicBool,
     operation: Mutex<Option<completion::Operation>>,
-    /// The queue's map, which holds this acquire until it ends.
-    among: Weak<Mutex<HashMap<u64, Arc<PendingAcquire>>>>,
+    /// The queue's map, which holds this call until it ends.
+    among: Weak<Mutex<HashMap<u64, Arc<PendingCall>>>>,
 }
 
-impl std::fmt::Debug for PendingAcquire {
+impl std::fmt::Debug for PendingCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Begun").field("lock", &self.lock).finish_non_exhaustive()
     }
@@ -75,11 +78,20 @@ fn open<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+pub(crate) fn new_completions<T>() -> Result<Completions<T>, Failure> {
+    Completions::new()
+        .map_err(|error| Failure::internal(format!("can't open a descriptor for events: {error}")))
+}
+
+/// Windows keeps its sockets' numbers within 32 bits.
+#[cfg_attr(unix, expect(clippy::useless_conversion, reason = "it has 64 bits on Windows"))]
+pub(crate) fn descriptor_of<T>(completions: &Completions<T>) -> c_int {
+    completions.descriptor().try_into().unwrap_or(-1)
+}
+
 impl Queue {
     pub(crate) fn new() -> Result<Self, Failure> {
-        let completions = Completions::new().map_err(|error| {
-            Failure::internal(format!("can't open a descriptor for events: {error}"))
-        })?;
+        let completions = new_completions()?;
         Ok(Self {
             sender: completions.sender(),
             completions,
@@ -96,10 +108,8 @@ impl Queue {
         self.completions.wake();
     }
 
-    /// Windows keeps its sockets' numbers within 32 bits.
-    #[cfg_attr(unix, expect(clippy::useless_conversion, reason = "it has 64 bits on Windows"))]
     pub(crate) fn descriptor(&self) -> c_int {
-        self.completions.descriptor().try_into().unwrap_or(-1)
+        descriptor_of(&self.completions)
     }
 
     /// Waits until the descriptor is readable, for the time `within` at most. Returns whether it is.
@@ -163,7 +173,7 @@ impl Queue {
         };
         match lease.inner.begin_resume(done) {
             Ok(operation) => begun.keep(operation),
-            Err(error) => begun.decide(Err(error.into())),
+            Err(error) => begun.decide(Payload::Acquired(Err(error.into()))),
         }
     }
 
@@ -186,17 +196,17 @@ impl Queue {
         Some(next)
     }
 
-    /// Registers an acquire that begins now, and returns it with the callback for its outcome.
-    fn begin(
+    /// Registers a call that begins now. [`PendingCall::start`] has to follow.
+    pub(crate) fn register(
         &self,
-        client: &Arc<Client>,
+        kind: i32,
         lock: Option<&str>,
         userdata: usize,
         cancel: Option<Arc<Cancel>>,
-    ) -> (Arc<PendingAcquire>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<>)
-    {
-        let begun = Arc::new(PendingAcquire {
+    ) -> Arc<PendingCall> {
+        let call = Arc::new(PendingCall {
             number: self.last.fetch_add(1, Ordering::Relaxed),
+            kind,
             lock: lock.map(str::to_owned),
             cancel,
             userdata,
@@ -205,13 +215,26 @@ impl Queue {
             operation: Mutex::new(None),
             among: Arc::downgrade(&self.begun),
         });
-        open(&self.begun).insert(begun.number, begun.clone());
+        open(&self.begun).insert(call.number, call.clone());
+        call
+    }
+
+    /// Registers an acquire that begins now, and returns it with the callback for its outcome.
+    fn begin(
+        &self,
+        client: &Arc<Client>,
+        lock: Option<&str>,
+        userdata: usize,
+        cancel: Option<Arc<Cancel>>,
+    ) -> (Arc<PendingCall>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<>)
+    {
+        let begun = self.register(FENCELOCK_EVENT_ACQUIRE, lock, userdata, cancel);
         let (told, client) = (begun.clone(), client.clone());
         let done = move |outcome: Result<blocking::Lease, Error>| {
             // The lease is made here, so that a lease that comes too late is dropped, and so
             // released.
             let lease = outcome.map(|lease| Lease::of_loop(lease, &client));
-            told.decide(lease.map_err(Failure::from));
+            told.decide(Payload::Acquired(lease.map_err(Failure::from)));
         };
         (begun, done)
     }
@@ -225,14 +248,7 @@ impl Queue {
         userdata: usize,
     ) -> Result<(), Failure> {
         let (begun, done) = self.begin(client, lock.sole_name(), userdata, cancel);
-        match lock.begin_acquire(self.completions.event_loop(), timeout, done) {
-            Ok(operation) => begun.keep(operation),
-            Err(error) => {
-                open(&self.begun).remove(&begun.number);
-                return Err(error.into());
-            }
-        }
-        Ok(())
+        begun.start(lock.begin_acquire(self.completions.event_loop(), timeout, done))
     }
 
     /// As [`acquire`](Self::acquire), but the calling thread makes the first attempt if it may
@@ -280,26 +296,28 @@ impl Queue {
     /// Returns false if an event will report the outcome.
     pub(crate) fn release_or_begin(
         &self,
-        lease: &blocking::Lease,
+        lease: &Lease,
         may_block: bool,
         userdata: usize,
     ) -> Result<bool, Failure> {
         let Some(_turn) = self.threads.enter().filter(|_| may_block) else {
-            return self.release(lease, userdata).map(|()| false);
+            return self.release(&lease.inner, userdata).map(|()| false);
         };
-        Ok(lease.release_or_begin(self.released(userdata))?)
+        Ok(lease.inner.release_or_begin(self.released(userdata))?)
     }
 
     /// As [`release_or_begin`](Self::release_or_begin), for the end of a scope. The release goes out
     /// on the connection that the caller's next acquire will take.
     pub(crate) fn leave_or_begin(
         &self,
-        lease: &blocking::Lease,
+        lease: &Lease,
         may_block: bool,
         userdata: usize,
     ) -> Result<bool, Failure> {
         let event_loop = (!may_block).then(|| self.completions.event_loop());
-        Ok(lease.leave_at_once(event_loop) || self.release_or_begin(lease, may_block, userdata)?)
+        Ok(lease.is_detached()
+            || lease.inner.leave_at_once(event_loop)
+            || self.release_or_begin(lease, may_block, userdata)?)
     }
 
     /// Returns the callback for the outcome of a release that begins now.
@@ -341,10 +359,30 @@ impl Drop for Queue {
     }
 }
 
-impl PendingAcquire {
-    fn decide(&self, outcome: Result<Lease, Failure>) {
+impl PendingCall {
+    /// Returns the callback for the outcome of a call other than an acquire.
+    pub(crate) fn callback<T, F: FnOnce(T) -> Delivery + Send + 'static>(
+        self: &Arc<Self>,
+        deliver: F,
+    ) -> impl FnOnce(Result<T, Error>) + Send + use<T, F> {
+        let call = self.clone();
+        move |outcome| {
+            let outcome = outcome.map(deliver).map_err(Failure::from);
+            call.decide(Payload::Finished { kind: call.kind, outcome });
+        }
+    }
+
+    /// Keeps the operation that has begun. If it has not, the call ends without an event.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        begun: Result<completion::Operation, Error>,
+    ) -> Result<(), Failure> {
+        self.keep(begun.inspect_err(|_| self.drop_operation())?);
+        Ok(())
+    }
+
+    fn decide(&self, what: Payload) {
         if !self.decided.swap(true, Ordering::AcqRel) {
-            let what = Payload::Acquired(outcome);
             self.sender.send(QueuedEvent {
                 userdata: self.userdata,
                 what,
@@ -354,15 +392,19 @@ impl PendingAcquire {
         }
     }
 
-    /// Ends the acquire with `Cancelled`, unless it has ended.
+    /// Ends the call with `Cancelled`, unless it has ended.
     pub(crate) fn cancel(&self) {
-        self.decide(Err(Failure::cancelled(self.lock.as_deref())));
+        let failure = Failure::cancelled(self.lock.as_deref());
+        self.decide(match self.kind {
+            FENCELOCK_EVENT_ACQUIRE => Payload::Acquired(Err(failure)),
+            kind => Payload::Finished { kind, outcome: Err(failure) },
+        });
     }
 
     /// Stores the operation, which a drop cancels, and registers with the cancel token.
     fn keep(self: &Arc<Self>, operation: completion::Operation) {
         let mut kept = open(&self.operation);
-        // If the acquire has already ended, nothing would remove the operation again.
+        // If the call has already ended, nothing would remove the operation again.
         if !self.decided.load(Ordering::Acquire) {
             *kept = Some(operation);
         }

@@ -9,9 +9,11 @@ use std::ptr::without_provenance_mut;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use fencelock::blocking;
+use fencelock::{ClientOptions, blocking};
 
 use crate::client::Client;
+use crate::client_options::ClientSettings;
+use crate::credential_source::use_source;
 use crate::error::{ErrorState, Failure};
 use crate::events::Events;
 use crate::handle::{self, Kind};
@@ -69,9 +71,27 @@ pub fn options(set: impl FnOnce(&mut Settings)) -> Result<i64, Failure> {
     number(ArcSwap::from_pointee(settings))
 }
 
+/// Copies the options behind a `fencelock_client_options` handle; 0 gives the defaults.
+pub fn client_options_of(handle: i64) -> Result<ClientOptions, Failure> {
+    Ok(ClientSettings::of(pointer(handle))?.options)
+}
+
+/// Adds the `fencelock_credential_source` behind a handle to a client's options.
+pub fn with_credential_source(
+    options: ClientOptions,
+    source: i64,
+) -> Result<ClientOptions, Failure> {
+    use_source(options, pointer(source))
+}
+
 /// Builds an error for an invalid argument.
 pub fn invalid(message: String) -> Failure {
     Failure::invalid(message)
+}
+
+/// Builds the error for a call that its client can no longer finish.
+pub fn closed(message: &'static str) -> Failure {
+    Failure::closed(message)
 }
 
 /// Reads the error behind a handle, and frees the handle.

@@ -7,8 +7,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use std::{io, ptr};
 
-use fencelock::blocking;
-
 use crate::boundary::{Out, run_export};
 use crate::callbacks::{pointer, refuse_in_callback};
 use crate::cancel::fencelock_cancel;
@@ -235,7 +233,7 @@ pub unsafe extern "C" fn fencelock_leave_or_begin(
 
 /// The shared body of `fencelock_release_or_begin` and `fencelock_leave_or_begin`.
 fn end(
-    how: fn(&Queue, &blocking::Lease, bool, usize) -> Result<bool, Failure>,
+    how: fn(&Queue, &Lease, bool, usize) -> Result<bool, Failure>,
     lease: *mut fencelock_lease,
     may_block: i32,
     userdata: *mut c_void,
@@ -245,7 +243,7 @@ fn end(
     let lease = handle::find::<Lease>(lease)?;
     refuse_in_callback()?;
     let queue = lease.client.events.queue()?;
-    let is_done = how(&queue, &lease.inner, may_block != 0, userdata.expose_provenance())?;
+    let is_done = how(&queue, &lease, may_block != 0, userdata.expose_provenance())?;
     done.set(i32::from(is_done));
     Ok(())
 }

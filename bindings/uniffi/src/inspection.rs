@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use fencelock::{Inspection, blocking};
 use fencelock_c::shared;
+use tokio::sync::oneshot;
 
 use crate::error::CallFailed;
 
@@ -45,7 +47,26 @@ fn millis(time: Duration) -> i64 {
 /// Returns the holders of a lock and the number of its waiters, without joining the queue.
 #[uniffi::export]
 pub async fn inspect(client: i64, name: String) -> Result<Inspected, CallFailed> {
-    let seen = shared::client_of(client)?.inspect(&name).await?;
+    Ok(inspected(shared::client_of(client)?.inspect(&name).await?))
+}
+
+/// Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
+/// lock. Without `known`, it returns the present state. Dropping the future cancels the wait.
+#[uniffi::export]
+pub async fn await_change(
+    client: i64,
+    name: String,
+    known: Option<String>,
+) -> Result<Inspected, CallFailed> {
+    let (client, (sender, receiver)) =
+        (blocking::Client::from(shared::client_of(client)?), oneshot::channel());
+    let done = |seen| drop(sender.send(seen));
+    let _operation = client.begin_await_change(&name, known.as_deref(), done)?;
+    let seen = receiver.await.map_err(|_| shared::closed("the client's engine has stopped"))?;
+    Ok(inspected(seen?))
+}
+
+fn inspected(seen: Inspection) -> Inspected {
     let holders = seen.holders.into_iter().map(|holder| HolderDetails {
         id: holder.id,
         label: holder.label,
@@ -55,5 +76,5 @@ pub async fn inspect(client: i64, name: String) -> Result<Inspected, CallFailed>
         foreign: holder.foreign,
         slot: holder.slot.into(),
     });
-    Ok(Inspected { holders: holders.collect(), waiters: number(seen.waiters) })
+    Inspected { holders: holders.collect(), waiters: number(seen.waiters) }
 }

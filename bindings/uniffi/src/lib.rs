@@ -6,6 +6,7 @@
 #![expect(clippy::missing_errors_doc, reason = "the languages' own documentation names them")]
 #![expect(clippy::needless_pass_by_value, reason = "what uniffi passes is owned")]
 
+pub mod adoption;
 pub mod client;
 pub mod error;
 pub mod inspection;

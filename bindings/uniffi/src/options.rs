@@ -40,6 +40,21 @@ pub struct ClientSettings {
     /// Whether to accept any certificate of the server.
     #[uniffi(default = false)]
     pub danger_accept_invalid_certs: bool,
+    /// A `fencelock_client_options` handle to which the other settings are added.
+    #[uniffi(default = None)]
+    pub base_options: Option<i64>,
+    /// The path of a PEM file, in place of `tls_ca`.
+    #[uniffi(default = None)]
+    pub tls_ca_file: Option<String>,
+    /// The path of a PEM file that is read for each connection, in place of `tls_cert`.
+    #[uniffi(default = None)]
+    pub tls_cert_file: Option<String>,
+    /// The path of a PEM file that is read for each connection, in place of `tls_key`.
+    #[uniffi(default = None)]
+    pub tls_key_file: Option<String>,
+    /// The `fencelock_credential_source` handle that gets the client's requests for credentials.
+    #[uniffi(default = None)]
+    pub credential_source: Option<i64>,
 }
 
 /// Options of a lock. Times are in ms.
@@ -75,6 +90,9 @@ pub struct LockOptions {
     /// The group under which the lock is measured; `default` by default.
     #[uniffi(default = None)]
     pub group: Option<String>,
+    /// Whether a wait without a timeout continues through an outage of any length.
+    #[uniffi(default = false)]
+    pub outlast_outage: bool,
 }
 
 /// Converts ms to a duration. A negative time becomes zero, which the core treats as too short.
@@ -82,9 +100,25 @@ fn millis(time: i64) -> Duration {
     Duration::from_millis(u64::try_from(time).unwrap_or(0))
 }
 
+/// Returns the text or the file of a TLS option, and refuses both at once.
+fn pem(
+    option: &str,
+    text: Option<String>,
+    path: Option<String>,
+) -> Result<Option<Pem>, CallFailed> {
+    if text.is_some() && path.is_some() {
+        let message = format!("{option} is given as a text and as a file; leave one of them out");
+        return Err(shared::invalid(message).into());
+    }
+    Ok(text.map(Pem::text).or_else(|| path.map(Pem::file)))
+}
+
 impl ClientSettings {
     pub(crate) fn options(self) -> Result<fencelock::ClientOptions, CallFailed> {
-        let mut options = fencelock::ClientOptions::new();
+        let mut options = shared::client_options_of(self.base_options.unwrap_or(0))?;
+        if let Some(source) = self.credential_source {
+            options = shared::with_credential_source(options, source)?;
+        }
         if let Some(prefix) = self.prefix {
             options = options.prefix(prefix);
         }
@@ -94,14 +128,14 @@ impl ClientSettings {
         if let Some(time) = self.response_timeout {
             options = options.response_timeout(millis(time));
         }
-        if let Some(pem) = self.tls_ca {
-            options = options.tls_ca(Pem::text(pem));
+        if let Some(pem) = pem("tls_ca", self.tls_ca, self.tls_ca_file)? {
+            options = options.tls_ca(pem);
         }
-        if let Some(pem) = self.tls_cert {
-            options = options.tls_cert(Pem::text(pem));
+        if let Some(pem) = pem("tls_cert", self.tls_cert, self.tls_cert_file)? {
+            options = options.tls_cert(pem);
         }
-        if let Some(pem) = self.tls_key {
-            options = options.tls_key(Pem::text(pem));
+        if let Some(pem) = pem("tls_key", self.tls_key, self.tls_key_file)? {
+            options = options.tls_key(pem);
         }
         if let Some(name) = self.tls_server_name {
             options = options.tls_server_name(name);
@@ -133,5 +167,6 @@ pub fn keep_options(options: LockOptions) -> Result<i64, CallFailed> {
         settings.lock.slots = options.slots.map(count);
         settings.lock.linger = options.linger.map(millis);
         settings.lock.confirm_release = Some(options.confirm_release);
+        settings.lock.outlast_outage = Some(options.outlast_outage);
     })?)
 }
