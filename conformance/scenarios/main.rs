@@ -11,9 +11,12 @@ mod bad_input;
 mod cast;
 mod connections;
 mod cost;
+mod credentials;
 mod embedded;
 mod exclusion;
 mod faults;
+mod fenced;
+mod following;
 mod foreign;
 mod leases;
 mod lingering;
@@ -22,6 +25,7 @@ mod loss;
 mod measured;
 mod networks;
 mod outages;
+mod passing;
 mod postgres;
 mod processes;
 mod recipes;
@@ -44,6 +48,9 @@ use fencelock_conformance::wine;
 /// The tolerance for something that should be immediate. It is generous, for machines that stall
 /// for a second. In every scenario, the wrong behaviour takes far longer.
 const SLACK: Duration = Duration::from_secs(4);
+
+/// A TTL so long that no lease expires during a scenario, in ms.
+const MINUTES: u64 = 300_000;
 
 /// Returns the time between two readings of the boot clock, which are in ns.
 fn elapsed_between(earlier: u64, later: u64) -> Duration {
@@ -71,6 +78,7 @@ fn main() -> ExitCode {
         sharing::ALL,
         lingering::ALL,
         listing::ALL,
+        fenced::ALL,
     ];
     let in_new_processes = [
         scopes::ALL,
@@ -89,6 +97,9 @@ fn main() -> ExitCode {
         postgres::ALL,
         servers::ALL,
         measured::ALL,
+        passing::ALL,
+        credentials::ALL,
+        following::ALL,
     ];
     let mut scenarios: Vec<_> =
         in_pooled_processes.concat().into_iter().map(Scenario::with_pooled_drivers).collect();

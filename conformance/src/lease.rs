@@ -81,7 +81,8 @@ impl Lease {
         }
     }
 
-    fn fields(&self) -> Fields {
+    /// Returns the fields that name this lease in a request.
+    pub fn fields(&self) -> Fields {
         Fields::default().with("lease", &self.id)
     }
 
@@ -162,6 +163,17 @@ impl Lease {
     /// Returns the error that the driver reported.
     pub fn release(&self) -> Result<(), DriverError> {
         self.start_release().outcome()
+    }
+
+    /// Detaches the lease for `keep` ms, and returns its text.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that the driver reported.
+    pub fn detach(&self, keep: u64) -> Result<String, DriverError> {
+        let response = self.driver.call("detach", &self.fields().with("keep", keep))?;
+        self.claim.end(response.number("at").unwrap_or_default());
+        Ok(response.get("text").unwrap_or_default().to_owned())
     }
 
     /// Drops the lease without an explicit release.

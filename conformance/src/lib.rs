@@ -17,6 +17,7 @@ mod coverage;
 pub mod driver;
 #[cfg(unix)]
 mod driver_pool;
+pub mod fenced_operations;
 #[cfg(unix)]
 pub mod history;
 #[cfg(unix)]

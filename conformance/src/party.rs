@@ -84,6 +84,14 @@ impl Party {
         }
     }
 
+    /// Begins to follow an election. Returns the fields that name the watch in `changed`.
+    pub fn watch(&self, election: &str) -> Fields {
+        let watch = Fields::default().with("watch", next_id());
+        let fields = watch.clone().with("client", &self.client).with("name", election);
+        self.driver.call_ok("watch", &fields);
+        watch
+    }
+
     /// Returns the driver's response to `inspect`.
     pub fn inspect(&self, lock: &str) -> Fields {
         let fields = Fields::default().with("client", &self.client).with("name", lock);
@@ -233,6 +241,20 @@ impl AcquireBuilder {
         let id = next_id();
         let fields = self.fields.with("tick", tick).with("lease", &id);
         OnceCall { request: self.party.driver.send("once", &fields), party: self.party, id }
+    }
+
+    /// Takes over the detached lease of this lock that has this text.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that the driver reported.
+    pub fn adopt(self, text: &str) -> Result<Lease, DriverError> {
+        self.with("text", text).send("adopt").outcome()
+    }
+
+    /// Starts a campaign in the election that has the lock's name.
+    pub fn campaign(self, outlasts_outage: bool) -> PendingAcquire {
+        self.with("outlast_outage", u8::from(outlasts_outage)).send("campaign")
     }
 
     /// Starts the acquire without waiting for its result.

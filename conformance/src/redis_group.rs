@@ -107,6 +107,11 @@ impl RedisGroup {
         }
     }
 
+    /// Returns the URL of the primary that currently owns a key.
+    pub fn url_of_owner(&self, key: &str) -> String {
+        self.owner(key).url()
+    }
+
     /// Sends a command to the key's primary, and retries until it succeeds.
     pub fn query<T: redis::FromRedisValue>(&self, key: &str, words: &[&str]) -> T {
         query_with_retry(words, || self.owner(key))

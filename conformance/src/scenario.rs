@@ -19,6 +19,8 @@ pub struct Scenario {
     pub(crate) uses_driver_pool: bool,
     /// Whether it also runs on [`Backend::Memory`].
     runs_in_memory: bool,
+    /// Whether the last release has what the scenario tests.
+    pub(crate) is_released: bool,
     pub(crate) body: fn(&Stage),
 }
 
@@ -34,6 +36,7 @@ impl Scenario {
             foreign: None,
             uses_driver_pool: false,
             runs_in_memory: false,
+            is_released: true,
             body,
         }
     }
@@ -85,6 +88,13 @@ impl Scenario {
     #[must_use]
     pub const fn also_in_memory(mut self) -> Self {
         self.runs_in_memory = true;
+        self
+    }
+
+    /// Keeps the last release out of the roles, for a feature that is newer.
+    #[must_use]
+    pub const fn unreleased(mut self) -> Self {
+        self.is_released = false;
         self
     }
 

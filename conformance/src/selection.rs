@@ -73,7 +73,7 @@ impl Selection {
         } else {
             self.single_cast(scenario, &serving, turn)
         };
-        if scenario.roles == 2 && self.has_last_release {
+        if scenario.roles == 2 && scenario.is_released && self.has_last_release {
             casts.push(vec![serving[0], &LAST_RELEASE]);
             casts.push(vec![&LAST_RELEASE, serving[0]]);
         }

@@ -215,6 +215,11 @@ impl Stage {
         self.cast[role].capabilities.contains(&what)
     }
 
+    /// Whether the client in a role can use files, as one in WebAssembly can't.
+    pub fn has_files(&self, role: usize) -> bool {
+        self.cast[role].supports(Backend::File)
+    }
+
     /// The name of a role's language.
     pub fn language(&self, role: usize) -> &'static str {
         self.cast[role].name
@@ -386,7 +391,9 @@ impl Stage {
     /// Describes a line of a driver's output that contains a password or an owner token.
     pub(crate) fn find_leaked_secret(&self) -> Option<String> {
         for driver in lock_mutex(&self.drivers).iter() {
-            let transcript = driver.transcript();
+            // The response to `detach` has a token, as the program must get the text.
+            let transcript =
+                driver.transcript().replace(&format!(" text={TOKEN_PREFIX}"), " text=");
             let lines = transcript
                 .lines()
                 // Also search the decoded line, as percent-encoding could hide a secret.

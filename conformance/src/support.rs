@@ -208,7 +208,47 @@ pub fn client_options(fields: &Fields) -> Result<fencelock::ClientOptions, Drive
     if let Some(time) = fields.millis("response_timeout").map_err(DriverError::usage)? {
         options = options.response_timeout(time);
     }
+    if let Some(path) = fields.get("credentials").map(str::to_owned) {
+        options = options.credentials(move || {
+            let text = std::fs::read_to_string(&path)?;
+            let mut lines = text.lines().map(str::to_owned);
+            let mut line = || lines.next().unwrap_or_default();
+            io::Result::Ok(fencelock::Credentials::new(line(), line()))
+        });
+    }
     Ok(options)
+}
+
+/// Builds an `Election` from a request's arguments, for both Rust APIs.
+#[macro_export]
+macro_rules! build_election {
+    ($client:expr, $args:expr, $fields:expr) => {
+        $client
+            .election($args.name.as_str())
+            .ttl($args.ttl.unwrap_or(fencelock::DEFAULT_TTL))
+            .label($args.label.unwrap_or_default())
+            .outlast_outage($fields.get("outlast_outage") == Some("1"))
+    };
+}
+
+/// Encodes the response to `changed`.
+pub fn leader_fields(leader: Option<fencelock::Holder>) -> Fields {
+    let fields = Fields::default().with("leads", u8::from(leader.is_some()));
+    match leader {
+        Some(leader) => fields.with("label", leader.label).with("fence", leader.fence.unwrap_or(0)),
+        None => fields,
+    }
+}
+
+/// Parses the arguments of `adopt`, which has the lock's name in its text.
+///
+/// # Errors
+///
+/// Returns `usage` if an argument is missing, and `invalid_argument` for a damaged text.
+pub fn adoption(fields: &Fields) -> Result<(AcquireArgs, &str), DriverError> {
+    let text = fields.text("text").map_err(DriverError::usage)?;
+    let name = fencelock::detached_name(text).map_err(|e| to_driver_error(&e))?;
+    Ok((AcquireArgs::read(&fields.clone().with("name", name))?, text))
 }
 
 /// Encodes a lease for the responses to `acquire`, `try` and `held`. Read `at` before `remaining`,

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fencelock::{Client, DEFAULT_TTL, Lease, Lock};
-use fencelock_conformance::build_lock;
+use fencelock::{Client, DEFAULT_TTL, LeaderWatch, Lease, Lock};
+use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
 use fencelock_conformance::support::{self, AcquireArgs, JobError, boot_nanos, to_driver_error};
+use fencelock_conformance::{build_election, build_lock};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::LocalSet;
 
@@ -19,6 +20,8 @@ use tokio::task::LocalSet;
 struct Driver {
     clients: RefCell<HashMap<String, Client>>,
     leases: RefCell<HashMap<String, Rc<Lease>>>,
+    watches: RefCell<HashMap<String, LeaderWatch>>,
+    files: Files,
     /// The cancel signal of each running request, by request id.
     cancelled: RefCell<HashMap<u64, Arc<Notify>>>,
     /// The running `once` jobs, by lease id. Sending `true` finishes a job, and `false` fails it.
@@ -107,6 +110,48 @@ impl Driver {
                 Ok(None) => Ok(Fields::default().with("busy", 1)),
                 Err(error) => Err(to_driver_error(&error)),
             },
+            "detach" => {
+                let (at, keep) = (boot_nanos(), fields.millis("keep").map_err(DriverError::usage)?);
+                let text =
+                    self.lease(fields)?.detach(keep).await.map_err(|e| to_driver_error(&e))?;
+                Ok(Fields::default().with("at", at).with("text", text))
+            }
+            "adopt" => {
+                let (args, text) = support::adoption(fields)?;
+                let lease = self.lock(&args)?.adopt(text).await.map_err(|e| to_driver_error(&e))?;
+                Ok(self.store_lease(required_text(fields, "lease")?, lease))
+            }
+            "campaign" => {
+                let args = AcquireArgs::read(fields)?;
+                let election = build_election!(self.client(&args.client)?, args, fields);
+                let lease = election.campaign().await.map_err(|e| to_driver_error(&e))?;
+                Ok(self.store_lease(required_text(fields, "lease")?, lease))
+            }
+            "watch" => {
+                let args = AcquireArgs::read(fields)?;
+                let watch = self.client(&args.client)?.election(args.name).watch();
+                self.watches.borrow_mut().insert(required_text(fields, "watch")?, watch);
+                ok
+            }
+            "changed" => {
+                let id = required_text(fields, "watch")?;
+                let watch = self.watches.borrow_mut().remove(&id);
+                let mut watch = watch.ok_or_else(|| DriverError::usage("no such watch"))?;
+                let leader = watch.changed().await.map_err(|e| to_driver_error(&e))?;
+                self.watches.borrow_mut().insert(id, watch);
+                Ok(support::leader_fields(leader))
+            }
+            op @ ("fenced" | "open_file" | "read_file" | "replace_file") => {
+                let lease = fields.get("lease").map(|_| self.lease(fields)).transpose()?;
+                if op == "fenced" {
+                    return fenced_operations::run(lease.as_deref().map(Lease::fenced), fields);
+                }
+                self.files.execute(
+                    op,
+                    fields,
+                    lease.map(|lease| move |path: &str| lease.fenced_file(path)),
+                )
+            }
             "together" => self.together(fields).await,
             "once" => self.once(fields).await,
             "finish" => {

@@ -7,17 +7,20 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 
 use fencelock::DEFAULT_TTL;
-use fencelock::blocking::{Client, Lease, Lock};
-use fencelock_conformance::build_lock;
+use fencelock::blocking::{Client, LeaderWatch, Lease, Lock};
+use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
 use fencelock_conformance::support::{
     self, AcquireArgs, CAN_FORK, JobError, boot_nanos, lock_mutex, to_driver_error,
 };
+use fencelock_conformance::{build_election, build_lock};
 
 #[derive(Default)]
 struct Driver {
     clients: Mutex<HashMap<String, Client>>,
     leases: Mutex<HashMap<String, Arc<Lease>>>,
+    watches: Mutex<HashMap<String, LeaderWatch>>,
+    files: Files,
     /// The cancel flag of each running request, by request id.
     cancelled: Mutex<HashMap<u64, Arc<AtomicBool>>>,
     /// The running `once` jobs, by lease id. Sending `true` finishes a job, and `false` fails it.
@@ -88,6 +91,47 @@ impl Driver {
                     Some(lease) => Ok(self.store_lease(required_text(fields, "lease")?, lease)),
                     None => Ok(Fields::default().with("busy", 1)),
                 }
+            }
+            "detach" => {
+                let (at, keep) = (boot_nanos(), fields.millis("keep").map_err(DriverError::usage)?);
+                let text = self.lease(fields)?.detach(keep).map_err(|e| to_driver_error(&e))?;
+                Ok(Fields::default().with("at", at).with("text", text))
+            }
+            "adopt" => {
+                let (args, text) = support::adoption(fields)?;
+                let lease = self.lock(&args)?.adopt(text).map_err(|e| to_driver_error(&e))?;
+                Ok(self.store_lease(required_text(fields, "lease")?, lease))
+            }
+            "campaign" => {
+                let args = AcquireArgs::read(fields)?;
+                let election = build_election!(self.client(&args.client)?, args, fields);
+                let lease = election.campaign().map_err(|e| to_driver_error(&e))?;
+                Ok(self.store_lease(required_text(fields, "lease")?, lease))
+            }
+            "watch" => {
+                let args = AcquireArgs::read(fields)?;
+                let watch = self.client(&args.client)?.election(args.name).watch();
+                lock_mutex(&self.watches).insert(required_text(fields, "watch")?, watch);
+                ok
+            }
+            "changed" => {
+                let id = required_text(fields, "watch")?;
+                let watch = lock_mutex(&self.watches).remove(&id);
+                let mut watch = watch.ok_or_else(|| DriverError::usage("no such watch"))?;
+                let leader = watch.changed().map_err(|e| to_driver_error(&e))?;
+                lock_mutex(&self.watches).insert(id, watch);
+                Ok(support::leader_fields(leader))
+            }
+            op @ ("fenced" | "open_file" | "read_file" | "replace_file") => {
+                let lease = fields.get("lease").map(|_| self.lease(fields)).transpose()?;
+                if op == "fenced" {
+                    return fenced_operations::run(lease.as_deref().map(Lease::fenced), fields);
+                }
+                self.files.execute(
+                    op,
+                    fields,
+                    lease.map(|lease| move |path: &str| lease.fenced_file(path)),
+                )
             }
             "together" => self.together(fields),
             "once" => self.once(fields),

@@ -420,6 +420,7 @@ impl Host {
 
     fn handle(&mut self, event: Event) {
         match event {
+            Event::CredentialsWanted { .. } => unreachable!("the client has no such function"),
             Event::Connect { connection, place: Address::Host(address), .. } => {
                 match TcpStream::connect(address) {
                     Ok(socket) => {

@@ -7,14 +7,18 @@ mod either;
 mod proxy;
 
 mod acl;
+mod adoption;
 mod ambiguous_input;
 mod blocking;
 mod bundles;
 mod cancel;
 mod cluster;
+mod credentials;
 mod drop_in;
 mod embedded;
 mod event_loop;
+mod fenced;
+mod fenced_file;
 mod fixed;
 mod floods;
 mod holders;

@@ -62,6 +62,7 @@
 //! |  | what they cost the server | `cost::*` |
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod adopt;
 mod bundles;
 mod cost;
 mod faults;

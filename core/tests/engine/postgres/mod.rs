@@ -1,6 +1,7 @@
 //! Behaviour specific to PostgreSQL, which the scenarios for all backends don't cover.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod adoption;
 mod check;
 mod cost;
 mod crashes;

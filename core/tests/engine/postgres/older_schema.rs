@@ -15,6 +15,7 @@ fn with_schema(version: u32) -> Stage {
     owner
         .run("CREATE ROLE app LOGIN; ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC");
     owner.run(&postgres_schema());
+    owner.run("DROP FUNCTION fencelock.adopt");
     if version == 1 {
         owner.run("DROP FUNCTION fencelock.waiters");
     }
@@ -129,6 +130,17 @@ fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() 
         await_rounds();
         is_over.store(true, SeqCst);
     });
-    assert_eq!(version(&stage), 4);
+    assert_eq!(version(&stage), 5);
     assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
+}
+
+#[test]
+fn a_lease_can_be_adopted_once_the_owner_has_migrated() {
+    let stage = with_schema(2);
+    let client = Client::connect(&stage.url_for("app")).unwrap();
+    let text = client.lock("a").acquire().unwrap().detach(Some(LIMIT * 10)).unwrap();
+    let error = client.adopt(&text).unwrap_err();
+    assert!(error.to_string().contains("fencelock postgres-schema"), "{error}");
+    stage.session().run(&postgres_schema());
+    client.adopt(&text).unwrap().release().unwrap();
 }

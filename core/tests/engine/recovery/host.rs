@@ -75,6 +75,7 @@ impl Host {
                 Event::Connect { connection, place, is_private } => {
                     self.connect(connection, place, is_private);
                 }
+                Event::CredentialsWanted { .. } => unreachable!("the client has no such function"),
                 Event::Close(connection) => {
                     drop(sockets.remove(&connection).map(|socket| socket.shutdown(Shutdown::Both)));
                 }

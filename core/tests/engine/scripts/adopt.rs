@@ -1,0 +1,40 @@
+//! The `adopt` script, which takes a detached lease over.
+
+use super::lua;
+use super::stage::{Stage, TTL, non_waiting, polling, request};
+
+/// Has `client` adopt the lease of `a` with this fence. Returns the new fence; `None` if refused.
+fn adopt(stage: &Stage, client: &str, fence: i64) -> Option<i64> {
+    let mut command = stage.command(lua::adopt(), 4);
+    command.arg(&request(client).token).arg(TTL).arg(&request("a").token).arg(fence).arg("");
+    let reply = stage.call(&command).unwrap();
+    if reply.as_sequence().is_some() { None } else { Some(redis::from_redis_value(reply).unwrap()) }
+}
+
+#[test]
+fn a_repeated_adoption_gets_the_same_grant_and_no_other_token_gets_one() {
+    let stage = Stage::new();
+    let old = stage.acquire(&non_waiting("a")).fence();
+    stage.acquire(&polling("waiter"));
+    assert_eq!(adopt(&stage, "b", old + 1), None);
+    let new = adopt(&stage, "b", old).unwrap();
+    assert!(new > old);
+    assert_eq!([adopt(&stage, "b", old), adopt(&stage, "c", old)], [Some(new), None]);
+    assert_eq!(stage.queue().len(), 1);
+}
+
+#[test]
+fn a_free_lock_is_not_adopted() {
+    let stage = Stage::new();
+    let old = stage.acquire(&non_waiting("a")).fence();
+    stage.release(&request("a"));
+    assert_eq!((adopt(&stage, "b", old), stage.holder()), (None, None));
+}
+
+#[test]
+fn without_memory_a_lease_is_adopted() {
+    let stage = Stage::new();
+    let old = stage.acquire(&non_waiting("a")).fence();
+    stage.out_of_memory();
+    assert!(adopt(&stage, "b", old).unwrap() > old);
+}
