@@ -1,5 +1,8 @@
 //! A thread or task of a user's program: it acquires a lock, holds it, and releases it.
 
+mod following;
+mod passing;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +10,14 @@ use std::time::Duration;
 use fencelock::portable::{Event, Lock};
 use fencelock::{Error, ErrorKind, Expiry, LossReason, TokenAction};
 
+use self::following::Watch;
+pub(crate) use self::passing::Detached;
+use self::passing::Passing;
 use crate::disturbance::Subject;
 use crate::history::{Access, CallerId, Holding, Waiting};
 use crate::host::Process;
 use crate::ms;
-use crate::plan::WORK_TIME;
+use crate::plan::{Feature, WORK_TIME};
 use crate::rng::Rng;
 use crate::violation::Rule;
 use crate::workload::{Role, SLOTS, Task, Wait};
@@ -34,6 +40,8 @@ pub(crate) struct Caller {
     pub(crate) next: Duration,
     pub(crate) call: Option<Call>,
     leases: Vec<Lease>,
+    passing: Passing,
+    watch: Watch,
 }
 
 /// What the caller does at its next moment, or when its call ends.
@@ -44,6 +52,7 @@ enum Step {
     Extend,
     MarkDone,
     Release,
+    Detach,
 }
 
 /// A call in progress.
@@ -75,7 +84,9 @@ enum Handle {
 impl Caller {
     pub(crate) fn new(id: CallerId, role: Role, mut rng: Rng, now: Duration) -> Self {
         let next = if role == Role::Probe { now } else { role.next_start(&mut rng, now) };
-        Self { id, role, rng, task: None, step: Step::Start, next, call: None, leases: Vec::new() }
+        let (step, leases, passing, watch) =
+            (Step::Start, Vec::new(), Passing::default(), Watch::default());
+        Self { id, role, rng, task: None, step, next, call: None, leases, passing, watch }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -84,6 +95,9 @@ impl Caller {
 
     /// Acts on the result of a call or on the time. Returns whether there was anything to do.
     pub(crate) fn run(&mut self, process: &mut Process, cx: &mut Context<'_>) -> bool {
+        if self.role == Role::Watcher {
+            return self.run_watcher(process, cx);
+        }
         if let Some(call) = self.call.take_if(|call| call.result.is_some()) {
             self.handle_result(call, process, cx);
         } else if self.next <= cx.io.now {
@@ -92,7 +106,7 @@ impl Caller {
                 Step::Start => self.start(process, cx),
                 Step::Acquire => self.cancel(process, cx),
                 Step::Extend => self.extend(process, cx),
-                Step::MarkDone | Step::Release => self.finish(process, cx),
+                Step::MarkDone | Step::Release | Step::Detach => self.finish(process, cx),
             }
         } else {
             return false;
@@ -113,7 +127,13 @@ impl Caller {
         if process.is_closing() || now >= WORK_TIME && self.role != Role::Probe {
             return;
         }
-        let task = Task::choose((self.role, self.id), (cx.plan, cx.profile), &mut self.rng, now);
+        let mut task =
+            Task::choose((self.role, self.id), (cx.plan, cx.profile), &mut self.rng, now);
+        if let Role::Campaigner { outlasts, .. } = self.role {
+            Self::plan_campaign(&mut task, outlasts, cx);
+        } else if self.role == Role::Adopter && !self.receive_text(&mut task, cx) {
+            return self.end_task(cx);
+        }
         let lock = match describe(&task, process) {
             Ok(lock) => lock,
             Err(error) => panic!("the workload has made an invalid lock: {error}"),
@@ -125,10 +145,12 @@ impl Caller {
         let limit = match task.wait {
             Wait::Try => RESPONSE_TIMEOUT * u32::try_from(task.names.len()).unwrap_or(1) + extra,
             Wait::For(time) => time + extra,
-            Wait::Forever => Duration::MAX,
+            Wait::Forever => self.wait_limit(cx),
         };
         let (call, moment) = (self.begin_call(process, now, limit), process.moment(now));
         match task.wait {
+            // An adoption is one attempt, whatever its timeout.
+            _ if task.settings.adopt.is_some() => process.client.acquire(call, &lock, None, moment),
             Wait::Try => process.client.try_acquire(call, &lock, None, moment),
             Wait::For(time) => process.client.acquire(call, &lock, Some(time), moment),
             Wait::Forever => process.client.acquire(call, &lock, None, moment),
@@ -181,11 +203,16 @@ impl Caller {
         let (id, step, lock) = (self.id, self.step, self.lock_name());
         if let Event::Failed { error, .. } = &result {
             cx.io.note(|| format!("{id}: {step:?} of {lock} failed: {error}"));
+            self.check_campaign(error, process, cx);
             self.check_error(error, process, cx);
         }
         match (step, result) {
             (Step::Acquire, Event::Acquired { lease, .. }) => self.accept(lease, process, cx),
-            (Step::Acquire, _) => self.end_task(cx),
+            (Step::Acquire, result) => {
+                self.check_failed_adoption(&result, cx);
+                self.end_task(cx);
+            }
+            (Step::Detach, result) => self.end_detach(&result, process, cx),
             (Step::Extend, result) => {
                 if let (
                     Event::Done { found, valid, .. },
@@ -231,6 +258,8 @@ impl Caller {
             }
             // `handle_loss` checks the causes of losses.
             ErrorKind::AcquireTimeout | ErrorKind::Lost | ErrorKind::NotHeld => true,
+            // An open transaction under the detached lease's fence keeps it from being adopted.
+            ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
             ErrorKind::Unavailable => is_disturbed || is_hasty,
             ErrorKind::Backend => is_disturbed,
             // The last error before a timeout may be an expired login. The client retries a release
@@ -238,7 +267,8 @@ impl Caller {
             ErrorKind::Denied => {
                 is_disturbed
                     && (error.is_retryable()
-                        || self.step == Step::Release && has_fault("expire-logins"))
+                        || matches!(self.step, Step::Release | Step::Detach)
+                            && (has_fault("expire-logins") || cx.plan.has(Feature::Credentials)))
             }
             // After a step back of the server's clock, a new expiry can be shorter than the old
             // one. Only Redis shortens a lease.
@@ -287,6 +317,7 @@ impl Caller {
                 cx.history.job_started(cx.io, &holding);
                 self.step = Step::MarkDone;
             }
+            self.check_grant(&holding, cx);
             cx.history.acquired(cx.io, holding);
             let handle = if task.settings.expiry.is_some() {
                 let token = process.client.owner_token(lease);
@@ -327,6 +358,7 @@ impl Caller {
             access,
             fence: process.client.fence(lease),
             lingers,
+            is_adopted: task.settings.adopt.is_some(),
             fences_on_joining: cx.profile.fences_on_joining,
             began,
             returned: cx.io.now,
@@ -363,6 +395,9 @@ impl Caller {
         {
             let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
             return process.client.mark_done(lease, call, moment);
+        }
+        if self.detach(process, cx) {
+            return;
         }
         while let Some(Lease { lock, handle, .. }) = self.leases.pop() {
             cx.io.note(|| format!("{} releases {lock}", self.id));
@@ -432,6 +467,8 @@ impl Caller {
     /// process must have handled its timers.
     pub(crate) fn check(&mut self, process: &Process, cx: &mut Context<'_>) {
         let now = cx.io.now;
+        self.check_failed_detaches(process, cx);
+        self.check_closed_watch(process, cx);
         // During a fault, a job is marked as done with retries for as long as its lease lasts.
         if let (Step::MarkDone, Some(call), [Lease { lock, is_lost: false, .. }]) =
             (self.step, &mut self.call, &self.leases[..])
@@ -484,6 +521,8 @@ fn summary(task: &Task) -> String {
     let settings = &task.settings;
     let options = [
         (settings.shared, "shared"),
+        (settings.adopt.is_some(), "adoption"),
+        (settings.outlast_outage == Some(true), "outlast_outage"),
         (settings.expiry.is_some(), "fixed expiry"),
         (settings.token.is_some(), "chosen token"),
         (settings.linger.is_some(), "linger"),

@@ -28,6 +28,28 @@ pub trait Deployment {
         None
     }
 
+    /// The [further features](crate::extras) that runs may use. They need the next four methods.
+    fn extras(&self) -> &'static [Feature] {
+        &[]
+    }
+
+    /// Whether a lease can be detached and adopted. Otherwise the client must refuse both.
+    fn can_pass(&self) -> bool {
+        false
+    }
+
+    /// The exclusive holder of a lock, by the servers that are in charge.
+    fn holder(&self, _lock: &str, _now: Duration) -> Option<Holder> {
+        None
+    }
+
+    /// Makes the servers require the rotating password.
+    fn require_login(&mut self) {}
+
+    /// Ends all logins after the password has changed. Servers that could also refuse the next
+    /// request close the connections only if `disconnects`.
+    fn end_logins(&mut self, _io: &mut Io, _disconnects: bool) {}
+
     /// Handles a new connection, and returns whether the node accepts it.
     fn accept(&mut self, io: &mut Io, node: NodeId, socket: SocketId) -> bool;
 
@@ -49,6 +71,15 @@ pub trait Deployment {
 
     /// Describes the locks, waiters and other data that should be gone when no client is at work.
     fn leftovers(&mut self, io: &mut Io) -> Vec<String>;
+}
+
+/// The holder of a lock, as a server has it.
+#[derive(Clone, Debug)]
+pub struct Holder {
+    /// The owner token, or the name of its node.
+    pub token: String,
+    /// The id by which an inspection shows the holder.
+    pub id: String,
 }
 
 /// What a [`Deployment`] supports and promises.

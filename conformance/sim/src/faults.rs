@@ -34,6 +34,9 @@ const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
 
 impl World<'_> {
     pub(crate) fn inject(&mut self, fault: &Fault) {
+        if self.inject_extra(fault) {
+            return;
+        }
         if !NAMES.contains(&fault.name) {
             self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
             return self.deployment.inject(&mut self.io, fault);

@@ -5,6 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::caller::Detached;
 use crate::disturbance::{Disturbance, Subject};
 use crate::io::Io;
 use crate::ms;
@@ -58,6 +59,8 @@ pub(crate) struct Holding {
     pub(crate) access: Access,
     pub(crate) fence: u64,
     pub(crate) lingers: bool,
+    /// Whether the lease was adopted, which passes over all waiters.
+    pub(crate) is_adopted: bool,
     /// Whether the fencing token dates from when the caller joined the queue.
     pub(crate) fences_on_joining: bool,
     /// When the acquire was called, and when it returned.
@@ -80,7 +83,7 @@ impl Holding {
     }
 
     /// Whether a documented way to two holders has happened since either lease was requested.
-    fn may_overlap(&self, other: &Self, io: &Io) -> bool {
+    pub(crate) fn may_overlap(&self, other: &Self, io: &Io) -> bool {
         let from = self.earliest_grant().min(other.earliest_grant());
         io.disturbances.affecting(self.subject(), from, io.now).any(|one| one.breaks_exclusion)
     }
@@ -109,6 +112,8 @@ pub(crate) struct History {
     /// For each finished job, by the name of its lock: when it was requested, and from when on an
     /// acquire must find it finished.
     finished_jobs: BTreeMap<Rc<str>, (Duration, Duration)>,
+    /// The leases whose detach has succeeded.
+    pub(crate) detached: Vec<Detached>,
     /// The number of leases that acquires have returned.
     pub(crate) leases: u64,
 }
@@ -119,7 +124,9 @@ impl History {
         self.waiters.remove(&holding.caller);
         self.check_exclusion(io, &holding);
         self.check_fence(io, &holding);
-        self.check_order(io, &holding);
+        if !holding.is_adopted {
+            self.check_order(io, &holding);
+        }
         self.holdings.push(holding);
     }
 

@@ -15,6 +15,7 @@ use crate::history::CallerId;
 use crate::io::START;
 use crate::ms;
 use crate::network::{Direction, Payload, SocketId, client_address};
+use crate::passwords::Answer;
 use crate::plan::{Feature, WORK_TIME};
 use crate::rng::Rng;
 use crate::violation::Rule;
@@ -90,6 +91,8 @@ pub(crate) struct Process {
     releases: BTreeMap<u32, u32>,
     /// The index of each forced release among the disturbances, by call.
     forced: BTreeMap<u32, usize>,
+    /// The results of the credentials function that the client has yet to get.
+    answers: Vec<Answer>,
 }
 
 /// What a client's clock shows at the start of a run.
@@ -171,8 +174,11 @@ impl Host {
         let rate = self.rng.pick(&[1_000_000, 1_000_000, 991_000, 1_020_000]);
         cx.io.note(|| format!("client {number} starts; its clock takes {rate} ns for a ms"));
         let start = Moment::from_nanos(0);
-        let client = match Client::new(&cx.deployment.url(), ClientOptions::new(), FUNCTIONS, start)
-        {
+        let mut options = ClientOptions::new();
+        if plan.has(Feature::Credentials) {
+            options = options.credentials_from_host();
+        }
+        let client = match Client::new(&cx.deployment.url(), options, FUNCTIONS, start) {
             Ok(client) => client,
             Err(error) => panic!("the deployment's URL is invalid: {error}"),
         };
@@ -188,6 +194,7 @@ impl Host {
             closing: None,
             releases: BTreeMap::new(),
             forced: BTreeMap::new(),
+            answers: Vec::new(),
         };
         if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
             process.client.enable_lanes(self.rng.pick(&[1, 2, 4]), !self.rng.one_in(4));
@@ -202,6 +209,7 @@ impl Host {
         if plan.has(Feature::Bursts) && number == 0 {
             roles.extend([Role::Burst; BURST_SIZE]);
         }
+        roles.extend(plan.extra_roles(number));
         self.process = Some(process);
         for role in roles {
             self.add_caller(role, now);
@@ -299,6 +307,9 @@ impl Host {
         }
         let Some(mut process) = self.process.take() else { return };
         let moment = process.moment(now);
+        for Answer { call, result, .. } in process.answers.extract_if(.., |it| it.at <= now) {
+            process.client.credentials(call, result, moment);
+        }
         if process.client.wake_at() <= moment {
             process.client.wake(moment);
         }
@@ -310,6 +321,7 @@ impl Host {
         if process.client.wake_at() > moment {
             self.callers.iter_mut().for_each(|caller| caller.check(&process, cx));
         }
+        cx.io.check_log();
         let close_deadline = process.closing.map_or(Duration::MAX, |(_, deadline)| deadline);
         if is_closed && !process.sockets.is_empty() || !is_closed && close_deadline <= now {
             let message = format!("client {} has not closed its connections in time", self.number);
@@ -331,7 +343,12 @@ impl Host {
         });
         let probe = if self.has_probed { Duration::MAX } else { WORK_TIME };
         let timer = process.true_time(process.client.wake_at());
-        callers.chain([probe, timer, process.close_at]).min().unwrap_or(Duration::MAX)
+        let answers = process.answers.iter().map(|answer| answer.at);
+        callers
+            .chain(answers)
+            .chain([probe, timer, process.close_at])
+            .min()
+            .unwrap_or(Duration::MAX)
     }
 
     /// Makes the calls that belong to no caller: forced releases, and the close.
@@ -377,6 +394,12 @@ impl Host {
                     process.connect(self.number, connection, &place, cx);
                 }
                 Event::StartTls { .. } => panic!("the simulated servers have no TLS"),
+                Event::CredentialsWanted { call } => {
+                    let (number, now) = (self.number, cx.io.now);
+                    let answer = cx.io.passwords.as_mut().and_then(|it| it.call(call, now));
+                    cx.io.note(|| format!("client {number} asks for credentials: {answer:?}"));
+                    process.answers.extend(answer);
+                }
                 Event::Close(connection) => {
                     if let Some(socket) = process.sockets.remove(&connection) {
                         cx.io.note_on(socket, || "the client closes the connection".to_owned());
@@ -403,6 +426,9 @@ impl Host {
     fn end_call(&mut self, id: u32, result: Event, process: &mut Process, cx: &mut Context<'_>) {
         let (has_failed, moment) =
             (matches!(result, Event::Failed { .. }), process.moment(cx.io.now));
+        if let Event::Failed { error, .. } = &result {
+            cx.io.check_error_text(error);
+        }
         if let Some(lease) = process.releases.remove(&id).filter(|_| has_failed) {
             process.client.discard(lease, moment);
         }
@@ -419,6 +445,9 @@ impl Host {
             let call = process.next_call();
             process.discard_after(call, lease);
             process.client.release(lease, call, None, moment);
+        } else if let Event::Told { .. } = result {
+            let message = format!("a cancelled watch of client {} has reported", self.number);
+            cx.io.fail(Rule::Watch, None, message);
         }
     }
 }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use crate::deployment::Deployment;
+use crate::defect::Defect;
+use crate::deployment::{Deployment, Holder};
 use crate::disturbance::{Disturbance, Disturbances};
 use crate::network::{Direction, Hold, HoldKind, Network, NodeId, Packet, Payload, SocketId};
+use crate::passwords::{self, Passwords};
+use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
 use crate::timeline::Timeline;
 use crate::violation::{Rule, Violation};
@@ -24,6 +27,14 @@ pub struct Io {
     pub(crate) disturbances: Disturbances,
     /// The first broken rule, which ends the run.
     pub(crate) violation: Option<Violation>,
+    /// Set if the password rotates.
+    pub(crate) passwords: Option<Passwords>,
+    /// The texts that no error and no log line may have.
+    pub(crate) secrets: Vec<String>,
+    /// The id of the election's leader at each moment at which a server read that lock, or an empty
+    /// text. `None` in a run without watches.
+    pub(crate) leaders: Option<Vec<(Duration, String)>>,
+    pub(crate) defect: Option<Defect>,
 }
 
 impl Io {
@@ -36,6 +47,30 @@ impl Io {
             timeline: Timeline::new(has_timeline),
             disturbances: Disturbances::default(),
             violation: None,
+            passwords: None,
+            secrets: Vec::new(),
+            leaders: None,
+            defect: None,
+        }
+    }
+
+    /// Creates the surroundings for a plan's features.
+    pub(crate) fn for_plan(plan: &Plan, has_timeline: bool) -> Self {
+        let has_passwords = plan.has(Feature::Credentials);
+        crate::secrets::record_log(has_passwords || plan.has(Feature::Passing));
+        Self {
+            passwords: has_passwords.then(|| Passwords::new(plan)),
+            secrets: has_passwords.then(|| passwords::PREFIX.to_owned()).into_iter().collect(),
+            leaders: plan.has(Feature::Watch).then(Vec::new),
+            defect: plan.defect,
+            ..Self::new(plan.seed, has_timeline)
+        }
+    }
+
+    /// Records whom a server has as the election's leader, as it serves a request for that lock.
+    pub fn observe_leader(&mut self, leader: impl FnOnce() -> Option<Holder>) {
+        if let Some(leaders) = &mut self.leaders {
+            leaders.push((self.now, leader().map(|leader| leader.id).unwrap_or_default()));
         }
     }
 

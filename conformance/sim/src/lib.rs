@@ -6,25 +6,30 @@
 #![expect(clippy::panic, reason = "a fake server stops at a request that it doesn't implement")]
 
 mod caller;
+mod defect;
 pub mod deployment;
 mod direct;
 pub mod disturbance;
+pub mod extras;
 mod faults;
 mod history;
 mod host;
 pub mod io;
 pub mod network;
+pub mod passwords;
 mod plan;
 pub mod postgres;
 pub mod redis;
 pub mod rng;
 mod search;
+mod secrets;
 mod timeline;
 mod violation;
 mod workload;
 mod world;
 pub mod zookeeper;
 
+pub use defect::Defect;
 pub use direct::Direct;
 pub use host::FUNCTIONS;
 pub use plan::{BACKENDS, Backend, Fault, Feature, Plan};

@@ -16,6 +16,7 @@ const USAGE: &str = "\
 sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on all cores
 sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
 --keep-going  does not shrink a failure, and continues the search
+--extras      runs only the seeds with adoptions, credentials, watches or a long outage
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
@@ -39,6 +40,7 @@ struct Options {
     timeline: bool,
     /// Whether to list failing seeds without shrinking them, until the time is over.
     keep_going: bool,
+    needs_extras: bool,
 }
 
 fn parse() -> Result<Options, String> {
@@ -54,6 +56,7 @@ fn parse() -> Result<Options, String> {
             "--bug" => options.bug = Some(value(&word, words.next(), bug)?),
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
+            "--extras" => options.needs_extras = true,
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),
         }
@@ -136,6 +139,7 @@ fn search(options: &Options) -> bool {
     println!("seeds from {from}, on {threads} threads, for {limit:?}");
     let work = |offset| {
         let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };
+        search.needs_extras = options.needs_extras;
         let mut failures = 0_u64;
         while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
             failures += 1;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::defect::Defect;
 use crate::deployment::Deployment;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
@@ -81,6 +82,14 @@ pub enum Feature {
     Lazy,
     /// Uncontended leases that are renewed for most of the run.
     LongHolds,
+    /// Leases that are detached, and adopted by any client.
+    Passing,
+    /// Passwords that rotate, and come from a function.
+    Credentials,
+    /// Callers that watch the election's leader.
+    Watch,
+    /// Campaigns with and without `outlast_outage`, in an outage of more than 30 s.
+    OutlastOutage,
 }
 
 const FEATURES: [Feature; 17] = {
@@ -144,6 +153,8 @@ pub struct Plan {
     pub features: Vec<Feature>,
     /// The faults, in the order of their start.
     pub faults: Vec<Fault>,
+    /// A bug that a test has planted outside the client.
+    pub defect: Option<Defect>,
 }
 
 impl Plan {
@@ -152,7 +163,8 @@ impl Plan {
         let mut rng = Rng::new(seed, 0);
         let chosen = rng.pick(BACKENDS);
         let backend = backend.unwrap_or(chosen);
-        let profile = backend.deploy(seed).profile();
+        let deployment = backend.deploy(seed);
+        let profile = deployment.profile();
         let features = FEATURES.into_iter().filter(|_| rng.one_in(2));
         let features = features.filter(|feature| !profile.unsupported.contains(feature)).collect();
         // A few kinds of faults in each run reach deeper states than a little of everything.
@@ -178,7 +190,9 @@ impl Plan {
             is_crowded: rng.one_in(4),
             features,
             faults,
+            defect: None,
         }
+        .with_extras(deployment.extras())
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {

@@ -19,6 +19,8 @@ pub struct Search {
     pub step: u64,
     /// The backend of all runs; with `None`, each seed chooses one.
     pub backend: Option<Backend>,
+    /// Whether to skip the seeds without [extras](crate::extras).
+    pub needs_extras: bool,
     /// The number of runs so far.
     pub runs: u64,
     /// The number of leases in those runs.
@@ -28,15 +30,18 @@ pub struct Search {
 impl Search {
     /// Starts a search with consecutive seeds.
     pub fn new(seed: u64, backend: Option<Backend>) -> Self {
-        Self { seed, step: 1, backend, runs: 0, leases: 0 }
+        Self { seed, step: 1, backend, needs_extras: false, runs: 0, leases: 0 }
     }
 
     /// Runs seeds until one breaks a rule, for as long as `continues` returns true.
     pub fn next_failure(&mut self, continues: impl Fn(&Self) -> bool) -> Option<(Plan, Violation)> {
         while continues(self) {
             let plan = Plan::new(self.seed, self.backend);
-            let outcome = run(&plan);
             self.seed = self.seed.wrapping_add(self.step);
+            if self.needs_extras && !plan.has_extras() {
+                continue;
+            }
+            let outcome = run(&plan);
             self.runs += 1;
             self.leases += outcome.leases;
             if let Some(violation) = outcome.violation {

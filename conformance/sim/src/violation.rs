@@ -28,6 +28,12 @@ pub enum Rule {
     Recovery,
     /// Nothing is left on a server or in a client.
     NothingLeft,
+    /// A detached lease keeps its lock, and is adopted once at most.
+    Passing,
+    /// A watch reports true changes of the leader, and in time.
+    Watch,
+    /// No error and no log line shows a password, or the token of a detached lease.
+    Secrecy,
     /// The client neither panics nor spins.
     NoCrash,
 }

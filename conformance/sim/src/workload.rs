@@ -13,12 +13,16 @@ use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
 
 pub(crate) const EXCLUSIVE_LOCKS: [&str; 3] = ["alpha", "beta", "gamma"];
+pub(crate) const ELECTION: &str = "leader";
 /// How the names of all locks begin.
 pub(crate) const LOCK_NAMES: [&str; 10] =
     ["alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-", "shard-"];
 pub(crate) const SLOTS: u16 = 2;
 /// The callers of a burst start at the same multiple of this time.
 const BURST_PERIOD: Duration = ms(7_000);
+
+/// All adopters look for texts at the multiples of this time, so that they race.
+const ADOPTION_PERIOD: Duration = ms(250);
 
 /// What kind of work a caller does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +37,14 @@ pub(crate) enum Role {
     Candidate,
     /// Takes a lock of its own after the last fault.
     Probe,
+    /// Contends for the exclusive locks, and detaches its leases.
+    Passer,
+    /// Adopts the leases whose text it receives.
+    Adopter,
+    /// Watches the election's leader.
+    Watcher,
+    /// Campaigns once, from a moment in the long outage on.
+    Campaigner { at: Duration, outlasts: bool },
 }
 
 /// How long an acquire waits.
@@ -63,10 +75,13 @@ impl Role {
     /// When a caller that is idle from `now` on starts its next task.
     pub(crate) fn next_start(self, rng: &mut Rng, now: Duration) -> Duration {
         match self {
-            Self::Burst => {
-                let periods = now.as_nanos() / BURST_PERIOD.as_nanos() + 1;
-                BURST_PERIOD * u32::try_from(periods).unwrap_or(u32::MAX)
+            Self::Burst | Self::Adopter => {
+                let period = if self == Self::Burst { BURST_PERIOD } else { ADOPTION_PERIOD };
+                let periods = now.as_nanos() / period.as_nanos() + 1;
+                period * u32::try_from(periods).unwrap_or(u32::MAX)
             }
+            Self::Campaigner { at, .. } if now < at => at,
+            Self::Campaigner { .. } => Duration::MAX,
             _ if rng.one_in(4) => now,
             _ => now + rng.millis(0..2_500),
         }
@@ -88,7 +103,14 @@ impl Task {
             Role::LongHolder => {
                 Self::plain(&own("shard-"), ttl, Wait::Forever, rng.millis(10_000..30_000))
             }
-            Role::Candidate => Self::plain("leader", ttl, Wait::Forever, rng.millis(2_000..20_000)),
+            Role::Candidate => Self::plain(ELECTION, ttl, Wait::Forever, rng.millis(2_000..20_000)),
+            Role::Passer => {
+                Self::plain(rng.pick(&EXCLUSIVE_LOCKS), ttl, Wait::Forever, rng.millis(0..700))
+            }
+            // The text names the lock.
+            Role::Adopter => Self::plain("", ttl, Wait::Try, rng.millis(0..1_000)),
+            Role::Watcher => unreachable!("a watcher acquires nothing"),
+            Role::Campaigner { .. } => Self::plain(ELECTION, ttl, Wait::Forever, ms(500)),
             Role::Probe => {
                 Self::plain(&own("probe-"), ms(10_000), Wait::For(profile.recovery), ms(0))
             }

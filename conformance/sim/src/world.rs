@@ -9,7 +9,7 @@ use crate::host::{self, Host};
 use crate::io::Io;
 use crate::ms;
 use crate::network::{Direction, SocketId};
-use crate::plan::{Plan, WORK_TIME};
+use crate::plan::{Feature, Plan, WORK_TIME};
 use crate::violation::{Rule, Violation};
 
 /// How long after the work everything must be over: waits behind dead holders have ended, and the
@@ -79,13 +79,16 @@ enum Source {
 impl<'a> World<'a> {
     fn new(plan: &'a Plan, has_timeline: bool) -> Self {
         host::seed_clients(plan.seed);
-        let deployment = plan.backend.deploy(plan.seed);
+        let mut deployment = plan.backend.deploy(plan.seed);
+        if plan.has(Feature::Credentials) {
+            deployment.require_login();
+        }
         Self {
             plan,
             profile: deployment.profile(),
             deployment,
             hosts: (0..plan.clients).map(|number| Host::new(number, plan.seed)).collect(),
-            io: Io::new(plan.seed, has_timeline),
+            io: Io::for_plan(plan, has_timeline),
             history: History::default(),
             dead_connections: Vec::new(),
             next_fault: 0,
@@ -129,6 +132,10 @@ impl<'a> World<'a> {
                 lock.as_deref(),
                 format!("client {number} still has {what}"),
             );
+        }
+        let last_look = self.io.leaders.iter().flatten().next_back().map(|(at, _)| *at);
+        if last_look.is_some_and(|at| self.io.now < at + ms(5_000)) {
+            self.io.fail(Rule::NothingLeft, None, "a client still watches the leader".to_owned());
         }
         let leftovers = self.deployment.leftovers(&mut self.io);
         if !leftovers.is_empty() {

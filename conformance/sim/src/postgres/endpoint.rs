@@ -8,6 +8,7 @@ use super::pool::Pool;
 use super::server::{self, Call, Server, State};
 use super::wire::{Error, Output, Request, take_request};
 use crate::network::{NodeId, SocketId};
+use crate::passwords;
 use crate::rng::Rng;
 
 /// The process id that the pooler reports at each login. No session has it.
@@ -22,6 +23,8 @@ pub struct Endpoint {
     pub(super) connections: BTreeMap<SocketId, Connection>,
     /// The connection that each session serves, or has served until its client left.
     pub(super) links: BTreeMap<Pid, SocketId>,
+    /// The number of the oldest valid password; `None` if logins need none.
+    pub(super) oldest_password: Option<usize>,
     events: VecDeque<(SocketId, Event)>,
 }
 
@@ -53,6 +56,7 @@ impl Endpoint {
             pool: has_pooler.then(|| Pool::new(rng.one_in(2))),
             connections: BTreeMap::new(),
             links: BTreeMap::new(),
+            oldest_password: None,
             events: VecDeque::new(),
         }
     }
@@ -95,7 +99,18 @@ impl Endpoint {
         let Some(connection) = self.connections.get_mut(&socket) else { return };
         match (request, connection.session, &mut self.pool) {
             (Request::Tls, ..) => self.events.push_back((socket, Event::Sent(b"N".to_vec()))),
-            (Request::Startup, ..) => self.log_in(socket, now),
+            (Request::Startup, ..) if self.oldest_password.is_some() => {
+                let mut output = Output::default();
+                output.request_password();
+                self.events.push_back((socket, Event::Sent(output.0)));
+            }
+            (Request::Password(password), ..)
+                if !passwords::is_valid(password.as_bytes(), self.oldest_password.unwrap_or(0)) =>
+            {
+                let refusal = Error("28P01", "password authentication failed for user \"app\"");
+                self.close(socket, Some(refusal));
+            }
+            (Request::Startup | Request::Password(_), ..) => self.log_in(socket, now),
             (request, Some(pid), _) => self.server.send(pid, request),
             (Request::Terminate, None, _) if connection.waiting.is_empty() => {
                 self.close(socket, None);

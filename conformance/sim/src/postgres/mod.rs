@@ -22,14 +22,15 @@ pub use self::database::{Abort, Commit, Database, Pid};
 pub use self::endpoint::{Endpoint, Event};
 use self::faults::Timer;
 pub use self::server::Call;
-use self::server::micros;
+use self::server::{TERMINATED, micros};
 pub use self::tables::Tables;
-use crate::deployment::{Deployment, Profile};
+use crate::deployment::{Deployment, Holder, Profile};
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::{NodeId, SocketId};
 use crate::plan::{Fault, Feature};
 use crate::rng::Rng;
+use crate::workload::ELECTION;
 
 const HOST: &str = "postgres.test";
 /// The port of node 0, or of the pooler. Node 1 has the next one.
@@ -86,6 +87,9 @@ impl Postgres {
                 }
                 Event::Called(call) => {
                     io.note_on(socket, || call.to_string());
+                    if *call.function == *"inspect" && call.values[0].as_deref() == Some(ELECTION) {
+                        io.observe_leader(|| call.inspected_holder());
+                    }
                     if *call.function == *"use" {
                         self.report_pause(io);
                     }
@@ -134,11 +138,36 @@ impl Deployment for Postgres {
         (host == HOST && node < 2).then_some(if has_moving_address { self.primary } else { node })
     }
 
+    fn extras(&self) -> &'static [Feature] {
+        &[Feature::Passing, Feature::Credentials, Feature::Watch, Feature::OutlastOutage]
+    }
+
+    fn can_pass(&self) -> bool {
+        true
+    }
+
+    fn holder(&self, lock: &str, now: Duration) -> Option<Holder> {
+        let server = &self.endpoint.server;
+        let lock = server.database.tables.locks.get(lock)?;
+        let token = lock.token.as_deref().filter(|_| lock.is_held(server.clock(now)))?;
+        Some(Holder { token: token.to_owned(), id: functions::holder_id(token) })
+    }
+
+    fn end_logins(&mut self, io: &mut Io, _: bool) {
+        let server = &mut self.endpoint.server;
+        (0..2).for_each(|node| server.end_sessions_of(node, Some(TERMINATED)));
+        if self.has_pooler() {
+            self.endpoint.restart_pooler(io.now);
+        }
+        self.run(io);
+    }
+
     fn accept(&mut self, io: &mut Io, node: NodeId, socket: SocketId) -> bool {
         self.endpoint.accept(node, socket, io.now)
     }
 
     fn receive(&mut self, io: &mut Io, socket: SocketId, bytes: &[u8]) {
+        self.endpoint.oldest_password = io.passwords.as_ref().map(|it| it.oldest_valid(io.now));
         self.endpoint.receive(socket, bytes, io.now);
         self.run(io);
     }

@@ -11,6 +11,7 @@ use super::database::{Database, Pid};
 use super::session::Session;
 use super::wal::Wal;
 use super::wire::{Error, Request};
+use crate::deployment::Holder;
 use crate::io::START;
 use crate::network::NodeId;
 use crate::rng::Rng;
@@ -165,6 +166,14 @@ impl Server {
                 Err(error) => self.close(session, error),
             }
         }
+    }
+}
+
+impl Call {
+    /// The first holder in the result of `inspect`, which shows no token.
+    pub(super) fn inspected_holder(&self) -> Option<Holder> {
+        let id = self.rows.as_ref()?.first()?.get(1)?.clone()?;
+        Some(Holder { token: String::new(), id })
     }
 }
 

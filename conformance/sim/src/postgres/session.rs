@@ -128,7 +128,9 @@ impl Session {
                     Some((statement, values)) => self.execute(server, &statement, &values, now),
                     None => panic!("no statement is bound"),
                 },
-                Request::Tls | Request::Startup => panic!("{request:?} comes after the login"),
+                Request::Tls | Request::Startup | Request::Password(_) => {
+                    panic!("{request:?} comes after the login")
+                }
             }
         }
         Ok(())
@@ -174,7 +176,7 @@ impl Session {
                     &age,
                 ])]
             }
-            Statement::SchemaVersion => vec![[row(&["4", "1"]), vec![None]].concat()],
+            Statement::SchemaVersion => vec![[row(&["5", "1"]), vec![None]].concat()],
             Statement::NameSession => vec![row(&["fencelock"])],
             Statement::SetChannel => {
                 self.channel = value;

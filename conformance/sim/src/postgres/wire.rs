@@ -12,6 +12,7 @@ const VERSION_3: u32 = 3 << 16;
 pub(super) enum Request {
     Tls,
     Startup,
+    Password(String),
     Query(String),
     Parse { name: String, sql: String },
     Bind { statement: String, values: Row },
@@ -38,6 +39,7 @@ pub(super) fn take_request(input: &mut Vec<u8>) -> Option<Request> {
             VERSION_3 => Request::Startup,
             code => panic!("the fake PostgreSQL lacks the start-up code {code}"),
         },
+        b'p' => Request::Password(body.string()),
         b'Q' => Request::Query(body.string()),
         b'P' => Request::Parse { name: body.string(), sql: body.string() },
         b'B' => {
@@ -87,7 +89,12 @@ impl Reader<'_> {
 pub(super) struct Output(pub(super) Vec<u8>);
 
 impl Output {
-    /// Accepts a login without a password.
+    /// Requests the password in plain text.
+    pub(super) fn request_password(&mut self) {
+        self.message(b'R', &[&3_u32.to_be_bytes()]);
+    }
+
+    /// Accepts a login.
     pub(super) fn welcome(&mut self, pid: Pid) {
         self.message(b'R', &[&[0; 4]]);
         self.message(b'K', &[&pid.to_be_bytes(), &[0; 4]]);

@@ -3,7 +3,7 @@
 use fencelock_reference::Published;
 
 use super::resp::{Reply, number};
-use super::{PASSWORD, Redis, State, Topology};
+use super::{Redis, State, Topology};
 use crate::io::Io;
 use crate::network::{NodeId, SocketId, client_address};
 
@@ -26,9 +26,7 @@ impl Redis {
             return Some(self.execute_on_sentinel(id, node - self.servers.len(), &words));
         }
         if let [b"AUTH", password] = words[..] {
-            assert_eq!(password, PASSWORD.as_bytes());
-            self.session(id).is_logged_in = true;
-            return Some(Reply::ok());
+            return Some(self.log_in(io, id, password));
         }
         if let Some(proxy) = self.proxy {
             return self.execute_on_proxy(io, id, proxy, &words);

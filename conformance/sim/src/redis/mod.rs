@@ -4,6 +4,8 @@
 mod cluster;
 mod commands;
 mod faults;
+mod holders;
+mod logins;
 mod proxy;
 mod replication;
 mod resp;
@@ -20,7 +22,7 @@ pub use self::proxy::Proxy;
 use self::replication::Shard;
 use self::resp::Reply;
 use self::sentinel::{SENTINELS, View};
-use crate::deployment::{Deployment, Profile};
+use crate::deployment::{Deployment, Holder, Profile};
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -301,6 +303,26 @@ impl Deployment for Redis {
 
     fn shard_of_lock(&self, lock: &str) -> Option<usize> {
         self.slots.fixed_shard_of(lock).filter(|_| self.topology == Topology::Cluster)
+    }
+
+    fn extras(&self) -> &'static [Feature] {
+        &[Feature::Passing, Feature::Credentials, Feature::Watch, Feature::OutlastOutage]
+    }
+
+    fn can_pass(&self) -> bool {
+        true
+    }
+
+    fn holder(&self, lock: &str, now: Duration) -> Option<Holder> {
+        self.shards.iter().find_map(|shard| self.holder_on(shard.primary, lock, now))
+    }
+
+    fn require_login(&mut self) {
+        self.settings.has_password = true;
+    }
+
+    fn end_logins(&mut self, io: &mut Io, disconnects: bool) {
+        self.log_out(io, disconnects);
     }
 
     fn accept(&mut self, _: &mut Io, node: NodeId, socket: SocketId) -> bool {

@@ -7,8 +7,10 @@ use fencelock_reference::Scripts;
 
 use super::Redis;
 use super::resp::{Reply, abbreviate, number};
+use crate::defect::Defect;
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
+use crate::workload::ELECTION;
 
 thread_local! {
     /// The compiled scripts, which all runs of a thread share. They keep no state.
@@ -28,6 +30,16 @@ fn load(source: &[u8]) -> String {
         hashes.insert(source.to_vec(), hash.clone());
         hash
     })
+}
+
+/// Returns the hash of the script that runs in place of this one, which differs if it has a defect.
+fn with_defect(hash: String, defect: Option<Defect>) -> String {
+    let Some(Defect::Script { name, from, to }) = defect else { return hash };
+    let changed = HASHES.with_borrow(|hashes| {
+        let (source, _) = hashes.iter().find(|(_, known)| **known == hash)?;
+        (name_in(source) == name).then(|| String::from_utf8_lossy(source).replace(from, to))
+    });
+    changed.map_or(hash, |source| load(source.as_bytes()))
 }
 
 impl Redis {
@@ -51,6 +63,10 @@ impl Redis {
             return Reply::error("NOSCRIPT No matching script. Please use EVAL.");
         }
         let (keys, arguments) = words[3..].split_at(number(words[2]));
+        let (hash, now) = (with_defect(hash, io.defect), io.now);
+        if keys.contains(&ELECTION.as_bytes()) {
+            io.observe_leader(|| self.holder_on(node, ELECTION, now));
+        }
         let is_primary = self.servers[node].is_primary;
         let keyspace = self.keyspace(node, io.now);
         keyspace.set_read_only(!is_primary);

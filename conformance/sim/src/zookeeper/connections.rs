@@ -8,6 +8,7 @@ use super::wire::{self, Handshake, Read, Request, Response, SessionId, Write};
 use super::{Ensemble, Role};
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
+use crate::workload::ELECTION;
 
 /// A server's state of one client's connection.
 #[derive(Debug, Default)]
@@ -95,6 +96,9 @@ impl Ensemble {
         let tree = &self.servers[connection.node].tree;
         while let Some((_, Request::Read(read))) = connection.requests.front() {
             let response = tree.read(read);
+            if matches!(read, Read::Children(path) if path.ends_with(ELECTION)) {
+                io.observe_leader(|| tree.holder(ELECTION));
+            }
             if let (Read::Data { path, watch: true }, Response::Data(..)) = (read, &response) {
                 connection.watches.insert(path.clone());
             }

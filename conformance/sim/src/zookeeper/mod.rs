@@ -21,7 +21,7 @@ use self::follower::Follower;
 use self::leader::Leader;
 use self::links::Links;
 use self::tree::{Transaction, Tree};
-use crate::deployment::{Deployment, Profile};
+use crate::deployment::{Deployment, Holder, Profile};
 use crate::io::Io;
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -189,6 +189,14 @@ impl Deployment for Ensemble {
 
     fn resolve(&self, host: &str, port: u16) -> Option<NodeId> {
         HOSTS.iter().position(|known| *known == host && port == PORT)
+    }
+
+    fn extras(&self) -> &'static [Feature] {
+        &[Feature::Passing, Feature::Watch, Feature::OutlastOutage]
+    }
+
+    fn holder(&self, lock: &str, now: Duration) -> Option<Holder> {
+        self.servers[self.working_leader(now)?].tree.holder(lock)
     }
 
     fn accept(&mut self, _: &mut Io, node: NodeId, socket: SocketId) -> bool {

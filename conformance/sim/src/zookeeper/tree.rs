@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::wire::{self, Code, Kind, Read, Response, SessionId, Write};
+use crate::deployment::Holder;
 use crate::network::SocketId;
 
 /// A write request on its way to the leader.
@@ -83,6 +84,15 @@ impl Tree {
     pub(super) fn ephemerals(&self) -> impl Iterator<Item = (&String, SessionId)> {
         let owners = self.nodes.iter().map(|(path, node)| (path, node.stat.owner));
         owners.filter(|(_, owner)| *owner != 0)
+    }
+
+    /// The first node in the queue of an exclusive lock.
+    pub(super) fn holder(&self, lock: &str) -> Option<Holder> {
+        let queue = self.nodes.iter().filter(|(path, _)| split(split(path).0).1 == lock);
+        let (path, _) = queue.min_by_key(|(_, node)| node.stat.created)?;
+        let name = split(path).1;
+        let id = name.trim_start_matches("_c_").chars().take(8).collect();
+        Some(Holder { token: name.to_owned(), id })
     }
 
     /// The containers that had children, and have none left.

@@ -55,6 +55,8 @@ struct Pair {
     application: Session,
     now: i64,
     rng: Rng,
+    /// Decides on adoptions, beside the other steps.
+    adoptions: Rng,
     /// The suffixes of the tokens that the current seed uses.
     modes: &'static [&'static str],
     claims: Vec<Claim>,
@@ -116,6 +118,7 @@ impl Pair {
             application: server.session("postgres"),
             now: START,
             rng: Rng::new(0, 0),
+            adoptions: Rng::new(0, 1),
             modes: &[],
             claims: Vec::new(),
             log: Vec::new(),
@@ -125,7 +128,7 @@ impl Pair {
 
     fn run_seed(&mut self, seed: u64) {
         const MODES: [&[&str]; 4] = [&[""], &["", ":r", ":r"], &[":2", ":3"], &["", ":r", ":2"]];
-        self.rng = Rng::new(seed, 0);
+        (self.rng, self.adoptions) = (Rng::new(seed, 0), Rng::new(seed, 1));
         self.modes = MODES[usize::try_from(seed % 4).expect("the number is small")];
         (self.claims, self.log) = (Vec::new(), vec![format!("seed {seed}")]);
         self.end_transactions();
@@ -178,6 +181,9 @@ impl Pair {
             }
             _ => self.call_for_claims(session),
         }
+        if self.adoptions.one_in(10) {
+            self.adopt(session);
+        }
         self.note_grants();
     }
 
@@ -225,6 +231,26 @@ impl Pair {
         let (client, push) = (CLIENTS[session].to_owned(), (session < 2).to_string());
         let (client, push) = if self.rng.one_in(4) { ("null", "null") } else { (&*client, &*push) };
         self.call(session, "acquire", &[name, token, ttl, &"label", ticket, &client, &push]);
+    }
+
+    /// Adopts the last exclusive lease, at times with a wrong fence, under an open transaction, or
+    /// twice.
+    fn adopt(&mut self, session: usize) {
+        let is_exclusive = |claim: &&Claim| claim.fence > 0 && !claim.token.contains(':');
+        let Some(old) = self.claims.iter().rfind(is_exclusive).cloned() else { return };
+        let token = format!("fl1-{:022}", self.adoptions.bits());
+        let ttl = self.adoptions.pick(&[600, 2_000, 10_000]);
+        let (name, fence) = (old.name, old.fence - i64::from(self.adoptions.one_in(6)));
+        if self.adoptions.one_in(4) {
+            let has_passed = self.begin(&format!("SELECT fencelock.check('{name}', {fence})"));
+            assert_eq!(self.fake.check(name, fence, self.now), has_passed);
+        }
+        for _ in 0..self.adoptions.number(1..3) {
+            self.call(session, "adopt", &[&name, &token, &ttl, &"adopted", &old.token, &fence]);
+        }
+        if self.fake.dump().iter().any(|line| line.contains(&token)) {
+            self.claims.push(Claim { token, ttl, fence: 0, ticket: 0, ..old });
+        }
     }
 
     /// Lets each claim learn its fence, its slot and its ticket.
@@ -401,7 +427,7 @@ fn the_restated_functions_match_the_sql() {
         poll gone, release 0, release 1, release 2, extend 0, extend 1, extend 2, extend 3, \
         extend 55P03, \
         reclaim 0, reclaim 1, force_release t, use t, check true, check false, notify G, notify L, \
-        notify E";
+        notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable";
     let missing: Vec<_> = expected.split(", ").filter(|kind| !pair.seen.contains(*kind)).collect();
     assert!(missing.is_empty(), "no call had these results: {missing:?}");
 }

@@ -103,6 +103,34 @@ impl Transaction<'_> {
         (lock.waiting, lock.last) = (lock.waiting + 1, lock.last.max(ticket));
     }
 
+    pub(super) fn adopt(
+        &mut self,
+        name: &str,
+        claim: &Claim,
+        detached: &str,
+        fence: i64,
+    ) -> Result<String> {
+        let found = self.find_row(name)?;
+        let Some(opens) = self.opens(claim.ttl, 20_000) else { return Ok("unready".to_owned()) };
+        if opens > 0 {
+            return Ok(format!("paused {}", (opens - self.now) / 1_000));
+        }
+        let Some(mut lock) = found else { return Ok("busy".to_owned()) };
+        if self.confirm(&mut lock, &claim.token, claim.ttl).is_none() {
+            if !lock.has_token(detached) || lock.fence != fence || lock.until <= self.now {
+                return Ok("busy".to_owned());
+            }
+            if !self.may_mint(name) {
+                return Ok("open".to_owned());
+            }
+            self.give(&mut lock, claim, 0)?;
+        }
+        self.is_durable = true;
+        let answer = format!("{} 0", lock.fence);
+        self.save(lock);
+        Ok(answer)
+    }
+
     pub(super) fn poll(
         &mut self,
         name: &str,

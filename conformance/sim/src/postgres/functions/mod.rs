@@ -10,6 +10,7 @@ mod upkeep;
 
 use fencelock::model::postgres::Row;
 
+pub(super) use self::upkeep::holder_id;
 use super::database::{Abort, Database, Pid};
 use super::tables::{Boot, Tables, Text};
 
@@ -71,6 +72,7 @@ impl<'a> Transaction<'a> {
                 rows[0].push(is_due);
                 return Ok(rows);
             }
+            "adopt" => self.adopt(text(0), &claim(2, 3), text(4), integer(5))?,
             "poll" => {
                 self.poll(text(0), &parse_array(text(1)), &integers(2), (text(3), truth(4)))?
             }

@@ -6,6 +6,12 @@ use sha2::{Digest, Sha256};
 use super::{HOUR, Result, Transaction};
 use crate::postgres::tables::Tidying;
 
+/// The id by which `inspect` shows a holder.
+pub(crate) fn holder_id(token: &str) -> String {
+    let hash = Sha256::digest(token);
+    format!("{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
+}
+
 impl Transaction<'_> {
     /// The rows of `inspect()`, each followed by the clock.
     pub(super) fn inspect(&self, name: &str) -> Vec<Row> {
@@ -14,8 +20,7 @@ impl Transaction<'_> {
             [&[Some(lock.waiting.to_string())], &holder[..], &[Some(self.now.to_string())]].concat()
         };
         let holder = |token: &str, [fence, ttl, until, slot]: [i64; 4], label: &str| {
-            let hash = Sha256::digest(token);
-            let id = format!("{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
+            let id = holder_id(token);
             let [fence, ttl, remaining, slot] =
                 [fence, ttl, (until - self.now) / 1_000, slot].map(|number| number.to_string());
             row([id, fence, ttl, remaining, slot, label.to_owned()].map(Some))
