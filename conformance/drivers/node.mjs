@@ -1,10 +1,12 @@
 // Drives fencelock's Node API: an async call for each request. See ../README.md.
 
 import { read, readFileSync, writeSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { PassThrough } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
-import { connect, FencelockError, measurements, setLog } from "../../node/dist/index.mjs";
+import { connect, FencedFile, FencelockError, fenced, measurements, setLog } from "../../node/dist/index.mjs";
 
 const CAN = "block,cancel,discard,exact_cancel,release_twice";
 const CANCELLED = Symbol("cancelled");
@@ -12,6 +14,12 @@ const CANCELLED = Symbol("cancelled");
 const clients = new Map();
 const leases = new Map();
 const waits = new Map();
+const watches = new Map();
+const files = new Map();
+// The Redis clients of `fenced`, by URL.
+const redisClients = new Map();
+// How many requests `changed` are waiting.
+let pendingChanges = 0;
 // A callback for each running job. Calling it with true fails the job, and with false finishes it.
 const jobs = new Map();
 // The series since the last `measurements`.
@@ -70,6 +78,7 @@ const buildLock = ({ client, name, ttl, renew, max_hold: maxHold, label, min_rep
         slots: kind.slots === undefined ? undefined : Number(kind.slots),
         linger: ms(kind.linger),
         confirmRelease: kind.confirm_release !== "0",
+        outlastOutage: kind.outlast_outage === "1",
     });
 
 function leaseFields(lease) {
@@ -117,11 +126,28 @@ async function discard(number) {
     await pause(1);
 }
 
+async function readCredentials(path) {
+    const [username, password = ""] = (await readFile(path, "utf8")).split(/\r?\n/);
+    return { username, password };
+}
+
+/** Returns an ioredis client. The library is loaded on demand, as that would slow down the start of every driver. */
+function redisFor(url) {
+    if (!redisClients.has(url)) {
+        const { Redis } = createRequire(new URL("../../node/package.json", import.meta.url))("ioredis");
+        // A failed command reports the connection's error.
+        const redis = new Redis(url).on("error", () => undefined);
+        redisClients.set(url, redis);
+    }
+    return redisClients.get(url);
+}
+
 const OPERATIONS = {
     hello: async () => ok({ name: process.argv[2] ?? "node", can: CAN }),
-    async connect({ client, url, prefix, response_timeout: responseTimeout, lazy }) {
+    async connect({ client, url, prefix, response_timeout: responseTimeout, lazy, credentials: path }) {
         const options = { prefix, responseTimeout: ms(responseTimeout), lazy: lazy !== undefined };
-        clients.set(client, await connect(url, options));
+        const credentials = path === undefined ? undefined : () => readCredentials(path);
+        clients.set(client, await connect(url, { ...options, credentials }));
         return ok();
     },
     async close({ client }) {
@@ -192,6 +218,54 @@ const OPERATIONS = {
         const at = now();
         await discard(lease);
         return ok({ at });
+    },
+    async detach({ lease, keep }) {
+        const at = now();
+        return ok({ at, text: await leases.get(lease).detach({ keep: ms(keep) }) });
+    },
+    async adopt({ client, lease, text, ttl, label }) {
+        return storeLease(lease, await clients.get(client).adopt(text, { ttl: ms(ttl), label }));
+    },
+    async campaign({ client, lease, name, ttl, label, outlast_outage: outlast }, number) {
+        const election = clients.get(client).election(name, { ttl: ms(ttl), label, outlastOutage: outlast === "1" });
+        return storeLease(lease, await withAbortSignal(number, (signal) => election.campaign({ signal })));
+    },
+    async watch({ client, name, watch }) {
+        watches.set(watch, clients.get(client).election(name).watch());
+        return ok();
+    },
+    async changed({ watch }) {
+        pendingChanges += 1;
+        try {
+            const { value: leader } = await watches.get(watch).next();
+            return ok(leader === null ? { leads: 0 } : { leads: 1, label: leader.label, fence: leader.fence });
+        } finally {
+            pendingChanges -= 1;
+        }
+    },
+    async fenced({ url, commands, lease, name, fence, mark }) {
+        const redis = redisFor(url);
+        const data =
+            lease === undefined
+                ? fenced(redis, { name, fence: Number(fence), mark })
+                : fenced(redis, leases.get(lease), { mark });
+        const replies = await data.run(...commands.split(";").map((command) => command.split(",")));
+        return ok({ replies: replies.map((reply) => reply ?? "nil").join(",") });
+    },
+    async open_file({ file, path, lease, fence }) {
+        files.set(
+            file,
+            await FencedFile.open(path, lease === undefined ? { fence: Number(fence) } : leases.get(lease)),
+        );
+        return ok();
+    },
+    async read_file({ file }) {
+        const content = await files.get(file).read();
+        return ok(content === null ? { missing: 1 } : { content });
+    },
+    async replace_file({ file, content }) {
+        await files.get(file).replace(content);
+        return ok();
     },
     async inspect({ client, name }) {
         const { holders, waiters } = await clients.get(client).inspect(name);
@@ -284,10 +358,11 @@ lines.on("line", (line) => {
     const pairs = words.map((word) => word.split("=", 2).map(decodeURIComponent));
     if (name === "exit") {
         writeLine(`${number} ok`);
-        // Held leases must not keep the process alive. Pending acquires do, so those need an explicit exit.
+        // Held leases must not keep the process alive. Pending acquires and watches do, so those need an explicit exit.
         lines.close();
         process.stdin.destroy();
-        if (waits.size > 0) {
+        redisClients.forEach((redis) => void redis.disconnect());
+        if (waits.size + pendingChanges > 0) {
             process.exit();
         }
         return;

@@ -3,7 +3,9 @@
 import { module, native } from "#binary";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "./binary.js";
+import type { CredentialsFunction } from "./credentials.js";
 import { InvalidArgumentError, unwrap } from "./error.js";
+import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import { LockHandles } from "./lock-handles.js";
 import type { HolderParts, InspectionParts, LockParts, Client as Native } from "./native.js";
@@ -20,7 +22,7 @@ import {
     lockParts,
     type OnceOptions,
 } from "./options.js";
-import { outcome, port } from "./port.js";
+import { abortableOutcome, outcome, port } from "./port.js";
 import { Election, Locks, runOnce } from "./recipes.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "./redis-clients.js";
 import { toTarget } from "./redis-target.js";
@@ -80,8 +82,8 @@ export interface Inspection {
  * @param url A URL such as `redis://user:password@host:6379/0`, `rediss://…` for TLS, `redis+unix:///path?db=0`,
  *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable
  *   `FENCELOCK_URL`. A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
- *   settings, database and key prefix are read once; its connections are not used.
- * @param options The key prefix, timeouts (ms) and TLS settings. They override those of a Redis client.
+ *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over; its connections are not used.
+ * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used.
  * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted.
@@ -113,6 +115,9 @@ export function resolveUrl(url: string | undefined): string {
     checkText(chosen, "the URL");
     return chosen;
 }
+
+/** Keeps each client's credentials function alive for as long as the client. */
+const credentialsOfClients = new WeakMap<Client, CredentialsFunction>();
 
 function toHolder({ id, foreign, fence, ttl, remaining, slot, label }: HolderParts): Holder {
     const known = { fence: fence ?? null, ttl: ttl ?? null, remaining: remaining ?? null };
@@ -162,7 +167,11 @@ export class Client implements AsyncDisposable {
 
     /** Creates a client that connects on first use. @internal */
     static lazy(url: string, options: ConnectOptions): Client {
-        return new Client(unwrap(native.Client.describe(port, url, connectParts(options))));
+        const client = new Client(unwrap(native.Client.describe(port, url, connectParts(options))));
+        if (options.credentials !== undefined) {
+            credentialsOfClients.set(client, options.credentials);
+        }
+        return client;
     }
 
     /** How the backend stores an exclusive lock with a fixed expiry. @internal */
@@ -200,6 +209,36 @@ export class Client implements AsyncDisposable {
 
     #createLock(name: string, parts: LockParts, options: LockOptions): Lock {
         return Lock.of(this.#handles.get(name, parts), name, this, options);
+    }
+
+    /**
+     * Takes over a lease that {@link Lease.detach} has turned into a text, usually in another process. The new lease has a greater
+     * fencing token, so a text works only once. No waiter gets the lock in between. The call makes one attempt.
+     *
+     * @example
+     * ```ts
+     * import { connect } from "fencelock";
+     *
+     * await using client = await connect();
+     * const lease = await client.lock("export-7").acquire();
+     * const text = await lease.detach({ keep: 60_000 }); // send it with the job
+     *
+     * await using adopted = await client.adopt(text); // in the worker
+     * console.log(adopted.name, adopted.fence > lease.fence); // prints: export-7 true
+     * ```
+     *
+     * @param options The options of the new lease, as for {@link lock}.
+     * @throws {LockLostError} The lease has ended, or was adopted before. The reason is `refused`.
+     * @throws {InvalidArgumentError} The text is damaged or from a client with another prefix, or an option can't be used.
+     * @throws {UnsupportedError} The backend is ZooKeeper, or the options have `shared`, `slots` or `linger`.
+     * @throws {UnavailableError} The server can't be reached. Call again with the same text.
+     */
+    async adopt(text: string, options: LockOptions = {}): Promise<Lease> {
+        checkText(text, "the text of the lease");
+        const parts = lockParts(options, "adopt()");
+        const name = unwrap(native.detachedName(text));
+        const adopting = this.#handles.get(name, { ...parts, adopt: text });
+        return await this.#createLock(name, parts, options).adopt(adopting);
     }
 
     /**
@@ -281,6 +320,20 @@ export class Client implements AsyncDisposable {
         const { holders: parts, waiters } = await outcome<InspectionParts>(this.#native.beginInspect(name));
         const holders = parts.map(toHolder);
         return { name, holders, holder: holders[0] ?? null, waiters };
+    }
+
+    /**
+     * Waits until a lock has another first holder, and returns it; `null` if the lock has become free.
+     *
+     * @param known The ID of the last holder, or empty for a free lock. Without it, the call returns the present state.
+     * @internal
+     */
+    async awaitChange(name: string, known?: string, signal?: AbortSignal): Promise<Holder | null> {
+        const number = this.#native.beginAwaitChange(name, known);
+        const { holders } = await (signal
+            ? abortableOutcome<InspectionParts>(number, signal)
+            : outcome<InspectionParts>(number));
+        return holders[0] === undefined ? null : toHolder(holders[0]);
     }
 
     /**

@@ -178,6 +178,8 @@ export class BackendError extends FencelockError {
     readonly code = "ERR_FENCELOCK_BACKEND";
     readonly kind = "backend";
     readonly number = 11;
+    /** After a failed command of `Fenced.run`: the replies of all commands, where a failure is its text. */
+    declare readonly replies?: unknown[] | undefined;
 }
 
 /** A bug in fencelock. */
@@ -244,9 +246,9 @@ export function toError(failure: Failure): FencelockError {
 }
 
 /** Returns the engine's result, or throws its error. @internal */
-export function unwrap<T extends object>(outcome: T | Failure): T {
-    if ("retryable" in outcome) {
-        throw toError(outcome);
+export function unwrap<T>(outcome: T | Failure): T {
+    if (typeof outcome === "object" && outcome !== null && "retryable" in outcome) {
+        throw toError(outcome as Failure);
     }
-    return outcome;
+    return outcome as T;
 }

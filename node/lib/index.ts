@@ -17,6 +17,7 @@
  */
 
 export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./client.js";
+export type { Credentials, CredentialsFunction } from "./credentials.js";
 export type { AcquireMessage, LossMessage } from "./diagnostics.js";
 export { DistributedLock, type DistributedLockOptions } from "./distributed.js";
 export {
@@ -37,6 +38,8 @@ export {
     UnsupportedError,
     WouldDeadlockError,
 } from "./error.js";
+export { Fenced, type FencedCommand, fenced } from "./fenced.js";
+export { FencedFile } from "./fenced-file.js";
 export { Lease } from "./lease.js";
 export { Lock } from "./lock.js";
 export { type LogLevel, type LogRecord, setLog } from "./log.js";
@@ -45,11 +48,15 @@ export type {
     AcquireOptions,
     CloseOptions,
     ConnectOptions,
+    DetachOptions,
     ElectionOptions,
+    FencedOptions,
+    FencedTarget,
     LockOptions,
     OnceOptions,
     Pem,
     TryAcquireOptions,
+    WatchOptions,
 } from "./options.js";
 export { Election, Locks } from "./recipes.js";
 export type { RedisClient } from "./redis-clients.js";

@@ -2,9 +2,10 @@
 
 import { native } from "#binary";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
-import { FencelockError, LockLostError, type LossReason, NotHeldError, toError } from "./error.js";
+import { FencelockError, LockLostError, type LossReason, NotHeldError, toError, unwrap } from "./error.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
+import { checkDetach, type DetachOptions } from "./options.js";
 import { outcome, port, unwatch, watch } from "./port.js";
 import { quoted } from "./text.js";
 
@@ -153,6 +154,23 @@ export class Lease implements AsyncDisposable {
         await outcome(port.beginMarkDone(this.#number));
     }
 
+    /** Checks the lease for a fenced call, and returns the lock's name with the client's prefix. @internal */
+    fencedName(hasMark: boolean): string {
+        const name = this.#isReleased ? native.Port.released(this.name) : port.fencedName(this.#number, hasMark);
+        if (typeof name !== "string") {
+            // A loss is thrown by `check`, so that the end of the scope does not throw it again.
+            this.check();
+        }
+        return unwrap(name);
+    }
+
+    /** Has the server confirm the lease soon, because Redis has refused its fencing token. @internal */
+    confirm(): void {
+        if (!this.#isReleased) {
+            port.confirm(this.#number);
+        }
+    }
+
     /** Returns the reason of the loss; `null` if the lease is not lost. */
     lostReason(): LossReason | null {
         if (this.#isGivenUp) {
@@ -252,6 +270,27 @@ export class Lease implements AsyncDisposable {
     async renew(): Promise<void> {
         this.check();
         await outcome(port.beginRenew(this.#number));
+    }
+
+    /**
+     * Ends the lease in this process, and returns a text by which another one takes it over: `client.adopt(text)`. The lock stays
+     * taken in between. From the call on, the lease counts as released: the end of its scope does nothing, and its signal never aborts.
+     *
+     * @param options How long the lock stays taken without an adopter (ms; default the TTL).
+     * @returns A text of letters, digits and `-_.`. It is a secret, like a password for this one lease.
+     * @throws {LockLostError} The lease was lost.
+     * @throws {NotHeldError} The lease was released or detached.
+     * @throws {InvalidArgumentError} An option can't be used. The lease is still held.
+     * @throws {UnsupportedError} The lock is on ZooKeeper, has `shared`, `slots` or `linger`, or is that of a `once`. The lease is still
+     *   held.
+     * @throws {UnavailableError} The server can't be reached. The lock is released in the background.
+     */
+    async detach(options: DetachOptions = {}): Promise<string> {
+        checkDetach(options);
+        this.check();
+        const number = unwrap(port.beginDetach(this.#number, options.keep));
+        this.#markReleased();
+        return await outcome<string>(number);
     }
 
     /**

@@ -14,7 +14,7 @@ const MAX_HANDLES = 16;
 /** Lists the values of all options. The type makes the compiler report a missing one. */
 function valuesOf(parts: LockParts): unknown[] {
     const { ttl, renew, maxHold, label, group, minReplicas, shared, slots, linger, confirmRelease } = parts;
-    const { expiry, token, outage, replaces } = parts;
+    const { expiry, token, outage, replaces, outlastOutage } = parts;
     return Object.values({
         ttl,
         expiry,
@@ -30,7 +30,8 @@ function valuesOf(parts: LockParts): unknown[] {
         token,
         outage,
         replaces,
-    } satisfies Record<keyof LockParts, unknown>);
+        outlastOutage,
+    } satisfies Record<Exclude<keyof LockParts, "adopt">, unknown>);
 }
 
 /** The engine's lock objects of one client. @internal */
@@ -49,8 +50,8 @@ export class LockHandles {
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
     get(name: string, parts: LockParts): NativeLock {
-        // A lingering lock is taken so quickly that passing its name would matter. A chosen token is for one lock.
-        if (module !== "native" || parts.linger !== undefined || parts.token !== undefined) {
+        // A lingering lock is taken so quickly that passing its name would matter. A token or a text to adopt is a secret of one lock.
+        if (module !== "native" || (parts.linger ?? parts.token ?? parts.adopt) !== undefined) {
             return this.#create(name, parts);
         }
         const values = valuesOf(parts);

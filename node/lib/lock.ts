@@ -142,6 +142,7 @@ export class Lock {
      * @throws {AcquireTimeoutError} The timeout passed while another client held the lock.
      * @throws {WouldDeadlockError} The body of a {@link using} that holds the lock awaits this call, which would wait for itself.
      * @throws {UnavailableError} The server was unreachable or could not serve requests until the timeout, or for 30 s without one.
+     *   With `outlastOutage`, only a timeout ends the wait.
      * @throws {DeniedError} The server refused the password or a command.
      * @throws {ClosedError} The client was closed.
      * @throws {InvalidArgumentError} An option can't be used.
@@ -269,6 +270,16 @@ export class Lock {
 
     #attemptOnce(within?: number): Promise<Lease | null> {
         return this.#awaitGrant(this.#native.beginTryAcquire(within, this.#nameForHandle));
+    }
+
+    /**
+     * Takes over a detached lease by a handle that has its text. The lease belongs to this lock, which can be acquired as usual.
+     *
+     * @internal
+     */
+    adopt(handle: Native): Promise<Lease> {
+        const acquire = () => this.#awaitGrant(handle.beginAcquire()) as Promise<Lease>;
+        return isObserved() ? this.#observe({}, acquire) : acquire();
     }
 
     /**

@@ -15,6 +15,11 @@ export declare class Client {
   beginConnect(): number
   /** Inspects a lock. */
   beginInspect(name: string): number
+  /**
+   * Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
+   * lock. Without `known`, any state counts. The outcome is an inspection.
+   */
+  beginAwaitChange(name: string, known?: string | undefined | null): number
   /** Releases a lock by force. The outcome says whether it was held. */
   beginForceRelease(name: string): number
   /**
@@ -27,6 +32,28 @@ export declare class Client {
    * release their leases first.
    */
   beginClose(grace: number): number
+}
+
+/** A request to call a credentials function. Dropping it reports a failure. */
+export declare class CredentialsRequest {
+  /** The number of the function, from the client's options. */
+  get source(): number
+  /** Reports the function's result. An empty user stands for the URL's. */
+  resolve(user: string, password: string): void
+  /** Reports why the function has failed. */
+  reject(reason: string): void
+}
+
+/** A file that only the newest holder of a lock can replace. */
+export declare class FencedFile {
+  /** Opens the file under this fencing token. `lock` is the lock's name, for errors. */
+  static open(path: string, fence: number, lock?: string | undefined | null): Promise<FencedFile | Failure>
+  /** The file's absolute path. */
+  get path(): string
+  /** Reads the file; null if it does not exist. */
+  read(): Promise<Buffer | null | Failure>
+  /** Replaces the file with a copy of this content. */
+  replace(content: string | Uint8Array): Promise<undefined | Failure>
 }
 
 /** A lock's name and options. */
@@ -81,6 +108,10 @@ export declare class Port {
   static errorKinds(): Array<[number, string]>
   /** Returns every reason of a loss. For tests. */
   static lossReasons(): Array<string>
+  /** Checks the lease for a fenced call, and returns the name for `fencedCall`. */
+  fencedName(lease: number, hasMark: boolean): string | Failure
+  /** Has the server confirm the lease soon, because the script has refused its fencing token. */
+  confirm(lease: number): void
   /**
    * Whether an acquire may return this lease. Call it when the acquire's caller runs again. If it
    * is false, the lease is only an offer or has ended: call `beginResume`.
@@ -134,6 +165,11 @@ export declare class Port {
    */
   beginRelease(lease: number, limit?: number | undefined | null): number
   /**
+   * Ends the lease, frees its number, and leaves the lock taken for `keep` ms. The outcome is the
+   * text that adopts the lease. If the call returns a failure, the lease is unchanged.
+   */
+  beginDetach(lease: number, keep?: number | undefined | null): number | Failure
+  /**
    * Sends the reason of a loss under the lease's own number, and nothing after a release. The
    * watch does not keep the loop alive.
    */
@@ -175,7 +211,12 @@ export interface ConnectParts {
   tlsMinVersion?: string
   /** Whether to accept any certificate. */
   dangerAcceptInvalidCerts?: boolean
+  /** The number of the credentials function, which each `CredentialsRequest` has as its source. */
+  credentials?: number
 }
+
+/** Returns the name of the lock whose lease was detached as this text. */
+export declare function detachedName(text: string): string | Failure
 
 /** An error of the core. */
 export interface Failure {
@@ -194,6 +235,18 @@ export interface Failure {
   /** What sets the error apart from others of its kind. */
   detail?: string
 }
+
+/** Builds the call that runs `commands` only under this fencing token. `name` includes the prefix. */
+export declare function fencedCall(name: string, fence: number, mark: string | Uint8Array | undefined | null, commands: Array<Array<string | Uint8Array>>): ScriptCallParts | Failure
+
+/** Returns the hash and the source of the fenced script. */
+export declare function fencedScript(): [string, string]
+
+/**
+ * Returns the error for the first element of the script's reply. `failure` is the element at the
+ * index `-status`.
+ */
+export declare function fencedStatus(name: string, status: number, failure: string): Failure | null
 
 /** A client that holds a lock. */
 export interface HolderParts {
@@ -251,6 +304,10 @@ export interface LockParts {
   outage?: number
   /** The ID of a holder whose lease the acquire ends. */
   replaces?: string
+  /** Whether an acquire without a timeout keeps waiting through an outage of any length. */
+  outlastOutage?: boolean
+  /** The text of a detached lease that an acquire takes over. It is a secret. */
+  adopt?: string
 }
 
 /** A line of the log. */
@@ -261,4 +318,12 @@ export interface RecordParts {
   message: string
   /** Details of the text, such as `["lock", "a"]`. */
   fields: Array<Array<string>>
+}
+
+/** The keys and the arguments of one call of the script. */
+export interface ScriptCallParts {
+  /** The script's `KEYS`; at least one. */
+  keys: Array<string | Buffer>
+  /** The script's `ARGV`. */
+  args: Array<string | Buffer>
 }

@@ -1,5 +1,6 @@
 /** The option types, and their validation. */
 
+import { type CredentialsFunction, registerCredentials } from "./credentials.js";
 import { InvalidArgumentError } from "./error.js";
 import type { ConnectParts, LockParts } from "./native.js";
 import { isRedisClient } from "./redis-clients.js";
@@ -40,6 +41,12 @@ export interface ConnectOptions {
      * not be up. The URL and the options are still checked at once. Default false.
      */
     lazy?: boolean | undefined;
+    /**
+     * A function that returns `{ username, password }` for Redis or PostgreSQL, or a promise of it: for passwords that rotate, and
+     * for access tokens. It is called before new connections are opened, so let it cache a token. If it fails, takes more than 500 ms
+     * or the event loop is blocked, its last result is used. Default: the URL's login.
+     */
+    credentials?: CredentialsFunction | undefined;
 }
 
 /** How a lock is held. */
@@ -88,6 +95,11 @@ export interface LockOptions {
      * A loss that only the response reveals is then logged, not thrown. `release()` always waits. Default true.
      */
     confirmRelease?: boolean | undefined;
+    /**
+     * Whether an acquire without a timeout keeps waiting through an outage of any length. Default false: it fails after 30 s
+     * without the server.
+     */
+    outlastOutage?: boolean | undefined;
 }
 
 /** How to wait for a lock. */
@@ -118,6 +130,37 @@ export interface ElectionOptions {
     group?: string | undefined;
     /** How many ms pass before a dead leader is replaced. Default 10,000. */
     ttl?: number | undefined;
+    /** Whether a campaign without a timeout keeps waiting through an outage, as in {@link LockOptions.outlastOutage}. Default false. */
+    outlastOutage?: boolean | undefined;
+}
+
+/** Options of `Election.watch`. */
+export interface WatchOptions {
+    /** A signal that ends the watch. The iteration then throws the signal's reason. */
+    signal?: AbortSignal | undefined;
+}
+
+/** Options of `Lease.detach`. */
+export interface DetachOptions {
+    /** For how many ms the lock stays taken without an adopter: 50 to 86,400,000. The lease's TTL is the default and the minimum. */
+    keep?: number | undefined;
+}
+
+/** Options of `fenced`. */
+export interface FencedOptions {
+    /**
+     * A key beside the data that keeps the greatest fencing token, and never expires. The commands then run unless a greater token
+     * has used it, so the lock may be on any backend. Reads must be fenced, too. By default, Redis checks the lock itself.
+     */
+    mark?: string | Uint8Array | undefined;
+}
+
+/** What `fenced` needs in a process without the lease. */
+export interface FencedTarget extends FencedOptions {
+    /** The lock's name, including the prefix of the holder's client. */
+    name: string;
+    /** The lease's fencing token. */
+    fence: number;
 }
 
 /** Options of `Lock.tryAcquire`. */
@@ -145,6 +188,7 @@ const CONNECT_VALIDATORS: Record<keyof ConnectOptions, OptionValidator> = {
     tlsMinVersion: checkText,
     dangerAcceptInvalidCerts: checkBoolean,
     lazy: checkBoolean,
+    credentials: checkCredentialsFunction,
 };
 
 const LOCK_VALIDATORS: Record<keyof LockOptions, OptionValidator> = {
@@ -158,6 +202,7 @@ const LOCK_VALIDATORS: Record<keyof LockOptions, OptionValidator> = {
     linger: checkMs,
     confirmRelease: checkBoolean,
     group: checkText,
+    outlastOutage: checkBoolean,
 };
 
 const ACQUIRE_VALIDATORS: Record<keyof AcquireOptions, OptionValidator> = { timeout: checkMs, signal: checkSignal };
@@ -174,6 +219,19 @@ const ELECTION_VALIDATORS: Record<keyof ElectionOptions, OptionValidator> = {
     ttl: checkMs,
     label: checkText,
     group: checkText,
+    outlastOutage: checkBoolean,
+};
+
+const WATCH_VALIDATORS: Record<keyof WatchOptions, OptionValidator> = { signal: checkSignal };
+
+const DETACH_VALIDATORS: Record<keyof DetachOptions, OptionValidator> = { keep: checkMs };
+
+const FENCED_VALIDATORS: Record<keyof FencedOptions, OptionValidator> = { mark: checkBytes };
+
+const FENCED_TARGET_VALIDATORS: Record<keyof FencedTarget, OptionValidator> = {
+    name: checkText,
+    fence: checkFence,
+    ...FENCED_VALIDATORS,
 };
 
 const TRY_ACQUIRE_VALIDATORS: Record<keyof TryAcquireOptions, OptionValidator> = { within: checkMs };
@@ -242,6 +300,25 @@ function checkInteger(value: unknown, what: string, least = 0): void {
 function checkPem(value: unknown, what: string): void {
     if (typeof value !== "string" && !(value instanceof Uint8Array)) {
         throwInvalid(`${what} is ${describeValue(value)}; give a path, or PEM as a string or Uint8Array`);
+    }
+}
+
+/** Throws unless the value is a string or bytes. @internal */
+export function checkBytes(value: unknown, what: string): void {
+    if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+        throwInvalid(`${what} is ${describeValue(value)}; give a string or a Uint8Array`);
+    }
+}
+
+function checkFence(value: unknown, what: string): void {
+    if (!Number.isSafeInteger(value) || (value as number) < 1) {
+        throwInvalid(`${what} is ${describeValue(value)}; give the fencing token of a lease, as a number`);
+    }
+}
+
+function checkCredentialsFunction(value: unknown, what: string): void {
+    if (typeof value !== "function") {
+        throwInvalid(`${what} is ${describeValue(value)}; give a function that returns { username, password }`);
     }
 }
 
@@ -334,8 +411,9 @@ export function checkConnect(options: ConnectOptions): void {
 /** @internal */
 export function connectParts(options: ConnectOptions): ConnectParts {
     checkConnect(options);
-    const { tlsCa, tlsCert, tlsKey, lazy: _, ...rest } = options;
-    return { ...rest, ...encodePems({ tlsCa, tlsCert, tlsKey }) } as ConnectParts;
+    const { tlsCa, tlsCert, tlsKey, credentials, lazy: _, ...rest } = options;
+    const source = credentials && registerCredentials(credentials);
+    return { ...rest, ...encodePems({ tlsCa, tlsCert, tlsKey }), credentials: source } as ConnectParts;
 }
 
 /** Converts PEM text to bytes, as the engine takes every string for a path. */
@@ -346,8 +424,8 @@ function encodePems(given: Record<string, Pem | undefined>): Record<string, Pem 
 }
 
 /** @internal */
-export function lockParts(options: LockOptions): LockParts {
-    checkOptions(options, LOCK_VALIDATORS, "lock()", {
+export function lockParts(options: LockOptions, where = "lock()"): LockParts {
+    checkOptions(options, LOCK_VALIDATORS, where, {
         timeout: WAIT_HINT,
         duration: WAIT_HINT,
         lockTimeout: WAIT_HINT,
@@ -370,6 +448,43 @@ export function checkOnce(options: OnceOptions): void {
 /** @internal */
 export function checkElection(options: ElectionOptions): void {
     checkOptions(options, ELECTION_VALIDATORS, "election()", {});
+}
+
+/** @internal */
+export function checkWatch(options: WatchOptions): void {
+    if (typeof options !== "object" || options === null || "aborted" in options) {
+        throwInvalid("watch() takes only a signal, by name: for await (const leader of election.watch({ signal }))");
+    }
+    checkOptions(options, WATCH_VALIDATORS, "watch()", {});
+}
+
+/** @internal */
+export function checkDetach(options: DetachOptions): void {
+    checkOptions(options, DETACH_VALIDATORS, "detach()", {});
+}
+
+/** @internal */
+export function checkFenced(options: FencedOptions): void {
+    if (typeof options !== "object") {
+        throwInvalid(`the options of fenced() are ${describeValue(options)}; give a mark by name: { mark }`);
+    }
+    checkOptions(options, FENCED_VALIDATORS, "fenced() with a lease", {});
+}
+
+/** Validates the arguments of `fenced` without a lease. Options after the target are refused, as their mark would be ignored. @internal */
+export function checkFencedTarget(target: FencedTarget, options: FencedOptions | undefined): void {
+    if (target?.name === undefined || target.fence === undefined || options !== undefined) {
+        throwInvalid("write fenced(redis, lease, { mark }), or without a lease fenced(redis, { name, fence, mark })");
+    }
+    checkOptions(target, FENCED_TARGET_VALIDATORS, "fenced()", {});
+}
+
+/** Validates the second argument of `FencedFile.open` without a lease. @internal */
+export function checkFileFence(holder: { fence: number }): void {
+    if (holder?.fence === undefined) {
+        throwInvalid("write FencedFile.open(path, lease), or without a lease FencedFile.open(path, { fence })");
+    }
+    checkOptions(holder, { fence: checkFence }, "FencedFile.open()", {});
 }
 
 /** @internal */

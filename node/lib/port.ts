@@ -6,9 +6,10 @@
 
 import { native } from "#binary";
 import { onAbort, reasonOf } from "./abort.js";
+import { respondWithCredentials } from "./credentials.js";
 import { toError } from "./error.js";
 import { logEngineRecord } from "./log.js";
-import type { Failure, Port, RecordParts } from "./native.js";
+import type { CredentialsRequest, Failure, Port, RecordParts } from "./native.js";
 
 /** Builds a result from an outcome's numbers: whether a lease was granted, its number, its fencing token, the ms that it waited. */
 type Decode<T> = (granted: number, lease: number, fence: number, waited: number) => T;
@@ -46,10 +47,19 @@ function deliver(count: number, others: unknown[] | null): void {
     }
     for (const [number, failed, outcome] of (others ?? []) as [number, boolean, unknown][]) {
         if (number === 0) {
-            logEngineRecord(outcome as RecordParts);
+            handleEvent(outcome as RecordParts | CredentialsRequest);
         } else {
             takeReceiver(number)?.resolve(failed ? rejectWithStack(outcome as Failure) : outcome);
         }
+    }
+}
+
+/** Handles an event that belongs to no operation. */
+function handleEvent(event: RecordParts | CredentialsRequest): void {
+    if ("source" in event) {
+        void respondWithCredentials(event);
+    } else {
+        logEngineRecord(event);
     }
 }
 
@@ -95,7 +105,7 @@ export function outcome<T>(number: number, decode?: Decode<T>): Promise<T> {
 }
 
 /** Like `outcome`, but cancels the operation and rejects if the signal aborts. @internal */
-export function abortableOutcome<T>(number: number, signal: AbortSignal, decode: Decode<T>): Promise<T> {
+export function abortableOutcome<T>(number: number, signal: AbortSignal, decode?: Decode<T>): Promise<T> {
     if (signal.aborted) {
         port.cancel(number);
         return Promise.reject(reasonOf(signal));

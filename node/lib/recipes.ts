@@ -4,7 +4,7 @@ import type { Holder } from "./client.js";
 import { InvalidArgumentError } from "./error.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
-import { type AcquireOptions, checkAcquire, type TryAcquireOptions } from "./options.js";
+import { type AcquireOptions, checkAcquire, checkWatch, type TryAcquireOptions, type WatchOptions } from "./options.js";
 import type { Body } from "./scope.js";
 
 /** How many locks are read from the iterable: more than the engine accepts, even for a drop-in's semaphore with 1,024 permits. */
@@ -127,6 +127,45 @@ export class Election {
     async leader(): Promise<Holder | null> {
         const { holders } = await this.#lock.client.inspect(this.#lock.name);
         return holders[0] ?? null;
+    }
+
+    /**
+     * Follows the leader, without being a candidate. The first item is the present leader, and each further one a change; `null` means
+     * that nobody leads.
+     *
+     * The client asks the server every 250 ms while the loop waits, so it can miss a shorter term. An outage does not end the watch.
+     * A waiting loop keeps the process alive: leave it with `break`, or end it from outside with a signal.
+     *
+     * @example
+     * ```ts
+     * import { connect } from "fencelock";
+     *
+     * await using client = await connect();
+     * await using _lead = await client.election("router", { label: "10.0.0.7:8080" }).campaign();
+     *
+     * for await (const leader of client.election("router").watch()) {
+     *     console.log(leader?.label); // prints: 10.0.0.7:8080
+     *     break;
+     * }
+     * ```
+     *
+     * @throws {ClosedError} The client was closed.
+     * @throws {DeniedError} The server refused the password or a command.
+     * @throws {BackendError} The server answered with an error.
+     * @throws {InvalidArgumentError} An option can't be used.
+     * @throws The signal's reason, if it aborts.
+     */
+    watch(options: WatchOptions = {}): AsyncGenerator<Holder | null, void, undefined> {
+        checkWatch(options);
+        return this.#follow(options.signal);
+    }
+
+    async *#follow(signal: AbortSignal | undefined): AsyncGenerator<Holder | null, void, undefined> {
+        for (let known: string | undefined; ; ) {
+            const leader = await this.#lock.client.awaitChange(this.#lock.name, known, signal);
+            known = leader?.id ?? "";
+            yield leader;
+        }
     }
 }
 

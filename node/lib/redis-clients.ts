@@ -3,7 +3,9 @@
  * would allow two holders, so a setting that can't be read is refused.
  */
 
+import type { CredentialsFunction } from "./credentials.js";
 import { InvalidArgumentError } from "./error.js";
+import { functionOf, isFixedLogin } from "./redis-credentials.js";
 
 /** A client of ioredis, iovalkey or node-redis: for one server, for Sentinels or for a cluster. */
 export interface RedisClient {
@@ -26,6 +28,8 @@ export interface Login {
 export interface Settings extends Login {
     kind?: "sentinel" | "cluster";
     hosts: Host[];
+    /** The client's credentials provider, which replaces the login. */
+    credentials?: CredentialsFunction;
     /** A Unix socket, which replaces the hosts. */
     path?: string | undefined;
     db?: number | string | undefined;
@@ -40,8 +44,9 @@ export interface Settings extends Login {
     announced?: Record<string, Host> | undefined;
 }
 
+/** @internal */
 // biome-ignore lint/suspicious/noExplicitAny: the fields differ between libraries and versions, whose types we can't import.
-type UntypedFields = Record<string, any>;
+export type UntypedFields = Record<string, any>;
 
 const URL_ADVICE = "give fencelock a URL instead, such as redis://localhost:6379/0";
 
@@ -57,38 +62,51 @@ export function isRedisClient(value: unknown): value is RedisClient {
 
 /** Whether a value is a real client of a known kind, rather than a pool or a mock. @internal */
 export function isKnownRedisClient(value: unknown): value is RedisClient {
-    return isRedisClient(value) && findSettingsReader(value) !== undefined;
+    return kindOf(value) !== undefined;
 }
+
+/** The kinds of clients. iovalkey counts as ioredis. @internal */
+export type ClientKind = keyof typeof SETTINGS_READERS;
+
+const SETTINGS_READERS = {
+    ioredis: readIoredis,
+    "ioredis-cluster": readIoredisCluster,
+    "node-redis-3": readNodeRedis3,
+    "node-redis": (client: UntypedFields) => readNodeRedis(client.options ?? {}),
+    "node-redis-sentinel": (client: UntypedFields) => readNodeRedisSentinel(optionsOfSentinel(client)),
+    "node-redis-cluster": (client: UntypedFields) =>
+        readNodeRedisCluster(client._options ?? refuseClient("hides its cluster's settings, as node-redis 4 does")),
+};
 
 /** @internal */
 export function readRedisClient(client: RedisClient): Settings {
-    return (
-        findSettingsReader(client)?.() ?? refuseClient("is a pool, a mock, or not of ioredis, iovalkey or node-redis")
-    );
+    const kind = kindOf(client) ?? refuseClient("is a pool, a mock, or not of ioredis, iovalkey or node-redis");
+    return SETTINGS_READERS[kind](client);
 }
 
-function findSettingsReader(client: RedisClient & UntypedFields): (() => Settings) | undefined {
+/** Returns the kind of a client; `undefined` for a pool, a pipeline, a mock or any other value. @internal */
+export function kindOf(value: unknown): ClientKind | undefined {
+    if (!isRedisClient(value)) {
+        return undefined;
+    }
+    const client: UntypedFields = value;
     if (client.isCluster === true && Array.isArray(client.startupNodes)) {
-        return () => readIoredisCluster(client);
+        return "ioredis-cluster";
     }
     // Require a `connector` object: a mock may have options that name a real server, but its `connector` is missing or a function.
     if (typeof client.connector === "object" && typeof client.options === "object") {
-        return () => readIoredis(client);
+        return "ioredis";
     }
     if (typeof client.connection_options === "object") {
-        return () => readNodeRedis3(client);
+        return "node-redis-3";
     }
     if ("isPubSubActive" in client) {
-        return () => readNodeRedis(client.options ?? {});
+        return "node-redis";
     }
     if ("getSentinelNode" in client) {
-        return () => readNodeRedisSentinel(optionsOfSentinel(client));
+        return "node-redis-sentinel";
     }
-    if ("masters" in client) {
-        return () =>
-            readNodeRedisCluster(client._options ?? refuseClient("hides its cluster's settings, as node-redis 4 does"));
-    }
-    return undefined;
+    return "masters" in client ? "node-redis-cluster" : undefined;
 }
 
 /** Returns the database that `select()` has chosen; `undefined` for a client that does not expose it. @internal */
@@ -214,20 +232,16 @@ function readNodeRedis3(client: UntypedFields): Settings {
 
 /** Reads the options of a node-redis client, which has already merged its URL into them. */
 function readNodeRedis(options: UntypedFields): Settings {
-    const { socket = {}, username, password } = options;
-    // node-redis also creates a credentials provider for a fixed user and password. Only a provider without them is refused.
-    if (options.credentialsProvider && !username && !password) {
-        refuseClient(
-            "has a credentialsProvider",
-            "give fencelock a URL with the login, or with the parameter password_file",
-        );
-    }
+    const { socket = {}, username, password, credentialsProvider: provider } = options;
+    // node-redis prefers a provider to a user and a password.
+    const isFixed = !provider || ((username || password) && isFixedLogin(provider));
+    const login = isFixed ? { username, password } : { credentials: functionOf(provider) };
     if (socket.lookup) {
         refuseClient("has a custom lookup");
     }
     const tls = socket.tls === true ? socket : undefined;
     const hosts = [{ host: socket.host, port: socket.port }];
-    return { hosts, path: socket.path, username, password, db: options.database, prefix: options.keyPrefix, tls };
+    return { ...login, hosts, path: socket.path, db: options.database, prefix: options.keyPrefix, tls };
 }
 
 function readNodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPrefix }: UntypedFields): Settings {
@@ -258,6 +272,9 @@ function optionsOfSentinel(client: UntypedFields): UntypedFields {
 function readNodeRedisSentinel(options: UntypedFields): Settings {
     const servers = readNodeRedis(options.nodeClientOptions ?? {});
     const sentinels = readNodeRedis(options.sentinelClientOptions ?? {});
+    if (sentinels.credentials !== undefined) {
+        refuseClient("has a credentialsProvider for its Sentinels", "give the Sentinels a fixed login");
+    }
     return {
         ...servers,
         kind: "sentinel",

@@ -9,7 +9,8 @@ export function toTarget(settings: Settings, given: ConnectOptions): [url: strin
     checkConnect(given);
     const own: ConnectOptions = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
     const prefix = settings.prefix?.length ? { prefix: asText(settings.prefix) } : {};
-    return [toUrl(settings), { ...prefix, ...(settings.tls && tlsOptions(settings.tls, own)), ...own }];
+    const { credentials, tls } = settings;
+    return [toUrl(settings), { ...prefix, ...(tls && tlsOptions(tls, own)), credentials, ...own }];
 }
 
 function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...settings }: Settings): string {

@@ -1,11 +1,14 @@
 /** Shared clients for locks that are given a URL or a Redis client: one per server and login, which connects at the first acquire. */
 
 import { Client } from "./client.js";
+import type { CredentialsFunction } from "./credentials.js";
 import { type ConnectOptions, checkText } from "./options.js";
 import { isRedisClient, type RedisClient, readRedisClient, selectedDatabase } from "./redis-clients.js";
 import { toTarget } from "./redis-target.js";
 
-const clients = new Map<string, Client>();
+const fixedLoginClients = new Map<string, Client>();
+/** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */
+const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, Client>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when its database changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, { db: unknown; client: Client }>();
 
@@ -13,9 +16,19 @@ const clientsByRedisClient = new WeakMap<RedisClient, { db: unknown; client: Cli
 export function clientFor(url: string, options?: ConnectOptions): Client {
     checkText(url, "the URL");
     const key = options === undefined ? url : `${url} ${JSON.stringify(options)}`;
+    const clients = clientsWith(options?.credentials);
     const client = clients.get(key) ?? Client.lazy(url, options ?? {});
     clients.set(key, client);
     return client;
+}
+
+function clientsWith(credentials: CredentialsFunction | undefined): Map<string, Client> {
+    if (credentials === undefined) {
+        return fixedLoginClients;
+    }
+    const clients = clientsByCredentials.get(credentials) ?? new Map<string, Client>();
+    clientsByCredentials.set(credentials, clients);
+    return clients;
 }
 
 /**

@@ -53,7 +53,7 @@ impl Client {
     #[napi(catch_unwind)]
     pub fn describe(port: &Port, url: String, parts: ConnectParts) -> Either<Client, Failure> {
         let described =
-            client_options(parts).and_then(|options| blocking::Client::lazy(&url, options));
+            client_options(port, parts).and_then(|options| blocking::Client::lazy(&url, options));
         match described {
             Ok(inner) => {
                 let number = port.register_client(&inner);
@@ -98,6 +98,16 @@ impl Client {
     pub fn begin_inspect(&self, name: String) -> u32 {
         self.port.begin(|number, _| {
             self.inner.begin_inspect(&name, self.port.outcomes().inspect_callback(number))
+        })
+    }
+
+    /// Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
+    /// lock. Without `known`, any state counts. The outcome is an inspection.
+    #[napi(catch_unwind)]
+    pub fn begin_await_change(&self, name: String, known: Option<String>) -> u32 {
+        self.port.begin(|number, _| {
+            let done = self.port.outcomes().inspect_callback(number);
+            self.inner.begin_await_change(&name, known.as_deref(), done)
         })
     }
 

@@ -2,6 +2,7 @@
 //! napi throws itself has no class and no properties.
 
 use fencelock::{Error, ErrorKind, LossReason};
+use napi::Either;
 use napi_derive::napi;
 
 use crate::port::Port;
@@ -38,6 +39,11 @@ impl From<Error> for Failure {
             detail: error.detail().map(|detail| detail.name().to_owned()),
         }
     }
+}
+
+/// Converts a result to its value or its failure.
+pub(crate) fn or_failure<T>(result: Result<T, Error>) -> Either<T, Failure> {
+    result.map_or_else(|error| Either::B(error.into()), Either::A)
 }
 
 #[napi]

@@ -3,9 +3,10 @@
 
 use fencelock::{LossReason, blocking, completion};
 use fencelock_bridge::Outcome;
+use napi::Either;
 use napi_derive::napi;
 
-use crate::error::Failure;
+use crate::error::{Failure, or_failure};
 use crate::options::{millis, number, to_millis};
 use crate::port::{NodeOutcome, Port};
 
@@ -143,6 +144,22 @@ impl Port {
                 .callback(number, move |()| Outcome::Custom(NodeOutcome::Released(lease)));
             held.begin_release(event_loop, limit, done).map(|()| None)
         })
+    }
+
+    /// Ends the lease, frees its number, and leaves the lock taken for `keep` ms. The outcome is the
+    /// text that adopts the lease. If the call returns a failure, the lease is unchanged.
+    #[napi(catch_unwind)]
+    pub fn begin_detach(&self, lease: u32, keep: Option<f64>) -> Either<u32, Failure> {
+        let begun = self.try_begin(|number| {
+            let to_outcome = |text| Outcome::Custom(NodeOutcome::Detached(text));
+            let done = self.outcomes().callback(number, to_outcome);
+            self.lease(lease, |held| held.begin_detach(keep.map(millis), done))
+                .unwrap_or_else(|| Err(completion::released("")))
+        });
+        if begun.is_ok() {
+            drop(self.take(lease));
+        }
+        or_failure(begun)
     }
 
     /// Sends the reason of a loss under the lease's own number, and nothing after a release. The

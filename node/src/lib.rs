@@ -4,7 +4,10 @@
 #![expect(clippy::needless_pass_by_value, reason = "napi gives arguments by value")]
 
 mod client;
+mod credentials;
 mod error;
+mod fenced;
+mod fenced_file;
 mod lease;
 mod lock;
 mod log;

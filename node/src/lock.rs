@@ -8,9 +8,15 @@ use napi::bindgen_prelude::ClassInstance;
 use napi_derive::napi;
 
 use crate::client::Client;
-use crate::error::Failure;
+use crate::error::{Failure, or_failure};
 use crate::options::{LockParts, millis};
 use crate::port::Port;
+
+/// Returns the name of the lock whose lease was detached as this text.
+#[napi(catch_unwind)]
+pub(crate) fn detached_name(text: String) -> Either<String, Failure> {
+    or_failure(fencelock::detached_name(&text))
+}
 
 /// A lock's name and options.
 #[napi]
@@ -45,6 +51,8 @@ impl Lock {
             token: parts.token.as_deref().map(Into::into),
             outage: parts.outage.map(millis),
             replaces: parts.replaces,
+            outlast_outage: parts.outlast_outage,
+            adopt: parts.adopt.map(|text| text.as_bytes().into()),
         };
         let inner = client.inner.lock(name).settings(&settings);
         Self::checked(inner, port)

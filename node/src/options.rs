@@ -7,6 +7,9 @@ use napi::Either;
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
+use crate::credentials::with_credentials;
+use crate::port::Port;
+
 /// Options of a client. Times are in ms, certificates are a path or PEM.
 #[napi(object)]
 #[expect(missing_debug_implementations, reason = "napi's arrays have none")]
@@ -29,6 +32,8 @@ pub struct ConnectParts {
     pub tls_min_version: Option<String>,
     /// Whether to accept any certificate.
     pub danger_accept_invalid_certs: Option<bool>,
+    /// The number of the credentials function, which each `CredentialsRequest` has as its source.
+    pub credentials: Option<u32>,
 }
 
 /// Options of a lock. Times are in ms.
@@ -63,6 +68,10 @@ pub struct LockParts {
     pub outage: Option<f64>,
     /// The ID of a holder whose lease the acquire ends.
     pub replaces: Option<String>,
+    /// Whether an acquire without a timeout keeps waiting through an outage of any length.
+    pub outlast_outage: Option<bool>,
+    /// The text of a detached lease that an acquire takes over. It is a secret.
+    pub adopt: Option<String>,
 }
 
 /// Converts ms, which TypeScript has validated. A value out of range becomes `Duration::MAX`.
@@ -81,8 +90,24 @@ pub(crate) fn number(whole: u64) -> f64 {
     whole as f64
 }
 
-pub(crate) fn client_options(parts: ConnectParts) -> Result<ClientOptions, Error> {
+/// Converts a fencing token. A negative one becomes 0, which the core rejects.
+pub(crate) fn to_fence(fence: i64) -> u64 {
+    u64::try_from(fence).unwrap_or(0)
+}
+
+/// Returns bytes as they are, and a text as UTF-8.
+pub(crate) fn as_bytes(value: &Either<String, Uint8Array>) -> &[u8] {
+    match value {
+        Either::A(text) => text.as_bytes(),
+        Either::B(bytes) => bytes,
+    }
+}
+
+pub(crate) fn client_options(port: &Port, parts: ConnectParts) -> Result<ClientOptions, Error> {
     let mut options = ClientOptions::new();
+    if let Some(source) = parts.credentials {
+        options = with_credentials(options, port, source);
+    }
     if let Some(prefix) = parts.prefix {
         options = options.prefix(prefix);
     }

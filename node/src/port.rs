@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use fencelock::completion::{self, Operation};
 use fencelock::{Error, EventLoop, LossReason, blocking};
 use fencelock_bridge::{Completions, Outcome, Record, Sender};
-use napi::bindgen_prelude::{Either6, Float64Array, FnArgs, Function, FunctionRef};
+use napi::bindgen_prelude::{Either8, Float64Array, FnArgs, Function, FunctionRef};
 use napi::{Env, JsValue, Result};
 use napi_derive::napi;
 use rustc_hash::FxHashMap;
 
 use crate::client::InspectionParts;
+use crate::credentials::CredentialsRequest;
 use crate::error::Failure;
 use crate::log::{self, RecordParts};
 use crate::options::{number, to_millis};
@@ -28,6 +29,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(1200);
 pub(crate) enum NodeOutcome {
     /// The lease with this number was released.
     Released(u32),
+    /// A lease was detached as this text.
+    Detached(String),
+    CredentialsWanted(CredentialsRequest),
     Log(Record),
 }
 
@@ -43,8 +47,16 @@ const NUMBERS_PER_OUTCOME: usize = 5;
 /// The form of other outcomes for JavaScript: the number, whether it failed, and the value.
 type Delivery = (u32, bool, DeliveredValue);
 
-type DeliveredValue =
-    Either6<Failure, InspectionParts, Option<&'static str>, RecordParts, bool, f64>;
+type DeliveredValue = Either8<
+    Failure,
+    InspectionParts,
+    Option<&'static str>,
+    RecordParts,
+    bool,
+    f64,
+    String,
+    CredentialsRequest,
+>;
 
 /// The JavaScript callback that receives the count of [`Numbers`], and the other outcomes.
 type Deliver<'a> = Function<'a, DeliverArgs, ()>;
@@ -148,6 +160,16 @@ impl Port {
             self.lease(lease, |lease| begin(lease, number, event_loop))
                 .unwrap_or_else(|| Err(completion::released("")))
         })
+    }
+
+    /// As [`begin`](Self::begin), but returns an error at once, and not as the outcome.
+    pub(crate) fn try_begin(
+        &self,
+        begin: impl FnOnce(u32) -> std::result::Result<Operation, Error>,
+    ) -> std::result::Result<u32, Error> {
+        let number = self.0.next();
+        self.0.add_operation(number, Some(begin(number)?));
+        Ok(number)
     }
 
     /// Calls a function with a lease; `None` if the lease's number has been freed.
@@ -305,17 +327,21 @@ impl Inner {
                     let (fence, waited) = (number(lease.fence()), to_millis(lease.waited()));
                     fetched.numbers.push([id.into(), 1.0, self.add(lease).into(), fence, waited]);
                 }
-                Ok(Outcome::Inspected(seen)) => others(false, Either6::B(seen.into())),
-                Ok(Outcome::WasHeld(was_held)) => others(false, Either6::E(was_held)),
-                Ok(Outcome::HeldFor(None)) => others(false, Either6::E(false)),
-                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either6::F(to_millis(valid))),
+                Ok(Outcome::Inspected(seen)) => others(false, Either8::B(seen.into())),
+                Ok(Outcome::WasHeld(was_held)) => others(false, Either8::E(was_held)),
+                Ok(Outcome::HeldFor(None)) => others(false, Either8::E(false)),
+                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either8::F(to_millis(valid))),
                 Ok(Outcome::Ended(reason)) => {
-                    others(false, Either6::C(reason.map(LossReason::name)));
+                    others(false, Either8::C(reason.map(LossReason::name)));
                 }
                 Ok(Outcome::Custom(NodeOutcome::Log(record))) => {
-                    others(false, Either6::D(record.into()));
+                    others(false, Either8::D(record.into()));
                 }
-                Err(error) => others(true, Either6::A(error.into())),
+                Ok(Outcome::Custom(NodeOutcome::Detached(text))) => others(false, Either8::G(text)),
+                Ok(Outcome::Custom(NodeOutcome::CredentialsWanted(request))) => {
+                    others(false, Either8::H(request));
+                }
+                Err(error) => others(true, Either8::A(error.into())),
             }
         }
         fetched

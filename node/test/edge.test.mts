@@ -28,6 +28,14 @@ export default {
             measurements.flush();
             return Response.json({ acquired });
         }
+        if (request.url.endsWith("/passed")) {
+            const credentials = async () => ({ username: "edge", password: "secret" });
+            await using client = await connect(env.FENCELOCK_URL, { credentials });
+            const text = await (await client.lock("passed", { ttl: 120_000 }).acquire()).detach();
+            await using lease = await client.adopt(text, { label: "adopter", ttl: 120_000 });
+            const { value: leader } = await client.election("passed").watch().next();
+            return Response.json({ label: leader.label, isLeader: leader.fence === lease.fence });
+        }
         try {
             const url = new URL(request.url).searchParams.get("url") ?? env.FENCELOCK_URL;
             await using client = await connect(url);
@@ -156,6 +164,16 @@ test("an edge worker measures the clients of all its requests", async () => {
     await fetchJson();
     await fetchJson();
     assert.deepEqual(await fetchJson("measured"), { acquired: (acquired as number) + 2 });
+});
+
+test("an edge worker logs in by a function, passes a lease, and watches its holder", async () => {
+    assert.equal(await server.command("ACL SETUSER edge on >secret ~* &* +@all"), "+OK");
+    assert.equal(await server.command("ACL SETUSER default off"), "+OK");
+    try {
+        assert.deepEqual(await fetchJson("passed"), { label: "adopter", isLeader: true });
+    } finally {
+        await server.command("AUTH edge secret\r\nACL SETUSER default on");
+    }
 });
 
 test("an edge worker gets an error for backends and sockets that it can't use", async () => {

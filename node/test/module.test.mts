@@ -97,12 +97,12 @@ test("process.exit() releases a lease although the server has forgotten its scri
 
 test("a module of another version is refused", async () => {
     const program = `${BEGIN}
-        inside("./exports.js").VERSION = 6;
+        inside("./exports.js").VERSION = 7;
         await connect().catch((error) => console.log(error.name, error.message));`;
     const { output, errors } = await run(server.url, program);
     assert.match(
         output,
-        /^UnsupportedError .*speaks version 5 of its interface, and this package 6; install both/,
+        /^UnsupportedError .*speaks version 6 of its interface, and this package 7; install both/,
         errors,
     );
 });

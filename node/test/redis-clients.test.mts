@@ -145,8 +145,12 @@ test("settings that can't be read are refused", async () => {
         [cluster({ useSRVRecords: true }), /SRV/],
         [cluster({ dnsLookup: () => undefined }), /dnsLookup/],
         [
-            createClient({ url: server.url, credentialsProvider: { type: "async-credentials-provider", credentials } }),
-            /credentialsProvider/,
+            createSentinel({
+                name: "locks",
+                sentinelRootNodes: [{ host: HOST, port }],
+                sentinelClientOptions: { credentialsProvider: { type: "async-credentials-provider", credentials } },
+            }),
+            /credentialsProvider for its Sentinels/,
         ],
         [createClientPool({ url: server.url }), /pool/],
     ];

@@ -1,6 +1,7 @@
 /** Implements `Client` of `native.d.ts` on the WebAssembly module. */
 
 import type * as Native from "../native.js";
+import { NOTHING_KNOWN } from "./exports.js";
 import { concatBytes } from "./instance.js";
 import { platform } from "./platform.js";
 import type { Port } from "./port.js";
@@ -69,6 +70,14 @@ export class Client implements Native.Client {
         const { session, port } = this;
         const { instance } = session.runner;
         return port.begin({ session }, (wasm, number, now) => wasm.inspect(number, instance.putText(name), now));
+    }
+
+    beginAwaitChange(name: string, known?: string | null): number {
+        const { session, port } = this;
+        return port.begin({ session }, (wasm, number, now) => {
+            const [nameLength, knownLength] = session.runner.instance.putTwoTexts(name, known ?? "");
+            wasm.watch(number, nameLength, typeof known === "string" ? knownLength : NOTHING_KNOWN, now);
+        });
     }
 
     beginForceRelease(name: string): number {

@@ -1,7 +1,7 @@
 /** The exports of the WebAssembly module. bindings/wasm/README.md describes each function, and the format of records. */
 
 /** The version of the module's interface that this host implements. */
-export const VERSION = 5;
+export const VERSION = 6;
 
 /** The kinds of the module's output records. */
 export const Kind = {
@@ -17,7 +17,14 @@ export const Kind = {
     LOG: 10,
     START_TLS: 11,
     WAKE: 12,
+    CREDENTIALS: 13,
 } as const;
+
+/** The argument `user` of `credentials` after a failure. */
+export const CREDENTIALS_FAILED = -1;
+
+/** The argument `known` of `watch` before the first result. */
+export const NOTHING_KNOWN = -1;
 
 /** The byte offsets of a record's fields, and the size of a record. */
 export const Field = { NUMBER: 0, KIND: 8, OF: 12, DETAIL: 16, TEXT: 20, LENGTH: 24, MORE: 28, SIZE: 32 } as const;
@@ -62,7 +69,12 @@ export interface Exports {
     renew(lease: number, call: number, now: number): void;
     mark_done(lease: number, call: number, now: number): void;
     discard(lease: number, now: number): void;
+    detach(lease: number, call: number, keep: number, now: number): number;
+    detached_name(length: number): number;
+    confirm(lease: number, now: number): void;
     inspect(call: number, length: number, now: number): void;
+    watch(call: number, name: number, known: number, now: number): void;
+    credentials(call: number, user: number, length: number, now: number): void;
     force_release(call: number, length: number, now: number): void;
     token_action(
         call: number,
@@ -94,6 +106,11 @@ export interface Exports {
     is_done(lease: number): number;
     next(lease: number): number;
     released(length: number): number;
+
+    fenced_source(): number;
+    fenced_name(lease: number, hasMark: number, now: number): number;
+    fenced_call(count: number, length: number): number;
+    fenced_status(status: number, name: number, failure: number): number;
 
     connected(connection: number, now: number): void;
     tls_started(connection: number, certificate: number, alpn: number, sent: number, now: number): void;

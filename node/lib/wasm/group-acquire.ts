@@ -25,7 +25,7 @@ function describe(locks: readonly Lock[], wait: number): GroupHandle | Failure {
     const { runner } = (locks[0] as Lock).client.session;
     const { instance } = runner;
     const make = (wasm: Exports, now: number) => {
-        const number = wasm.group(identities.length, instance.putDescription([], identities), wait, now);
+        const number = wasm.group(identities.length, instance.putDescription(identities), wait, now);
         return number === 0 ? instance.readFailure(wasm.failure()) : { runner, number };
     };
     return identities.includes("") ? trapFailure() : runner.query<GroupHandle | Failure>(make, trapFailure());

@@ -1,7 +1,7 @@
 /** An instance of the module: its imports, its memory and its clock. This layer has no sockets and makes no decisions. */
 
 import type { Failure } from "../native.js";
-import { type Exports, Field, Stat, VERSION } from "./exports.js";
+import { type Exports, Field, Kind, Stat, VERSION } from "./exports.js";
 import { platform } from "./platform.js";
 import { Mutex } from "./shared-state.js";
 
@@ -27,6 +27,10 @@ export function readClocks(clock: () => number): [number, number] {
 /** Allocates bytes without zeroing them. Node's pooled buffers are faster than a new `Uint8Array`. */
 const allocate: (length: number) => Uint8Array =
     typeof Buffer === "undefined" ? (length) => new Uint8Array(length) : Buffer.allocUnsafe;
+
+/** Encodes a text as UTF-8. `TextEncoder` allocates memory for each text, and so takes several times as long as a pooled buffer. */
+const encode: (text: string) => Uint8Array =
+    typeof Buffer === "undefined" ? (text) => encoder.encode(text) : (text) => Buffer.from(text);
 
 /** The names of error details, indexed by their number in a record. */
 const DETAILS = [undefined, "no_permission", "open_transaction"];
@@ -159,14 +163,45 @@ export class Instance {
         return this.put(written) / Uint32Array.BYTES_PER_ELEMENT;
     }
 
-    /** Writes the input of the next call as floats (`numbers`, then the lengths of `texts`) followed by the texts. Returns its length. */
-    putDescription(numbers: (number | undefined)[], texts: (string | Uint8Array | undefined)[]): number {
-        const written = texts.map((text) =>
-            typeof text === "string" ? encoder.encode(text) : (text ?? new Uint8Array()),
+    /** Writes two texts as the input of the next call, and returns their lengths in bytes. */
+    putTwoTexts(first: string, second: string): [number, number] {
+        const [one, other] = [encode(first), encode(second)];
+        this.put(concatBytes([one, other]));
+        return [one.length, other.length];
+    }
+
+    /**
+     * Writes the input of the next call: a float for each field, followed by the fields that are texts. A text's float is its length,
+     * and that of a missing field is NaN. Returns the input's length.
+     */
+    putDescription(fields: readonly (number | string | Uint8Array | undefined)[]): number {
+        const written = fields.map((field) => (typeof field === "string" ? encode(field) : (field ?? Number.NaN)));
+        let end = fields.length * Float64Array.BYTES_PER_ELEMENT;
+        const length = written.reduce<number>(
+            (sum, field) => sum + (typeof field === "number" ? 0 : field.length),
+            end,
         );
-        const lengths = texts.map((text, at) => (text === undefined ? Number.NaN : (written[at] as Uint8Array).length));
-        const all = Float64Array.from([...numbers.map((number) => number ?? Number.NaN), ...lengths]);
-        return this.put(concatBytes([new Uint8Array(all.buffer), ...written]));
+        const at = this.wasm.buffer(length);
+        this.#refreshViews(at + length);
+        written.forEach((field, index) => {
+            const isNumber = typeof field === "number";
+            this.#view.setFloat64(at + index * Float64Array.BYTES_PER_ELEMENT, isNumber ? field : field.length, true);
+            if (!isNumber) {
+                this.#bytes.set(field, at + end);
+                end += field.length;
+            }
+        });
+        return length;
+    }
+
+    /** Whether the record at this address is a `FAILED` one. */
+    isFailure(at: number): boolean {
+        return this.viewRecord(at).getUint32(at + Field.KIND, true) === Kind.FAILED;
+    }
+
+    /** Reads a record that has a text or an error. */
+    readResult(at: number): string | Failure {
+        return this.isFailure(at) ? this.readFailure(at) : this.recordText(at);
     }
 
     /** Decodes the error in a `FAILED` record. */

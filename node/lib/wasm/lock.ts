@@ -4,6 +4,7 @@ import type * as Native from "../native.js";
 import type { Client } from "./client.js";
 import type { Exports } from "./exports.js";
 import { checkGroup, GroupAcquire } from "./group-acquire.js";
+import { withoutClient } from "./module.js";
 import type { Port } from "./port.js";
 import type { ModuleEvent } from "./runner.js";
 import type { Session } from "./session.js";
@@ -32,6 +33,10 @@ interface LockDescription extends Native.LockParts {
 export type StartAcquire = (lock: number, wasm: Exports, number: number, now: number) => void;
 
 const toFlag = (value: boolean | undefined) => (value === undefined ? undefined : Number(value));
+
+export function detachedName(text: string): string | Native.Failure {
+    return withoutClient((instance) => instance.readResult(instance.wasm.detached_name(instance.putText(text))));
+}
 
 /** Unlike a native lock, this one serves only its own name. */
 export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withOthers" | "once"> {
@@ -75,8 +80,8 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
         }
         const { instance } = session.runner;
         const { ttl, renew, maxHold, minReplicas, shared, slots, linger, confirmRelease, keep } = this.parts;
-        const { name, label, tick, group, expiry, outage, token, replaces } = this.parts;
-        const numbers = [
+        const { name, label, tick, group, expiry, outage, token, replaces, outlastOutage, adopt } = this.parts;
+        const fields = [
             ttl,
             toFlag(renew),
             maxHold,
@@ -86,6 +91,12 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
             linger,
             toFlag(confirmRelease),
             keep,
+            name,
+            label,
+            tick,
+            group,
+            toFlag(outlastOutage),
+            adopt,
         ];
         const others: number[] = [];
         for (const other of this.others) {
@@ -96,7 +107,7 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
             others.push(described);
         }
         const result = session.runner.query<number | Native.Failure>((wasm) => {
-            let number = wasm.lock(instance.putDescription(numbers, [name, label, tick, group]));
+            let number = wasm.lock(instance.putDescription(fields));
             let failed = number === 0 ? instance.readFailure(wasm.failure()) : undefined;
             const derive = (describe: (base: number) => number) => {
                 if (failed === undefined) {
@@ -107,7 +118,7 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
                 }
             };
             if ((expiry ?? outage ?? token ?? replaces) !== undefined) {
-                derive((base) => wasm.drop_in(base, instance.putDescription([expiry, outage], [token, replaces])));
+                derive((base) => wasm.drop_in(base, instance.putDescription([expiry, outage, token, replaces])));
             }
             if (others.length > 0) {
                 derive((base) => wasm.several(base, instance.putNumbers(others)));

@@ -2,8 +2,7 @@
 
 import type { Instrument, Series } from "../measurements.js";
 import type * as Native from "../native.js";
-import { Instance } from "./instance.js";
-import { load } from "./module.js";
+import { withoutClient } from "./module.js";
 import type { Runner } from "./runner.js";
 
 /** The module's limits on histogram values and groups. They also apply to the sum, as an edge worker has a client per request. */
@@ -112,11 +111,7 @@ export class Meter implements Native.Meter {
     }
 
     static instruments(): string {
-        if (instrumentsJson === undefined) {
-            const { module, memory } = load();
-            const instance = new Instance(module, memory?.());
-            instrumentsJson = instance.recordText(instance.wasm.instruments());
-        }
+        instrumentsJson ??= withoutClient((instance) => instance.recordText(instance.wasm.instruments()));
         return instrumentsJson;
     }
 

@@ -1,5 +1,6 @@
-/** Compiles the module once. */
+/** Compiles the module once, and keeps an instance for calls that need no client. */
 
+import { Instance } from "./instance.js";
 import { platform } from "./platform.js";
 import { toShareable } from "./shared-memory.js";
 
@@ -16,6 +17,19 @@ let loaded: LoadedModule | undefined;
 export function load(): LoadedModule {
     loaded ??= compile();
     return loaded;
+}
+
+let clientless: Instance | undefined;
+
+/** Makes a call that needs no client. Only the program's thread uses this instance, so it needs no mutex. */
+export function withoutClient<T>(call: (instance: Instance) => T): T {
+    const { module, memory } = load();
+    const instance = clientless ?? new Instance(module, memory?.());
+    // An instance that traps is not used again.
+    clientless = undefined;
+    const result = call(instance);
+    clientless = instance;
+    return result;
 }
 
 function compile(): LoadedModule {

@@ -1,7 +1,8 @@
 /** Implements `Port` of `native.d.ts`: tracks the pending operations and the leases of this thread's clients by number. */
 
 import type * as Native from "../native.js";
-import { type Exports, Field, Kind } from "./exports.js";
+import { CredentialsRequest } from "./credentials.js";
+import { type Exports, Kind } from "./exports.js";
 import { lossName } from "./instance.js";
 import { Outcomes } from "./outcomes.js";
 import { platform } from "./platform.js";
@@ -81,6 +82,12 @@ function bugFailure(number: number, text: string): Native.Failure {
 /** Creates an internal error, which reports a bug in fencelock. */
 export const internalFailure = (text: string): Native.Failure => bugFailure(INTERNAL, text);
 
+/** The error of a lease whose module has trapped. */
+const LOST_BY_TRAP: Native.Failure = {
+    ...bugFailure(LOST, "the lease was lost, since its client came to an end"),
+    reason: "expired",
+};
+
 const { setInterval } = globalThis;
 
 export class Port implements Native.Port, SessionListener {
@@ -118,7 +125,7 @@ export class Port implements Native.Port, SessionListener {
 
     // Operations.
 
-    /** Returns the next number for an operation or a lease. It is never 0, which marks a log record. */
+    /** Returns the next number for an operation or a lease. It is never 0, which marks an event without an operation. */
     #nextNumber(): number {
         this.#lastNumber = this.#lastNumber === MAX_NUMBER ? 1 : this.#lastNumber + 1;
         return this.#lastNumber;
@@ -209,6 +216,10 @@ export class Port implements Native.Port, SessionListener {
             if (lease !== undefined && this.#leases.get(lease)?.isWatched) {
                 this.#outcomes.add(lease, false, lossName(detail));
             }
+            return;
+        }
+        if (kind === Kind.CREDENTIALS) {
+            this.#outcomes.add(0, false, new CredentialsRequest(session.credentialsSource, session.runner, of));
             return;
         }
         const operation = this.#takePending(of);
@@ -325,11 +336,21 @@ export class Port implements Native.Port, SessionListener {
         const instance = this.#leases.get(lease)?.session.runner.instance;
         const query = (wasm: Exports, held: number, now: number) => {
             const at = wasm.check(held, now);
-            const isHeld = instance?.viewRecord(at).getUint32(at + Field.KIND, true) !== Kind.FAILED;
-            return isHeld ? null : (instance?.readFailure(at) ?? null);
+            return instance?.isFailure(at) ? instance.readFailure(at) : null;
         };
-        const lost = { ...bugFailure(LOST, "the lease was lost, since its client came to an end"), reason: "expired" };
-        return this.#queryLease<Native.Failure | null>(lease, query, lost);
+        return this.#queryLease<Native.Failure | null>(lease, query, LOST_BY_TRAP);
+    }
+
+    fencedName(lease: number, hasMark: boolean): string | Native.Failure {
+        const instance = this.#leases.get(lease)?.session.runner.instance;
+        const query = (wasm: Exports, held: number, now: number) =>
+            instance?.readResult(wasm.fenced_name(held, Number(hasMark), now)) ?? LOST_BY_TRAP;
+        return this.#queryLease(lease, query, LOST_BY_TRAP);
+    }
+
+    confirm(lease: number): void {
+        const held = this.#leases.get(lease);
+        held?.session.begin((wasm, now) => wasm.confirm(held.lease, now), false);
     }
 
     takeOther(lease: number): [number, number, number] | null {
@@ -381,6 +402,25 @@ export class Port implements Native.Port, SessionListener {
     beginRelease(lease: number, limit?: number | null): number {
         const timeout = limit ?? FOREVER;
         return this.#beginOnLease(lease, (wasm, held, number, now) => wasm.release(held, number, timeout, now), lease);
+    }
+
+    beginDetach(lease: number, keep?: number | null): number | Native.Failure {
+        const held = this.#leases.get(lease);
+        if (held === undefined) {
+            return Port.released("");
+        }
+        const { session } = held;
+        let text = LOST_BY_TRAP as string | Native.Failure;
+        const number = this.#addPending({ session, result: () => text });
+        session.begin((wasm, now) => {
+            text = session.runner.instance.readResult(wasm.detach(held.lease, number, keep ?? Number.NaN, now));
+        }, true);
+        if (typeof text !== "string") {
+            this.#takePending(number);
+            return text;
+        }
+        this.#forgetLease(lease);
+        return number;
     }
 
     handOn(lease: number): boolean {

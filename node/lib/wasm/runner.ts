@@ -1,9 +1,9 @@
 /** Drives a client on one thread: calls the module, opens its connections, writes its bytes, and wakes it at its timeout. */
 
-import { type Exports, Field, Kind, Turn } from "./exports.js";
+import { CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
-import { PROGRAM, type SharedState } from "./shared-state.js";
+import { GUARD, PROGRAM, type SharedState } from "./shared-state.js";
 
 /** The server to connect to, from a `CONNECT` record. */
 export interface Address {
@@ -60,7 +60,7 @@ export interface Connection {
 
 export type Dial = (address: Address, handler: ConnectionHandler) => Connection;
 
-/** A decoded record that is not about a connection: the outcome of a call, a loss, a log line or a wake-up of another client. */
+/** A decoded record that is not about a connection: an outcome, a loss, a log line, a wake-up or a request for credentials. */
 export interface ModuleEvent {
     kind: number;
     /** The number of the call, lease or client that the record is about. */
@@ -273,8 +273,26 @@ export class Runner {
             this.#setTimer(wakeAt, now);
         }
         if (events.length > 0) {
-            this.sink.handleEvents(events);
+            this.#dispatch(events, now);
         }
+    }
+
+    /**
+     * Passes events to the sink. The guard can't call the program's credentials function, so it reports a failure, and the module uses
+     * the last credentials. It does so before it gives up the mutex: after a takeover, the request would stay unanswered.
+     */
+    #dispatch(events: ModuleEvent[], now: number): void {
+        const requests = this.thread === GUARD ? events.filter(({ kind }) => kind === Kind.CREDENTIALS) : undefined;
+        if (!requests?.length) {
+            this.sink.handleEvents(events);
+            return;
+        }
+        this.sink.handleEvents(events.filter(({ kind }) => kind !== Kind.CREDENTIALS));
+        const reason = this.instance.putText("it can't be called while the program blocks its event loop");
+        for (const { of } of requests) {
+            this.instance.wasm.credentials(of, CREDENTIALS_FAILED, reason, now);
+        }
+        this.#turn(now);
     }
 
     #readPayload(kind: number, at: number, text: number, length: number): unknown {

@@ -1,7 +1,7 @@
 /** The life of one client in an instance of the module, on the program's thread. After a trap, the client gets a new session. */
 
 import type { Client, ConnectParts, Failure } from "../native.js";
-import { type Exports, Field, Kind } from "./exports.js";
+import { type Exports, Kind } from "./exports.js";
 import { Instance, messageOf } from "./instance.js";
 import { addClient, removeClient } from "./measurements.js";
 import { load } from "./module.js";
@@ -89,6 +89,8 @@ export class Session implements EventSink {
     server = "";
     prefix = "";
     expirySupport: Client["expirySupport"] = null;
+    /** The number of the program's credentials function; 0 if there is none. */
+    credentialsSource = 0;
     /** Maps the module's lease numbers to those of the port. */
     readonly leases = new Map<number, number>();
     readonly #guard = platform().guard;
@@ -130,25 +132,26 @@ export class Session implements EventSink {
     #describe(url: string, parts: ConnectParts): ClientInfo | Failure {
         const { instance } = this.runner;
         const { connectTimeout, responseTimeout, dangerAcceptInvalidCerts: accept } = parts;
+        this.credentialsSource = parts.credentials ?? 0;
         const pems = [parts.tlsCa, parts.tlsCert, parts.tlsKey];
         const result = this.runner.query<ClientInfo | Failure | undefined>((wasm, now) => {
             wasm.log(logRank);
-            const length = instance.putDescription(
-                [connectTimeout, responseTimeout, accept === undefined ? undefined : Number(accept)],
-                [
-                    url,
-                    // The caller has read FENCELOCK_URL already.
-                    undefined,
-                    parts.prefix,
-                    parts.tlsServerName,
-                    parts.tlsMinVersion,
-                    ...pems.map((pem) => (typeof pem === "string" ? undefined : pem)),
-                    ...pems.map((pem) => (typeof pem === "string" ? pem : undefined)),
-                ],
-            );
+            const length = instance.putDescription([
+                connectTimeout,
+                responseTimeout,
+                accept === undefined ? undefined : Number(accept),
+                url,
+                // The caller has read FENCELOCK_URL already.
+                undefined,
+                parts.prefix,
+                parts.tlsServerName,
+                parts.tlsMinVersion,
+                ...pems.map((pem) => (typeof pem === "string" ? undefined : pem)),
+                ...pems.map((pem) => (typeof pem === "string" ? pem : undefined)),
+                Number(parts.credentials !== undefined),
+            ]);
             const at = wasm.client(length, now);
-            const hasFailed = instance.viewRecord(at).getUint32(at + Field.KIND, true) === Kind.FAILED;
-            return hasFailed ? instance.readFailure(at) : JSON.parse(instance.recordText(at));
+            return instance.isFailure(at) ? instance.readFailure(at) : JSON.parse(instance.recordText(at));
         }, undefined);
         if (result === undefined) {
             throw new Error(instance.panic ?? "it trapped");

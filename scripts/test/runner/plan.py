@@ -143,7 +143,7 @@ _BUILDS = [
 _NEEDS_SERVER = "postgres or zookeeper"
 _PYTHON_SUITES = [_pytest("python", "python", "tests", "setup-redis build-python", workers=6)]
 _WASM_TEST_FILES = "deadlock,diagnostics,distributed,error,lock,log,lost,measurements,options,otel"
-_WASM_TEST_FILES += ",resume,second-acquire,steps"
+_WASM_TEST_FILES += ",resume,second-acquire,steps,credentials,fenced,following,passing"
 _WASM_TEST_FILES += ",redis-clients,redis-semaphore,redlock,redlock-differential" if _LONG else ""
 _NODE_SUITES = [
     _node("node", "*"),
@@ -211,6 +211,9 @@ _RUBY_SUITES = [
     # These load libraries that would change the other tests.
     _ruby("ruby-measurements", "test_measurements.rb"),
     _ruby("ruby-redis-clients", "test_redis_clients.rb"),
+    _ruby("ruby-fenced", "test_fenced.rb"),
+    _ruby("ruby-credentials", "test_credentials.rb"),
+    _ruby("ruby-handover", "test_handover.rb"),
     _ruby("ruby-job-lock", "test_job_lock.rb"),
     _script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
 ]

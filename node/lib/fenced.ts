@@ -1,0 +1,130 @@
+/** `fenced`: commands that Redis runs only for a lock's holder, sent by the program's own Redis client. */
+
+import { native } from "#binary";
+import { BackendError, InvalidArgumentError, toError, unwrap } from "./error.js";
+import { Lease } from "./lease.js";
+import { checkFenced, checkFencedTarget, type FencedOptions, type FencedTarget } from "./options.js";
+import type { RedisClient } from "./redis-clients.js";
+import { type ScriptArguments, type SendScript, scriptSender } from "./redis-scripts.js";
+
+/** A Redis command as a list of words, beginning with its name: `["SET", "total", 5]`. */
+export type FencedCommand = readonly (string | Uint8Array | number | bigint)[];
+
+let script: [sha1: string, source: string] | undefined;
+
+/**
+ * Makes Redis run commands only for the holder of a lease. One script checks the fencing token and runs the commands, so a holder
+ * that was paused beyond its lease changes nothing.
+ *
+ * By default, the data must be on the lock's server and database, and in a cluster in the lock's slot. With a `mark`, it may be in
+ * any Redis.
+ *
+ * @param redis A client of ioredis, iovalkey or node-redis, also one for Sentinels or a cluster.
+ * @throws {InvalidArgumentError} An option can't be used, or the client is a pipeline or a transaction, or has a key prefix.
+ */
+export function fenced(redis: RedisClient, lease: Lease, options?: FencedOptions): Fenced;
+/** Makes Redis run commands only under a fencing token, in a process that was only told the lock's name and that token. */
+export function fenced(redis: RedisClient, target: FencedTarget): Fenced;
+export function fenced(redis: RedisClient, holder: Lease | FencedTarget, options?: FencedOptions): Fenced {
+    if (holder instanceof Lease) {
+        checkFenced(options ?? {});
+        return new Fenced(redis, { name: holder.name, fence: holder.fence, mark: options?.mark }, holder);
+    }
+    checkFencedTarget(holder, options);
+    return new Fenced(redis, holder);
+}
+
+/** Runs Redis commands under one fencing token. {@link fenced} creates it. */
+export class Fenced {
+    readonly #send: SendScript;
+    readonly #target: FencedTarget;
+    readonly #lease: Lease | undefined;
+
+    /** @internal */
+    constructor(redis: RedisClient, { name, fence, mark }: FencedTarget, lease?: Lease) {
+        this.#send = scriptSender(redis, name);
+        this.#target = { name, fence, mark };
+        this.#lease = lease;
+    }
+
+    /**
+     * Runs all commands atomically, or none. The call can't be cancelled.
+     *
+     * @returns The reply of each command, as the Redis client decodes the reply of a script.
+     * @throws {LockLostError} The lease was lost, or Redis has refused the fencing token. No command has run.
+     * @throws {NotHeldError} The lease was released.
+     * @throws {BackendError} A command has failed. The others have run, as in `MULTI`, and `replies` has all replies.
+     * @throws {InvalidArgumentError} A command is empty, has more than 7,000 words, or can't run in a script, such as `BLPOP`.
+     * @throws {UnsupportedError} There is no mark, and the lock has `linger` or is not on Redis.
+     * @throws {UnavailableError} A connection of ioredis or iovalkey broke before the reply. The commands may have run.
+     * @throws The errors of the Redis client.
+     */
+    run(...commands: FencedCommand[]): Promise<unknown[]> {
+        return this.#run(commands, false);
+    }
+
+    /** As {@link run}, but returns the replies' strings as buffers, for binary data. */
+    runBuffer(...commands: FencedCommand[]): Promise<unknown[]> {
+        return this.#run(commands, true);
+    }
+
+    async #run(commands: FencedCommand[], asBuffers: boolean): Promise<unknown[]> {
+        const { name, fence, mark } = this.#target;
+        const words = commands.map((command) => toWords(command, name));
+        const fullName = this.#lease?.fencedName(mark !== undefined) ?? name;
+        const { keys, args } = unwrap(native.fencedCall(fullName, fence, mark, words));
+        script ??= native.fencedScript();
+        const [sha1, source] = script;
+        const call: ScriptArguments = [sha1, String(keys.length), ...keys, ...args];
+        let reply: unknown;
+        try {
+            reply = await this.#send("evalsha", call, asBuffers);
+        } catch (error) {
+            if (!String((error as Partial<Error> | null)?.message).startsWith("NOSCRIPT")) {
+                throw error;
+            }
+            reply = await this.#send("eval", call.with(0, source), asBuffers);
+        }
+        return this.#readReply(reply);
+    }
+
+    /** Returns the commands' replies, or throws the error for the script's status. */
+    #readReply(reply: unknown): unknown[] {
+        const lock = this.#target.name;
+        if (!Array.isArray(reply)) {
+            const message = "Redis has not run the fenced script yet; don't call run() between MULTI and EXEC";
+            throw new BackendError(message, { lock, ambiguous: true });
+        }
+        // A client may be set to return numbers as strings.
+        const status = Number(reply[0]);
+        const replies = reply.slice(1);
+        if (status === 0) {
+            this.#lease?.confirm();
+        }
+        const failure = status > 0 ? null : native.fencedStatus(lock, status, status < 0 ? String(reply[-status]) : "");
+        if (failure) {
+            throw Object.assign(toError(failure), status < 0 && { replies });
+        }
+        return replies;
+    }
+}
+
+/** Converts a command's numbers to text. The errors show no word, as it may be secret. */
+function toWords(command: FencedCommand, lock: string): (string | Uint8Array)[] {
+    if (!Array.isArray(command)) {
+        throw new InvalidArgumentError('a fenced command is no list; write run(["SET", key, value], …)', { lock });
+    }
+    const words: (string | Uint8Array)[] = [];
+    for (const word of command) {
+        if (typeof word === "string" || word instanceof Uint8Array) {
+            words.push(word);
+        } else if (typeof word === "number" || typeof word === "bigint") {
+            words.push(String(word));
+        } else {
+            const type = word === null ? "null" : typeof word;
+            const message = `a word of a fenced command is of type ${type}; give strings, bytes or numbers`;
+            throw new InvalidArgumentError(message, { lock });
+        }
+    }
+    return words;
+}
