@@ -230,6 +230,11 @@ private_constant :UniffiHandleMap
     RustBuffer.check_lower_Optionalstring(v.tls_server_name)
     RustBuffer.check_lower_Optionalstring(v.tls_min_version)
 
+    RustBuffer.check_lower_Optionali64(v.base_options)
+    RustBuffer.check_lower_Optionalstring(v.tls_ca_file)
+    RustBuffer.check_lower_Optionalstring(v.tls_cert_file)
+    RustBuffer.check_lower_Optionalstring(v.tls_key_file)
+    RustBuffer.check_lower_Optionali64(v.credential_source)
   end
 
   def self.alloc_from_TypeClientSettings(v)
@@ -350,6 +355,7 @@ private_constant :UniffiHandleMap
 
 
     RustBuffer.check_lower_Optionalstring(v.group)
+
   end
 
   def self.alloc_from_TypeLockOptions(v)
@@ -658,7 +664,12 @@ class RustBufferStream
       tls_key: read_Optionalstring,
       tls_server_name: read_Optionalstring,
       tls_min_version: read_Optionalstring,
-      danger_accept_invalid_certs: read_bool
+      danger_accept_invalid_certs: read_bool,
+      base_options: read_Optionali64,
+      tls_ca_file: read_Optionalstring,
+      tls_cert_file: read_Optionalstring,
+      tls_key_file: read_Optionalstring,
+      credential_source: read_Optionali64
     )
   end
 
@@ -723,7 +734,8 @@ class RustBufferStream
       linger: read_Optionali64,
       label: read_string,
       confirm_release: read_bool,
-      group: read_Optionalstring
+      group: read_Optionalstring,
+      outlast_outage: read_bool
     )
   end
 
@@ -963,6 +975,11 @@ class RustBufferBuilder
     self.write_Optionalstring(v.tls_server_name)
     self.write_Optionalstring(v.tls_min_version)
     self.write_bool(v.danger_accept_invalid_certs)
+    self.write_Optionali64(v.base_options)
+    self.write_Optionalstring(v.tls_ca_file)
+    self.write_Optionalstring(v.tls_cert_file)
+    self.write_Optionalstring(v.tls_key_file)
+    self.write_Optionali64(v.credential_source)
   end
 
   # The Record type ErrorDetails.
@@ -1018,6 +1035,7 @@ class RustBufferBuilder
     self.write_string(v.label)
     self.write_bool(v.confirm_release)
     self.write_Optionalstring(v.group)
+    self.write_bool(v.outlast_outage)
   end
 
   # The Record type SeriesDetails.
@@ -1421,6 +1439,10 @@ module UniFFILib
     [:uint64, ForeignFutureResultVoid.by_value, ],
     :void
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_detached_name,
+    [RustBuffer.by_value, RustCallStatus.by_ref],
+    RustBuffer.by_value
+
   attach_function :uniffi_fencelock_uniffi_fn_func_close,
     [:int64, RustBuffer.by_value, ],
     :uint64
@@ -1448,6 +1470,10 @@ module UniFFILib
   attach_function :uniffi_fencelock_uniffi_fn_func_take_error,
     [:int64, RustCallStatus.by_ref],
     RustBuffer.by_value
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_await_change,
+    [:int64, RustBuffer.by_value, RustBuffer.by_value, ],
+    :uint64
 
   attach_function :uniffi_fencelock_uniffi_fn_func_inspect,
     [:int64, RustBuffer.by_value, ],
@@ -1681,6 +1707,10 @@ module UniFFILib
     [:uint64, RustCallStatus.by_ref],
     :void
 
+  attach_function :uniffi_fencelock_uniffi_checksum_func_detached_name,
+    [],
+    :uint16
+
   attach_function :uniffi_fencelock_uniffi_checksum_func_close,
     [],
     :uint16
@@ -1706,6 +1736,10 @@ module UniFFILib
     :uint16
 
   attach_function :uniffi_fencelock_uniffi_checksum_func_take_error,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_await_change,
     [],
     :uint16
 
@@ -2003,9 +2037,9 @@ end
 
   # Record type ClientSettings
 class ClientSettings
-  attr_reader :prefix, :connect_timeout, :response_timeout, :lazy, :tls_ca, :tls_cert, :tls_key, :tls_server_name, :tls_min_version, :danger_accept_invalid_certs
+  attr_reader :prefix, :connect_timeout, :response_timeout, :lazy, :tls_ca, :tls_cert, :tls_key, :tls_server_name, :tls_min_version, :danger_accept_invalid_certs, :base_options, :tls_ca_file, :tls_cert_file, :tls_key_file, :credential_source
 
-  def initialize(prefix: nil, connect_timeout: nil, response_timeout: nil, lazy: false, tls_ca: nil, tls_cert: nil, tls_key: nil, tls_server_name: nil, tls_min_version: nil, danger_accept_invalid_certs: false)
+  def initialize(prefix: nil, connect_timeout: nil, response_timeout: nil, lazy: false, tls_ca: nil, tls_cert: nil, tls_key: nil, tls_server_name: nil, tls_min_version: nil, danger_accept_invalid_certs: false, base_options: nil, tls_ca_file: nil, tls_cert_file: nil, tls_key_file: nil, credential_source: nil)
     @prefix = prefix
     @connect_timeout = connect_timeout
     @response_timeout = response_timeout
@@ -2016,6 +2050,11 @@ class ClientSettings
     @tls_server_name = tls_server_name
     @tls_min_version = tls_min_version
     @danger_accept_invalid_certs = danger_accept_invalid_certs
+    @base_options = base_options
+    @tls_ca_file = tls_ca_file
+    @tls_cert_file = tls_cert_file
+    @tls_key_file = tls_key_file
+    @credential_source = credential_source
   end
 
   def ==(other)
@@ -2049,6 +2088,21 @@ class ClientSettings
     if @danger_accept_invalid_certs != other.danger_accept_invalid_certs
       return false
     end
+    if @base_options != other.base_options
+      return false
+    end
+    if @tls_ca_file != other.tls_ca_file
+      return false
+    end
+    if @tls_cert_file != other.tls_cert_file
+      return false
+    end
+    if @tls_key_file != other.tls_key_file
+      return false
+    end
+    if @credential_source != other.credential_source
+      return false
+    end
 
     true
   end
@@ -2057,9 +2111,9 @@ end
 
   # Record type LockOptions
 class LockOptions
-  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release, :group
+  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release, :group, :outlast_outage
 
-  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: nil, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil)
+  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: nil, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil, outlast_outage: false)
     @ttl = ttl
     @renew = renew
     @max_hold = max_hold
@@ -2070,6 +2124,7 @@ class LockOptions
     @label = label
     @confirm_release = confirm_release
     @group = group
+    @outlast_outage = outlast_outage
   end
 
   def ==(other)
@@ -2103,10 +2158,25 @@ class LockOptions
     if @group != other.group
       return false
     end
+    if @outlast_outage != other.outlast_outage
+      return false
+    end
 
     true
   end
 
+end
+
+
+
+
+
+def self.detached_name(text)
+    text = ::FencelockCalls::uniffi_utf8(text)
+
+
+  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_detached_name,RustBuffer.alloc_from_string(text))
+  return result.consume_into_string
 end
 
 
@@ -2213,6 +2283,29 @@ def self.take_error(error)
 end
 
 
+
+
+
+def self.await_change(client, name, known)
+    client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
+
+
+    name = ::FencelockCalls::uniffi_utf8(name)
+
+
+    known = (known ? ::FencelockCalls::uniffi_utf8(known) : nil)
+    RustBuffer.check_lower_Optionalstring(known)
+
+  ::FencelockCalls.uniffi_rust_call_async(
+      UniFFILib.uniffi_fencelock_uniffi_fn_func_await_change(client,RustBuffer.alloc_from_string(name),RustBuffer.alloc_from_Optionalstring(known)),
+      :ffi_fencelock_uniffi_rust_future_poll_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_cancel_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
+      Proc.new { |v| v.consume_into_TypeInspected },
+    CallFailed
+    )
+end
 
 
 

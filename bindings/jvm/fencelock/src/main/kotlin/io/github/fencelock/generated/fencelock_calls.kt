@@ -681,6 +681,8 @@ internal object IntegrityCheckingUniffiLib {
     }
 
     internal fun ensureInitialized() = Unit
+    external fun uniffi_fencelock_uniffi_checksum_func_detached_name(
+    ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_close(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_close_at_end(
@@ -694,6 +696,8 @@ internal object IntegrityCheckingUniffiLib {
     external fun uniffi_fencelock_uniffi_checksum_func_released_before(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_take_error(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_await_change(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_inspect(
     ): Int
@@ -722,6 +726,8 @@ internal object UniffiLib {
     }
 
     internal fun ensureInitialized() = Unit
+    external fun uniffi_fencelock_uniffi_fn_func_detached_name(`text`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    ): RustBuffer.ByValue
     external fun uniffi_fencelock_uniffi_fn_func_close(`client`: Long,`grace`: RustBuffer.ByValue,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_close_at_end(uniffi_out_err: UniffiRustCallStatus,
@@ -736,6 +742,8 @@ internal object UniffiLib {
     ): RustBuffer.ByValue
     external fun uniffi_fencelock_uniffi_fn_func_take_error(`error`: Long,uniffi_out_err: UniffiRustCallStatus,
     ): RustBuffer.ByValue
+    external fun uniffi_fencelock_uniffi_fn_func_await_change(`client`: Long,`name`: RustBuffer.ByValue,`known`: RustBuffer.ByValue,
+    ): Long
     external fun uniffi_fencelock_uniffi_fn_func_inspect(`client`: Long,`name`: RustBuffer.ByValue,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_keep_measurements(`isOn`: Byte,uniffi_out_err: UniffiRustCallStatus,
@@ -867,6 +875,9 @@ private fun uniffiCheckContractApiVersion(lib: IntegrityCheckingUniffiLib) {
 }
 @Suppress("UNUSED_PARAMETER")
 private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_detached_name() and 0xFFFF) != 48536) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_close() and 0xFFFF) != 20274) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
@@ -886,6 +897,9 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_take_error() and 0xFFFF) != 63914) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_await_change() and 0xFFFF) != 33996) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 26005) {
@@ -1243,6 +1257,31 @@ data class ClientSettings (
      * Whether to accept any certificate of the server.
      */
     val `dangerAcceptInvalidCerts`: kotlin.Boolean = false
+    ,
+    /**
+     * A `fencelock_client_options` handle to which the other settings are added.
+     */
+    val `baseOptions`: kotlin.Long? = null
+    ,
+    /**
+     * The path of a PEM file, in place of `tls_ca`.
+     */
+    val `tlsCaFile`: kotlin.String? = null
+    ,
+    /**
+     * The path of a PEM file that is read for each connection, in place of `tls_cert`.
+     */
+    val `tlsCertFile`: kotlin.String? = null
+    ,
+    /**
+     * The path of a PEM file that is read for each connection, in place of `tls_key`.
+     */
+    val `tlsKeyFile`: kotlin.String? = null
+    ,
+    /**
+     * The `fencelock_credential_source` handle that gets the client's requests for credentials.
+     */
+    val `credentialSource`: kotlin.Long? = null
 
 ){
 
@@ -1269,6 +1308,11 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.read(buf),
             FfiConverterOptionalString.read(buf),
             FfiConverterBoolean.read(buf),
+            FfiConverterOptionalLong.read(buf),
+            FfiConverterOptionalString.read(buf),
+            FfiConverterOptionalString.read(buf),
+            FfiConverterOptionalString.read(buf),
+            FfiConverterOptionalLong.read(buf),
         )
     }
 
@@ -1282,7 +1326,12 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.allocationSize(value.`tlsKey`) +
             FfiConverterOptionalString.allocationSize(value.`tlsServerName`) +
             FfiConverterOptionalString.allocationSize(value.`tlsMinVersion`) +
-            FfiConverterBoolean.allocationSize(value.`dangerAcceptInvalidCerts`)
+            FfiConverterBoolean.allocationSize(value.`dangerAcceptInvalidCerts`) +
+            FfiConverterOptionalLong.allocationSize(value.`baseOptions`) +
+            FfiConverterOptionalString.allocationSize(value.`tlsCaFile`) +
+            FfiConverterOptionalString.allocationSize(value.`tlsCertFile`) +
+            FfiConverterOptionalString.allocationSize(value.`tlsKeyFile`) +
+            FfiConverterOptionalLong.allocationSize(value.`credentialSource`)
     )
 
     override fun write(value: ClientSettings, buf: ByteBuffer) {
@@ -1296,6 +1345,11 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.write(value.`tlsServerName`, buf)
             FfiConverterOptionalString.write(value.`tlsMinVersion`, buf)
             FfiConverterBoolean.write(value.`dangerAcceptInvalidCerts`, buf)
+            FfiConverterOptionalLong.write(value.`baseOptions`, buf)
+            FfiConverterOptionalString.write(value.`tlsCaFile`, buf)
+            FfiConverterOptionalString.write(value.`tlsCertFile`, buf)
+            FfiConverterOptionalString.write(value.`tlsKeyFile`, buf)
+            FfiConverterOptionalLong.write(value.`credentialSource`, buf)
     }
 }
 
@@ -1638,6 +1692,11 @@ data class LockOptions (
      * The group under which the lock is measured; `default` by default.
      */
     val `group`: kotlin.String? = null
+    ,
+    /**
+     * Whether a wait without a timeout continues through an outage of any length.
+     */
+    val `outlastOutage`: kotlin.Boolean = false
 
 ){
 
@@ -1664,6 +1723,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterString.read(buf),
             FfiConverterBoolean.read(buf),
             FfiConverterOptionalString.read(buf),
+            FfiConverterBoolean.read(buf),
         )
     }
 
@@ -1677,7 +1737,8 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalLong.allocationSize(value.`linger`) +
             FfiConverterString.allocationSize(value.`label`) +
             FfiConverterBoolean.allocationSize(value.`confirmRelease`) +
-            FfiConverterOptionalString.allocationSize(value.`group`)
+            FfiConverterOptionalString.allocationSize(value.`group`) +
+            FfiConverterBoolean.allocationSize(value.`outlastOutage`)
     )
 
     override fun write(value: LockOptions, buf: ByteBuffer) {
@@ -1691,6 +1752,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterString.write(value.`label`, buf)
             FfiConverterBoolean.write(value.`confirmRelease`, buf)
             FfiConverterOptionalString.write(value.`group`, buf)
+            FfiConverterBoolean.write(value.`outlastOutage`, buf)
     }
 }
 
@@ -2075,6 +2137,21 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
+         * Returns the name of the lock whose lease a text of `detach` stands for.
+         */
+    @Throws(CallFailed::class) fun `detachedName`(`text`: kotlin.String): kotlin.String {
+            return FfiConverterString.lift(
+    uniffiRustCallWithError(CallFailed) { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_detached_name(
+
+
+        FfiConverterString.lower(`text`),_status)
+}
+    )
+    }
+
+
+        /**
          * Ends every wait, releases every lease and closes the connections. Before that, holders may
          * release their leases themselves for `grace` ms; without a number, there is no limit.
          */
@@ -2192,6 +2269,28 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
     )
     }
 
+
+        /**
+         * Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
+         * lock. Without `known`, it returns the present state. Dropping the future cancels the wait.
+         */
+    @Throws(CallFailed::class)
+    @Suppress("ASSIGNED_BUT_NEVER_ACCESSED_VARIABLE")
+     suspend fun `awaitChange`(`client`: kotlin.Long, `name`: kotlin.String, `known`: kotlin.String?) : Inspected {
+        return uniffiRustCallAsync(
+        UniffiLib.uniffi_fencelock_uniffi_fn_func_await_change(
+        FfiConverterLong.lower(`client`),
+        FfiConverterString.lower(`name`),
+        FfiConverterOptionalString.lower(`known`),),
+        { future, callback, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_poll_rust_buffer(future, callback, continuation) },
+        { future, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_complete_rust_buffer(future, continuation) },
+        { future -> UniffiLib.ffi_fencelock_uniffi_rust_future_free_rust_buffer(future) },
+        // lift function
+        { FfiConverterTypeInspected.lift(it) },
+        // Error FFI converter
+        CallFailed.ErrorHandler,
+    )
+    }
 
         /**
          * Returns the holders of a lock and the number of its waiters, without joining the queue.
