@@ -9,7 +9,8 @@ import os
 import sys
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -21,6 +22,10 @@ CAN_FORK = "fork," if hasattr(os, "fork") else ""
 
 clients: dict[str, fencelock.aio.Client] = {}
 leases: dict[str, fencelock.aio.Lease] = {}
+# The leases whose scope has begun.
+entered: set[str] = set()
+watches: dict[str, AsyncIterator[fencelock.Holder | None]] = {}
+files: dict[str, fencelock.aio.FencedFile] = {}
 pending_series: deque[fencelock.measurements.Series] = deque()
 subscriptions: list[object] = []
 # A queue for each running job. Putting True fails the job, and False finishes it.
@@ -63,6 +68,7 @@ def build_lock(args: Fields) -> fencelock.aio.Lock:
         slots=int(args["slots"]) if "slots" in args else None,
         linger=int(args["linger"]) / 1000 if "linger" in args else None,
         confirm_release=args.get("confirm_release") != "0",
+        outlast_outage=args.get("outlast_outage") == "1",
         label=args.get("label", ""),
         **group,
     )
@@ -77,12 +83,19 @@ async def hello(args: Fields) -> str:
     return ok(name="python-aio", can=can)
 
 
+async def read_credentials(path: str) -> tuple[str, str]:
+    user, password, *_ = Path(path).read_text().split("\n")
+    return user, password
+
+
 async def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release lacks the `lazy` option, so pass it only if it is given.
-    lazy: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
+    # The last release lacks these options. Pass only the given ones.
+    options: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
+    if "credentials" in args:
+        options["credentials"] = lambda: read_credentials(args["credentials"])
     clients[args["client"]] = await fencelock.aio.connect(
-        args["url"], prefix=args.get("prefix"), response_timeout=timeout, **lazy
+        args["url"], prefix=args.get("prefix"), response_timeout=timeout, **options
     )
     return ok()
 
@@ -188,8 +201,11 @@ async def release(args: Fields) -> str:
 
 async def leave(args: Fields) -> str:
     at = now()
-    async with leases[args["lease"]]:
-        pass
+    lease = leases[args["lease"]]
+    if args["lease"] not in entered:
+        await lease.__aenter__()
+    entered.discard(args["lease"])
+    await lease.__aexit__(None, None, None)
     return ok(at=at)
 
 
@@ -211,6 +227,77 @@ async def inspect(args: Fields) -> str:
 
 async def force_release(args: Fields) -> str:
     return ok(was_held=int(await clients[args["client"]].force_release(args["name"])))
+
+
+async def detach(args: Fields) -> str:
+    at = now()
+    keep = int(args["keep"]) / 1000 if "keep" in args else None
+    lease = leases[args["lease"]]
+    # A detached lease can't be entered, so the scope that `leave` ends begins here.
+    if args["lease"] not in entered:
+        await lease.__aenter__()
+        entered.add(args["lease"])
+    return ok(at=at, text=await lease.detach(keep))
+
+
+def ttl_and_label(args: Fields) -> dict[str, Any]:
+    return {"ttl": int(args.get("ttl", "10000")) / 1000, "label": args.get("label", "")}
+
+
+async def adopt(args: Fields) -> str:
+    return store_lease(
+        args, await clients[args["client"]].adopt(args["text"], **ttl_and_label(args))
+    )
+
+
+async def campaign(args: Fields) -> str:
+    election = clients[args["client"]].election(
+        args["name"], outlast_outage=args.get("outlast_outage") == "1", **ttl_and_label(args)
+    )
+    return store_lease(args, await election.campaign(timeout_seconds(args)))
+
+
+async def watch(args: Fields) -> str:
+    watches[args["watch"]] = clients[args["client"]].election(args["name"]).watch()
+    return ok()
+
+
+async def changed(args: Fields) -> str:
+    leader = await anext(watches[args["watch"]])
+    return ok(leads=0) if leader is None else ok(leads=1, label=leader.label, fence=leader.fence)
+
+
+def lease_or_fence(args: Fields) -> dict[str, Any]:
+    return {"lease": leases[args["lease"]]} if "lease" in args else {"fence": int(args["fence"])}
+
+
+async def fenced(args: Fields) -> str:
+    # Imported here, as that is slow.
+    import redis.asyncio
+
+    commands = [command.split(",") if command else [] for command in args["commands"].split(";")]
+    name = None if "lease" in args else args["name"]
+    async with redis.asyncio.Redis.from_url(args["url"], decode_responses=True) as client:
+        data = fencelock.aio.fenced(
+            client, name=name, mark=args.get("mark"), **lease_or_fence(args)
+        )
+        replies = await data.run(*commands)
+    return ok(replies=",".join("nil" if reply is None else str(reply) for reply in replies))
+
+
+async def open_file(args: Fields) -> str:
+    files[args["file"]] = await fencelock.aio.FencedFile(args["path"], **lease_or_fence(args))
+    return ok()
+
+
+async def read_file(args: Fields) -> str:
+    content = await files[args["file"]].read()
+    return ok(missing=1) if content is None else ok(content=content.decode())
+
+
+async def replace_file(args: Fields) -> str:
+    await files[args["file"]].replace(args["content"])
+    return ok()
 
 
 async def sections(args: Fields) -> str:
@@ -280,6 +367,8 @@ OPERATIONS: dict[str, Operation] = {
             *(hello, connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, fork, together, once, finish),
             *(measure, measurements),
+            *(detach, adopt, campaign, watch, changed),
+            *(fenced, open_file, read_file, replace_file),
         ]
     },
 }

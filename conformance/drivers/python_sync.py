@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Any, NamedTuple
@@ -32,6 +32,8 @@ class Request(NamedTuple):
 
 clients: dict[str, fencelock.Client] = {}
 leases: dict[str, fencelock.Lease] = {}
+watches: dict[str, Iterator[fencelock.Holder | None]] = {}
+files: dict[str, fencelock.FencedFile] = {}
 pending_series: deque[fencelock.measurements.Series] = deque()
 subscriptions: list[object] = []
 # A queue for each running job. Putting True fails the job, and False finishes it.
@@ -77,6 +79,8 @@ def build_lock(args: Fields) -> fencelock.Lock:
         kind["linger"] = int(args["linger"]) / 1000
     if "confirm_release" in args:
         kind["confirm_release"] = args["confirm_release"] == "1"
+    if "outlast_outage" in args:
+        kind["outlast_outage"] = args["outlast_outage"] == "1"
     return clients[args["client"]].lock(
         args["name"],
         ttl=int(args.get("ttl", "10000")) / 1000,
@@ -92,12 +96,19 @@ def timeout_seconds(args: Fields) -> float | None:
     return int(args["timeout"]) / 1000 if "timeout" in args else None
 
 
+def read_credentials(path: str) -> tuple[str, str]:
+    user, password, *_ = Path(path).read_text().split("\n")
+    return user, password
+
+
 def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release lacks the `lazy` option, so pass it only if it is given.
-    lazy: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
+    # The last release lacks these options. Pass only the given ones.
+    options: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
+    if "credentials" in args:
+        options["credentials"] = lambda: read_credentials(args["credentials"])
     client = fencelock.connect(
-        args["url"], prefix=args.get("prefix"), response_timeout=timeout, **lazy
+        args["url"], prefix=args.get("prefix"), response_timeout=timeout, **options
     )
     clients[args["client"]] = client
     return ok()
@@ -232,6 +243,68 @@ def force_release(args: Fields) -> str:
     return ok(was_held=int(clients[args["client"]].force_release(args["name"])))
 
 
+def detach(args: Fields) -> str:
+    at = now()
+    keep = int(args["keep"]) / 1000 if "keep" in args else None
+    return ok(at=at, text=leases[args["lease"]].detach(keep))
+
+
+def ttl_and_label(args: Fields) -> dict[str, Any]:
+    return {"ttl": int(args.get("ttl", "10000")) / 1000, "label": args.get("label", "")}
+
+
+def adopt(args: Fields) -> str:
+    return store_lease(args, clients[args["client"]].adopt(args["text"], **ttl_and_label(args)))
+
+
+def campaign(args: Fields) -> str:
+    election = clients[args["client"]].election(
+        args["name"], outlast_outage=args.get("outlast_outage") == "1", **ttl_and_label(args)
+    )
+    return store_lease(args, election.campaign(timeout_seconds(args)))
+
+
+def watch(args: Fields) -> str:
+    watches[args["watch"]] = clients[args["client"]].election(args["name"]).watch()
+    return ok()
+
+
+def changed(args: Fields) -> str:
+    leader = next(watches[args["watch"]])
+    return ok(leads=0) if leader is None else ok(leads=1, label=leader.label, fence=leader.fence)
+
+
+def lease_or_fence(args: Fields) -> dict[str, Any]:
+    return {"lease": leases[args["lease"]]} if "lease" in args else {"fence": int(args["fence"])}
+
+
+def fenced(args: Fields) -> str:
+    # Imported here, as that is slow, and the last release runs without redis-py.
+    import redis
+
+    commands = [command.split(",") if command else [] for command in args["commands"].split(";")]
+    name = None if "lease" in args else args["name"]
+    with redis.Redis.from_url(args["url"], decode_responses=True) as client:
+        data = fencelock.fenced(client, name=name, mark=args.get("mark"), **lease_or_fence(args))
+        replies = data.run(*commands)
+    return ok(replies=",".join("nil" if reply is None else str(reply) for reply in replies))
+
+
+def open_file(args: Fields) -> str:
+    files[args["file"]] = fencelock.FencedFile(args["path"], **lease_or_fence(args))
+    return ok()
+
+
+def read_file(args: Fields) -> str:
+    content = files[args["file"]].read()
+    return ok(missing=1) if content is None else ok(content=content.decode())
+
+
+def replace_file(args: Fields) -> str:
+    files[args["file"]].replace(args["content"])
+    return ok()
+
+
 def sections(args: Fields) -> str:
     lock, spans = build_lock(args), []
     for _ in range(int(args["n"])):
@@ -309,6 +382,8 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
             *(inspect, force_release, sections, block, read_files, fork, in_child),
             *(together, once, finish),
             *(measure, measurements),
+            *(detach, adopt, campaign, watch, changed),
+            *(fenced, open_file, read_file, replace_file),
         ]
     },
 }
@@ -345,7 +420,7 @@ def respond_on_main_thread(request: Request) -> None:
         running = None
         response = "err cancelled"
         # The interrupt may have come after the grant. Release the lease, as a `with` block would.
-        if lease := leases.pop(request.args["lease"], None):
+        if lease := leases.pop(request.args.get("lease", ""), None):
             lease.release()
     write_line(f"{request.number} {response}")
 

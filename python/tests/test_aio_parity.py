@@ -23,6 +23,7 @@ ANOTHER_SIGNATURE = {
 }
 RETURNS_ENTERING = {
     "connect": "awaited or entered",
+    "Client.adopt": "awaited or entered",
     "Lock.acquire": "awaited or entered",
     "Locks.acquire": "awaited or entered",
     "Election.campaign": "awaited or entered",
@@ -48,6 +49,7 @@ BLOCKING_METHODS = {
     "connect",
     "once",
     "leader",
+    "detach",
     "run",
     "read",
     "replace",
@@ -96,6 +98,9 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
     expected = inspect.signature(sync).return_annotation
     if sync.__name__ == "connect":  # A lazy client is returned without `await`.
         assert result == f"Entering[{expected}] | {expected}"
+        return
+    if sync.__name__ == "watch":
+        assert result == f"Async{expected}"
         return
     if sync.__name__ == "locked":  # It decorates coroutine functions.
         assert result == expected.replace("R]", "Coroutine[Any, Any, R]]")

@@ -206,7 +206,7 @@ class Prefixed(redis.Redis):
         pass
 
 
-class Rotating(redis.CredentialProvider):
+class Empty(redis.CredentialProvider):
     password = "secret"
 
 
@@ -223,7 +223,10 @@ def plain(**options: Any) -> redis.Redis:
 UNREADABLE: dict[str, Callable[[], Any]] = {
     "Tunnel": lambda: redis.ConnectionPool(Tunnel, host=HOST, port=1),
     "Prefixed.execute_command": lambda: Prefixed(HOST, 1),
-    "credential_provider": lambda: plain(password=None, credential_provider=Rotating()),
+    "without get_credentials": lambda: plain(password=None, credential_provider=Empty()),
+    "for the Sentinels": lambda: sentinel(
+        sentinel_kwargs={"credential_provider": Empty()}
+    ).master_for("locks"),
     "redis_connect_func": lambda: plain(redis_connect_func=print),
     "encrypted key": lambda: plain(ssl=True, ssl_password="secret"),
     "folder": lambda: plain(ssl=True, ssl_ca_path="cas"),

@@ -9,6 +9,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVa
 from weakref import WeakSet, ref
 
 from fencelock import _ending, _events, _greenlets, _hints, _native, _options, _scopes, _workers
+from fencelock._credentials import (
+    CredentialsFunction,
+    CredentialSource,
+    RunCoroutine,
+    run_in_new_loop,
+)
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -18,6 +24,7 @@ from fencelock._options import (
     lock_options,
     optional_seconds,
 )
+from fencelock._redis_clients import Provider
 from fencelock._scopes import CallerId, Entries, LockKey
 from fencelock.errors import LossReason
 
@@ -36,10 +43,11 @@ live_clients: WeakSet[ClientBase] = WeakSet()
 class ClientBase(metaclass=_hints.HintedMeta):
     """The state and the non-waiting methods of both `Client` classes."""
 
-    __slots__ = ("__weakref__", "_grace_end", "_native", "_store")
+    __slots__ = ("__weakref__", "_credentials", "_grace_end", "_native", "_store")
 
     _display_name: ClassVar[str]
     """The public name of the class, for `repr` and errors."""
+    _is_async: ClassVar[bool] = False
 
     def __init__(self, native: _native.Client) -> None:
         """Not for direct use: call `connect`."""
@@ -48,6 +56,7 @@ class ClientBase(metaclass=_hints.HintedMeta):
         self._native = native
         self._store = native.server, native.prefix
         self._grace_end: float | None = None
+        self._credentials: CredentialSource | None = None
         live_clients.add(self)
         _events.start()
         _workers.register_finalizer()
@@ -62,7 +71,14 @@ class ClientBase(metaclass=_hints.HintedMeta):
         tls: TlsParts | None = None,
         *,
         lazy: bool,
+        credentials: CredentialsFunction | None = None,
+        provider: Provider | None = None,
     ) -> Self:
+        if credentials is None and provider is not None:
+            credentials = provider.function(prefers_async=cls._is_async)
+        source = None
+        if credentials is not None:
+            source = CredentialSource(credentials, cls._coroutine_runner())
         # Start the event thread first: connecting may log a warning, such as a fallback to plain
         # text.
         _events.start()
@@ -74,10 +90,18 @@ class ClientBase(metaclass=_hints.HintedMeta):
             optional_seconds(response_timeout, "response_timeout"),
             tls,
             lazy or hub is not None,
+            None if source is None else source.id,
         )
         if hub is not None:
             hub.run(native.begin_connect)
-        return cls(native)
+        client = cls(native)
+        client._credentials = source
+        return client
+
+    @staticmethod
+    def _coroutine_runner() -> RunCoroutine:
+        """Returns the function that runs an asynchronous `credentials` of a new client."""
+        return run_in_new_loop
 
     def _is_used_by_caller(self) -> bool:
         """Whether the caller's scope holds a lease of this client, which `close` would await."""
@@ -131,6 +155,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         "_native",
         "_on_lost",
         "_others",
+        "_outlast_outage",
         "_renew",
         "_shared",
         "_slots",
@@ -154,11 +179,22 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         slots: int | None,
         linger: Duration | None,
         confirm_release: bool = True,
+        outlast_outage: bool = False,
         on_lost: OnLost[LeaseT] | None,
     ) -> None:
         """Not for direct use: call `Client.lock`."""
         options = lock_options(
-            ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release
+            ttl,
+            renew,
+            max_hold,
+            label,
+            group,
+            min_replicas,
+            shared,
+            slots,
+            linger,
+            confirm_release,
+            outlast_outage,
         )
         self._initialize(client, name, options, on_lost)
 
@@ -181,6 +217,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
             self._slots,
             self._linger,
             self._confirm_release,
+            self._outlast_outage,
         ) = options[0]
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client
@@ -247,6 +284,11 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     def confirm_release(self) -> bool:
         """Whether the end of a `with` waits for the server's response to its release."""
         return self._confirm_release
+
+    @property
+    def outlast_outage(self) -> bool:
+        """Whether a wait without a timeout continues through an outage of any length."""
+        return self._outlast_outage
 
     def _with_native(self, native: _native.Lock) -> Self:
         """Returns a copy of this lock that acquires `native` instead."""

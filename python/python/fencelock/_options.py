@@ -140,7 +140,7 @@ def optional_str(value: str | None, name: str) -> str | None:
 
 
 LockValues: TypeAlias = tuple[
-    float, bool, float | None, str, str, int, bool, int | None, float | None, bool
+    float, bool, float | None, str, str, int, bool, int | None, float | None, bool, bool
 ]
 """The validated arguments of `_convert_lock_options`, in their order. Durations are in seconds."""
 
@@ -162,6 +162,7 @@ def _convert_lock_options(
     slots: int | None,
     linger: Duration | None,
     confirm_release: bool,
+    outlast_outage: bool,
 ) -> LockOptions:
     values = (
         to_seconds(ttl, "ttl"),
@@ -174,6 +175,7 @@ def _convert_lock_options(
         None if slots is None else check_count(slots, "slots", 1),
         optional_seconds(linger, "linger"),
         check_bool(confirm_release, "confirm_release"),
+        check_bool(outlast_outage, "outlast_outage"),
     )
     return values, _native.Settings(*values)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeAlias
@@ -51,12 +51,59 @@ _UNSUPPORTED_SETTINGS: Final = {
 """Connection settings that fencelock can't reproduce, each with its description for the error."""
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+class Provider:
+    """The `credential_provider` of a Redis client. Two are equal only if they wrap one object."""
+
+    __slots__ = ("_provider",)
+
+    def __init__(self, provider: object) -> None:
+        self._provider = provider
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether it is the library's own class, which only stores a user and a password."""
+        return _is_plain_provider(self._provider)
+
+    def function(self, *, prefers_async: bool) -> Callable[[], Any]:
+        """Returns the method that gives the credentials."""
+        blocking, asynchronous = map(self._own_method, ("get_credentials", "get_credentials_async"))
+        if self.is_plain or not prefers_async:
+            method = blocking or asynchronous
+        else:
+            method = asynchronous or blocking
+        if method is None:
+            raise _unsupported_error(
+                "a credential_provider without get_credentials", "give it that method"
+            )
+        return method
+
+    def _own_method(self, name: str) -> Callable[[], Any] | None:
+        """Returns a method, unless it is the placeholder of the library's base class."""
+        method = getattr(self._provider, name, None)
+        is_inherited = getattr(method, "__qualname__", "") == f"CredentialProvider.{name}"
+        return None if is_inherited and _package_of(method) in _LIBRARIES else method
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Provider) and other._provider is self._provider
+
+    def __hash__(self) -> int:
+        return id(self._provider)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return Provider, (self._provider,)
+
+
+@dataclass(frozen=True, slots=True, weakref_slot=True, repr=False)
 class Server:
-    """A server's URL and TLS options. It has no `repr`, as both may contain secrets."""
+    """A server's URL, TLS options and provider. It has no `repr`, as all may contain secrets."""
 
     url: str
     tls: TlsParts = NO_TLS
+    provider: Provider | None = None
+
+    def __setstate__(self, state: list[Any]) -> None:
+        """Restores a pickle of any release. Earlier ones lack `provider`."""
+        Server.__init__(self, *state)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +179,7 @@ def read_server(client: Any, given: TlsParts = NO_TLS) -> Server:  # noqa: ANN40
     login, database = _format_login(settings), _read_database(settings)
     if _uses_connection_class(settings, "UnixDomainSocketConnection"):
         path = quote(os.path.abspath(settings.get("path", "")))
-        return Server(f"redis+unix://{login}{path}?db={database}", given)
+        return Server(f"redis+unix://{login}{path}?db={database}", given, _read_provider(settings))
     return _tcp_server("", f"{login}{_address_from(settings)}/{database}", settings, given)
 
 
@@ -203,8 +250,10 @@ def _has_tls(settings: Settings) -> bool:
 
 def _tcp_server(kind: str, rest: str, settings: Settings, given: TlsParts) -> Server:
     if _has_tls(settings):
-        return Server(f"rediss{kind}://{rest}", _merge_tls(settings, given))
-    return Server(f"redis{kind}://{rest}", given)
+        return Server(
+            f"rediss{kind}://{rest}", _merge_tls(settings, given), _read_provider(settings)
+        )
+    return Server(f"redis{kind}://{rest}", given, _read_provider(settings))
 
 
 def _cluster_server(cluster: Any, given: TlsParts) -> Server:  # noqa: ANN401
@@ -242,6 +291,10 @@ def _sentinel_server(pool: Any, settings: Settings, given: TlsParts) -> Server: 
         raise _unsupported_error(
             "TLS for the Sentinels, but not for the primary", "use TLS for both"
         )
+    if (provider := _read_provider(sentinels[0])) is not None and not provider.is_plain:
+        raise _unsupported_error(
+            "a credential_provider for the Sentinels", "give them a password in sentinel_kwargs"
+        )
     user, password = _read_credentials(sentinels[0])
     query = f"master={quote(pool.service_name, safe='')}"
     if user or password:
@@ -278,21 +331,31 @@ def _read_database(settings: Settings) -> str:
     return database
 
 
+def _is_plain_provider(provider: object) -> bool:
+    return _package_of(type(provider)) in _LIBRARIES and hasattr(provider, "password")
+
+
+def _read_provider(settings: Settings) -> Provider | None:
+    provider: Any = settings.get("credential_provider")
+    if provider is None or (_is_plain_provider(provider) and not provider.password):
+        return None
+    return Provider(provider)
+
+
+def read_login(settings: Settings) -> tuple[object, object]:
+    """Returns the user and the password that the settings, or their plain provider, have now."""
+    provider: Any = settings.get("credential_provider")
+    if provider is not None and _is_plain_provider(provider):
+        return provider.username, provider.password
+    return settings.get("username"), settings.get("password")
+
+
 def _read_credentials(settings: Settings) -> tuple[str, str]:
     """Returns the user and the password, percent-encoded; an empty string for a missing one."""
-    parts = settings.get("username"), settings.get("password")
-    provider = settings.get("credential_provider")
-    if provider is not None:
-        kind = type(provider)
-        if _package_of(kind) not in _LIBRARIES or not hasattr(provider, "password"):
-            raise _unsupported_error(
-                "a credential_provider", f"{_USE_URL_ADVICE}, with password or password_file"
-            )
-        parts = provider.username, provider.password
     encoding = settings.get("encoding") or "utf-8"
     user, password = (
         quote(part if isinstance(part, bytes) else str(part or "").encode(encoding), safe="")
-        for part in parts
+        for part in read_login(settings)
     )
     return user, password
 

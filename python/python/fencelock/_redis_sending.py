@@ -49,8 +49,9 @@ def _pool_arguments(kind: Any) -> tuple[str, ...]:  # noqa: ANN401
 
 def _check_client(client: object, *, is_async: bool) -> str:
     """Returns the client's library, and raises for a client that can't send fenced commands."""
-    library, kind = library_of(client), _kind_of(client.__class__)
-    described = f"the Redis client is a {client.__class__.__name__}"
+    client_class: type = client.__class__
+    library, kind = library_of(client), _kind_of(client_class)
+    described = f"the Redis client is a {client_class.__name__}"
     if is_mock(client):
         problem = "the Redis client is a mock, which can't check a token; use a real server"
     elif kind.is_pipeline:

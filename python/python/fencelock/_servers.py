@@ -18,6 +18,9 @@ _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDiction
 _clients: dict[tuple[type, Server], Any] = {}
 """The shared clients, by class and server (including login). They reconnect after a fork."""
 
+_provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionary()
+"""The shared clients that use a provider. They end with its pool, as each pool may have its own."""
+
 
 def resolve(given: object, tls: TlsParts) -> Server:
     """Returns the server of a URL, of a Redis client, or of the environment for None."""
@@ -27,9 +30,9 @@ def resolve(given: object, tls: TlsParts) -> Server:
 
 
 def login_of(client: object) -> object:
-    """Returns the user and password in a Redis client's pool, which a program may change."""
+    """Returns the login and the provider in a Redis client's pool, which a program may change."""
     settings = getattr(getattr(client, "connection_pool", client), "connection_kwargs", {})
-    return settings.get("username"), settings.get("password")
+    return _redis_clients.read_login(settings), id(settings.get("credential_provider"))
 
 
 def server_of(client: object) -> Server:
@@ -37,14 +40,24 @@ def server_of(client: object) -> Server:
     source, login = _redis_clients.settings_source(client), login_of(client)
     cached = _server_cache.get(source)
     if cached is None or cached[0] != login:
-        cached = _server_cache[source] = login, _redis_clients.read_server(client)
+        server = _redis_clients.read_server(client)
+        if server.provider is not None and server.provider.is_plain:
+            # The URL has this login, so pools with equal providers can share one client.
+            server = Server(server.url, server.tls)
+        cached = _server_cache[source] = login, server
     return cached[1]
 
 
 def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
     """Returns the process-wide lazy client for a server. The first call creates it."""
-    client: ClientT | None = _clients.get((client_class, server))
+    clients: dict[Any, ClientT] = _clients
+    key: object = client_class, server
+    if server.provider is not None:
+        clients, key = _provider_clients.setdefault(server, {}), client_class
+    client = clients.get(key)
     if client is None:
-        created = client_class._open(server.url, tls=server.tls, lazy=True)
-        client = _clients.setdefault((client_class, server), created)
+        created = client_class._open(
+            server.url, tls=server.tls, lazy=True, provider=server.provider
+        )
+        client = clients.setdefault(key, created)
     return client

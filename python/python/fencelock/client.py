@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Never
 
 from fencelock import _greenlets, _hints, _native, _servers
 from fencelock._base import ClientBase, live_clients
+from fencelock._credentials import CredentialsFunction
 from fencelock._locked import LockName, P, R, locked
 from fencelock._options import (
     DEFAULT_GROUP,
@@ -111,6 +112,7 @@ def connect(
     tls_server_name: str | None = None,
     tls_min_version: str | None = None,
     danger_accept_invalid_certs: bool | None = None,
+    credentials: CredentialsFunction | None = None,
     lazy: bool = False,
 ) -> Client:
     """Connects to a server.
@@ -121,8 +123,8 @@ def connect(
             `zookeeper://h1,h2,h3/path`. Without a server, use `file:PATH` (all processes of this
             machine), `file:` (the user's own file) or `memory:` (this process). Default: the
             environment variable `FENCELOCK_URL`. Or a client, a pool or a cluster of redis-py or
-            valkey-py: its address, database, login and TLS options are used, but not its
-            connections. TLS options of this call take precedence.
+            valkey-py: its address, database, login or `credential_provider`, and TLS options are
+            used, but not its connections. The options of this call take precedence.
         prefix: A string that is prepended to each lock's name to form its key. Clients with
             different prefixes don't exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
@@ -139,6 +141,10 @@ def connect(
         danger_accept_invalid_certs: Whether to accept any certificate. An attacker on the network
             path can then read the password and grant locks, so use it only for experiments. Default
             False.
+        credentials: A function that returns `(user, password)` for Redis or PostgreSQL, in place of
+            the URL's login. With None as the user, the URL's applies. It is called before new
+            connections, on another thread; an `async def` runs in an event loop of its own. If it
+            fails, or takes more than 500 ms, its last result is used.
         lazy: Whether to connect at the first use of a lock. Use it for a client that is created at
             import time, without a server. URL and options are checked at once. Default False.
 
@@ -147,7 +153,8 @@ def connect(
 
     Raises:
         InvalidArgumentError: The URL is missing, or the URL or an option can't be used.
-        UnavailableError: The server can't be reached, or its certificate is not accepted.
+        UnavailableError: The server can't be reached, or its certificate is not accepted. Or the
+            credentials function has failed.
         DeniedError: The server refuses the password, the user or the client certificate.
 
     Examples:
@@ -161,7 +168,14 @@ def connect(
     server = _servers.resolve(url, tls)
     lazy = check_bool(lazy, "lazy")
     return Client._open(
-        server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=lazy
+        server.url,
+        prefix,
+        connect_timeout,
+        response_timeout,
+        server.tls,
+        lazy=lazy,
+        credentials=credentials,
+        provider=server.provider,
     )
 
 
@@ -211,6 +225,7 @@ class Client(ClientBase):
         slots: int | None = None,
         linger: Duration | None = None,
         confirm_release: bool = True,
+        outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
         **refused: Never,
     ) -> Lock:
@@ -242,6 +257,8 @@ class Client(ClientBase):
                 that wait, a critical section takes one round trip instead of two. A loss that only
                 the response shows is then logged, not raised. `release()` always waits. Default
                 True.
+            outlast_outage: Whether a wait without a timeout continues through an outage of any
+                length. Default False: it raises `UnavailableError` after 30 s without the server.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             refused: Unsupported arguments of redis-py's `lock`. The error says what to write
                 instead.
@@ -252,7 +269,17 @@ class Client(ClientBase):
         if refused:
             _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
         options = lock_options(
-            ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release
+            ttl,
+            renew,
+            max_hold,
+            label,
+            group,
+            min_replicas,
+            shared,
+            slots,
+            linger,
+            confirm_release,
+            outlast_outage,
         )
         lock = object.__new__(Lock)
         lock._initialize(self, name, options, on_lost)
@@ -283,6 +310,31 @@ class Client(ClientBase):
         """
         return locked(lambda filled: self.lock(filled, **options), name, timeout)
 
+    def adopt(
+        self,
+        text: str,
+        **options: Any,  # noqa: ANN401 -- those of `lock`
+    ) -> Lease:
+        """Takes over the lease that `Lease.detach` has turned into this text.
+
+        The new lease has a greater fencing token, and no waiter gets the lock in between. A text
+        works only once.
+
+        Args:
+            text: The result of `detach`, from a client with the same store and prefix.
+            options: Options of `lock`, such as `ttl`, `label` and `on_lost`.
+
+        Raises:
+            LockLostError: The lease has ended, or was adopted before. The reason is `refused`.
+            InvalidArgumentError: The text is damaged or has another prefix, or an option is wrong.
+            UnsupportedError: The store is ZooKeeper, or `shared`, `slots` or `linger` is set.
+            FencelockError: The same errors as `Lock.try_acquire`. After an `UnavailableError`, call
+                again with the same text.
+        """
+        lock = self.lock(_native.detached_name(check_str(text, "the text")), **options)
+        lock._native = lock._native.adopting(text)
+        return lock.acquire(0)
+
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.
 
@@ -304,6 +356,7 @@ class Client(ClientBase):
         label: str = "",
         group: str = DEFAULT_GROUP,
         ttl: Duration = _native.DEFAULT_TTL,
+        outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
         """Creates a leader election, in which the holder of the lock `name` is the leader.
@@ -313,13 +366,18 @@ class Client(ClientBase):
             label: A description of this candidate that `leader()` shows, such as its host.
             group: The group under which the lock's metrics are reported, as in `lock`.
             ttl: How many seconds pass before a dead leader is replaced. Default 10.
+            outlast_outage: Whether a campaign without a timeout continues through an outage of any
+                length, as in `lock`. Default False.
             on_lost: A function that is called with the lease when the lead is lost, before another
                 candidate leads.
 
         Raises:
             InvalidArgumentError: The name or an option can't be used.
         """
-        return Election(self, self.lock(name, label=label, group=group, ttl=ttl, on_lost=on_lost))
+        lock = self.lock(
+            name, label=label, group=group, ttl=ttl, outlast_outage=outlast_outage, on_lost=on_lost
+        )
+        return Election(self, lock)
 
     def once(
         self,

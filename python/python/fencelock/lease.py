@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from fencelock import _events, _greenlets, _hints, _native, _options
 from fencelock._base import LeaseBase
+from fencelock._options import Duration, optional_seconds
 from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
 from fencelock.errors import FencelockError, LockLostError, NotHeldError
 
@@ -93,6 +94,32 @@ class Lease(LeaseBase):
         except LockLostError:
             self._keep_until_notified()
             raise
+
+    def detach(self, keep: Duration | None = None) -> str:
+        """Ends the lease here, and returns a text by which `Client.adopt` takes it over elsewhere.
+
+        The lock stays taken in between. The end of this lease's `with` then does nothing, and
+        `on_lost` is not called. The text is a secret, like a password for this one lease.
+
+        If the call is interrupted, the text is lost, and the lock may stay taken for `keep`.
+
+        Args:
+            keep: How many seconds the lock stays taken without an adoption: 0.05 to 86400, and
+                never less than the TTL, which is the default.
+
+        Raises:
+            LockLostError: The lease was lost.
+            NotHeldError: The lease was released or detached.
+            InvalidArgumentError: `keep` can't be used. The lease is still held.
+            UnsupportedError: The store is ZooKeeper, or the lock has `shared`, `slots` or `linger`,
+                or is that of `once`. The lease is still held.
+            UnavailableError: The server did not respond. The lock is released in the background.
+        """
+        seconds, hub = optional_seconds(keep, "keep"), _greenlets.current_hub()
+        if hub is None:
+            return self._native.detach(seconds)
+        text: str = hub.run(self._native.begin_detach, seconds)
+        return text
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""

@@ -94,7 +94,7 @@ class Lock(LockBase[Lease]):
                 it is also raised if the main thread has ended, and no thread can release the lease
                 of this process that blocks the wait.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
-                without one. To keep waiting, call again.
+                without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
             InvalidArgumentError: The timeout is not a duration of 0 or more.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from itertools import islice
 from types import TracebackType
@@ -22,6 +22,7 @@ from fencelock._options import (
     timeout_seconds,
 )
 from fencelock._scopes import CallerId, Entries, FrameInfo, check_not_nested, current_caller
+from fencelock._watch import Watch
 from fencelock.errors import InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
@@ -271,6 +272,20 @@ class Election:
         """
         holders = self._client.inspect(self._lock.name).holders
         return holders[0] if holders else None
+
+    def watch(self) -> Iterator[Holder | None]:
+        """Returns an endless iterator of the leader, or of None while nobody leads.
+
+        The first item is the present state, and each further one waits for a change. The server is
+        asked every 250 ms, so a shorter term can be missed. An outage does not end the wait.
+
+        Ctrl-C ends a wait. The iterator stays usable then, and needs no closing.
+
+        Raises:
+            ClosedError: From the iterator, when the client is closed.
+            FencelockError: From the iterator, a `DeniedError` or `BackendError` of the server.
+        """
+        return Watch(self._client, self._lock.name)
 
 
 Job = Callable[[], object] | Callable[[Lease], object]

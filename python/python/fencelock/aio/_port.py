@@ -297,6 +297,13 @@ def _find_port(loop: asyncio.AbstractEventLoop) -> Port | None:
     return port if port is not None and port.loop() is loop else None
 
 
+def active_loops() -> list[asyncio.AbstractEventLoop]:
+    """Returns the running loops that have used fencelock. Any thread may call this."""
+    ports = (port_ref() for port_ref in _ports.copy().values())
+    loops = (port.loop() for port in ports if port is not None)
+    return [loop for loop in loops if loop is not None and loop.is_running()]
+
+
 def count_operations(loop: asyncio.AbstractEventLoop) -> int:
     """Returns how many engine operations a loop is waiting for. Any thread may call this."""
     port = _find_port(loop)

@@ -6,7 +6,7 @@ Only a program that runs in trio imports this module.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
@@ -98,6 +98,13 @@ class Loop:
 
     def is_closed(self) -> bool:
         return self._closed
+
+    def is_running(self) -> bool:
+        return not self._closed
+
+    def run_from_thread(self, function: Callable[[], Awaitable[object]]) -> object:
+        """Runs a coroutine function in trio, and blocks the calling thread until it returns."""
+        return trio.from_thread.run(function, trio_token=self._token)
 
     def create_future(self) -> Future:
         return Future(self)

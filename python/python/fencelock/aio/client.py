@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
 from fencelock import _hints, _native, _servers
 from fencelock._base import ClientBase
+from fencelock._credentials import CredentialsFunction, RunCoroutine
 from fencelock._locked import LockName, P, R, locked_async
 from fencelock._options import (
     DEFAULT_GROUP,
@@ -20,6 +21,7 @@ from fencelock._options import (
     to_seconds,
 )
 from fencelock._redis_clients import RedisClient
+from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
@@ -42,6 +44,7 @@ def connect(
     tls_server_name: str | None = ...,
     tls_min_version: str | None = ...,
     danger_accept_invalid_certs: bool | None = ...,
+    credentials: CredentialsFunction | None = ...,
     lazy: Literal[False] = ...,
 ) -> Entering[Client]: ...
 
@@ -59,6 +62,7 @@ def connect(
     tls_server_name: str | None = ...,
     tls_min_version: str | None = ...,
     danger_accept_invalid_certs: bool | None = ...,
+    credentials: CredentialsFunction | None = ...,
     lazy: Literal[True],
 ) -> Client: ...
 
@@ -75,12 +79,16 @@ def connect(
     tls_server_name: str | None = None,
     tls_min_version: str | None = None,
     danger_accept_invalid_certs: bool | None = None,
+    credentials: CredentialsFunction | None = None,
     lazy: bool = False,
 ) -> Entering[Client] | Client:
     """Connects to a server. Await the call, or use it in `async with`.
 
     The arguments are those of `fencelock.connect`. With `lazy=True`, the call returns the client
     without `await`, and needs neither a server nor an event loop. Use that at import time.
+
+    An `async def` as `credentials` runs in the event loop of this call. If there is none, or it has
+    stopped, the function runs in another loop that uses fencelock.
 
     Returns:
         A client for any number of locks, tasks and event loops. Close it at the end, or use
@@ -103,7 +111,14 @@ def connect(
     )
     server = _servers.resolve(url, tls)
     client = Client._open(
-        server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=True
+        server.url,
+        prefix,
+        connect_timeout,
+        response_timeout,
+        server.tls,
+        lazy=True,
+        credentials=credentials,
+        provider=server.provider,
     )
     return client if check_bool(lazy, "lazy") else Entering(_connect(client))
 
@@ -142,6 +157,11 @@ class Client(ClientBase):
     __slots__ = ()
 
     _display_name = "fencelock.aio.Client"
+    _is_async = True
+
+    @staticmethod
+    def _coroutine_runner() -> RunCoroutine:
+        return LoopRunner()
 
     def lock(
         self,
@@ -157,6 +177,7 @@ class Client(ClientBase):
         slots: int | None = None,
         linger: Duration | None = None,
         confirm_release: bool = True,
+        outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
         on_loss: OnLoss = "cancel",
         **refused: Never,
@@ -189,6 +210,8 @@ class Client(ClientBase):
                 Without that wait, a critical section takes one round trip instead of two. A loss
                 that only the response shows is then logged, not raised. `release()` always waits.
                 Default True.
+            outlast_outage: Whether a wait without a timeout continues through an outage of any
+                length. Default False: it raises `UnavailableError` after 30 s without the server.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             on_loss: With `"cancel"`, a lost lease cancels the body of its `async with`. With
                 `"event"` the block continues, and has to check the lease. Default `"cancel"`.
@@ -201,7 +224,17 @@ class Client(ClientBase):
         if refused:
             _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
         options = lock_options(
-            ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release
+            ttl,
+            renew,
+            max_hold,
+            label,
+            group,
+            min_replicas,
+            shared,
+            slots,
+            linger,
+            confirm_release,
+            outlast_outage,
         )
         lock = object.__new__(Lock)
         lock._on_loss = check_on_loss(on_loss, name)
@@ -233,6 +266,32 @@ class Client(ClientBase):
         """
         return locked_async(lambda filled: self.lock(filled, **options), name, timeout)
 
+    def adopt(
+        self,
+        text: str,
+        **options: Any,  # noqa: ANN401 -- those of `lock`
+    ) -> Entering[Lease]:
+        """Takes over the lease that `Lease.detach` has turned into this text.
+
+        The new lease has a greater fencing token, and no waiter gets the lock in between. A text
+        works only once. Await the call, or use it in `async with`. If the call is cancelled after
+        the server has passed the lease on, the lock is released.
+
+        Args:
+            text: The result of `detach`, from a client with the same store and prefix.
+            options: Options of `lock`, such as `ttl`, `label` and `on_lost`.
+
+        Raises:
+            LockLostError: The lease has ended, or was adopted before. The reason is `refused`.
+            InvalidArgumentError: The text is damaged or has another prefix, or an option is wrong.
+            UnsupportedError: The store is ZooKeeper, or `shared`, `slots` or `linger` is set.
+            FencelockError: The same errors as `Lock.try_acquire`. After an `UnavailableError`, call
+                again with the same text.
+        """
+        lock = self.lock(_native.detached_name(check_str(text, "the text")), **options)
+        lock._native = lock._native.adopting(text)
+        return lock.acquire(0)
+
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.
 
@@ -254,13 +313,17 @@ class Client(ClientBase):
         label: str = "",
         group: str = DEFAULT_GROUP,
         ttl: Duration = _native.DEFAULT_TTL,
+        outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
         """Creates a leader election, in which the holder of the lock `name` is the leader.
 
         The arguments and errors are those of `fencelock.Client.election`.
         """
-        return Election(self, self.lock(name, label=label, group=group, ttl=ttl, on_lost=on_lost))
+        lock = self.lock(
+            name, label=label, group=group, ttl=ttl, outlast_outage=outlast_outage, on_lost=on_lost
+        )
+        return Election(self, lock)
 
     async def once(
         self,

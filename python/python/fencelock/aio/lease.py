@@ -9,6 +9,7 @@ from weakref import ref
 
 from fencelock import _hints, _options
 from fencelock._base import LeaseBase
+from fencelock._options import Duration, optional_seconds
 from fencelock._scopes import begin_scope, current_caller, end_scope
 from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio._port import (
@@ -110,6 +111,29 @@ class Lease(LeaseBase):
         except LockLostError:
             self._keep_until_notified()
             raise
+
+    async def detach(self, keep: Duration | None = None) -> str:
+        """Ends the lease here, and returns a text by which `Client.adopt` takes it over elsewhere.
+
+        The lock stays taken in between. The end of this lease's `async with` then does nothing, and
+        `on_lost` is not called. The text is a secret, like a password for this one lease.
+
+        If the call is cancelled, the text is lost, and the lock may stay taken for `keep`.
+
+        Args:
+            keep: How many seconds the lock stays taken without an adoption: 0.05 to 86400, and
+                never less than the TTL, which is the default.
+
+        Raises:
+            LockLostError: The lease was lost.
+            NotHeldError: The lease was released or detached.
+            InvalidArgumentError: `keep` can't be used. The lease is still held.
+            UnsupportedError: The store is ZooKeeper, or the lock has `shared`, `slots` or `linger`,
+                or is that of `once`. The lease is still held.
+            UnavailableError: The server did not respond. The lock is released in the background.
+        """
+        text: str = await run_operation(self._native.begin_detach, optional_seconds(keep, "keep"))
+        return text
 
     async def wait_lost(self) -> LossReason | None:
         """Waits until the lease is lost.

@@ -111,6 +111,7 @@ class Lock(LockBase[Lease]):
         slots: int | None,
         linger: Duration | None,
         confirm_release: bool = True,
+        outlast_outage: bool = False,
         on_lost: OnLost[Lease] | None,
         on_loss: OnLoss,
     ) -> None:
@@ -129,6 +130,7 @@ class Lock(LockBase[Lease]):
             slots=slots,
             linger=linger,
             confirm_release=confirm_release,
+            outlast_outage=outlast_outage,
             on_lost=on_lost,
         )
 
@@ -163,7 +165,7 @@ class Lock(LockBase[Lease]):
                 `AcquireTimeoutError`. Or the main thread has ended, and no thread can release the
                 lease of this process that blocks a wait without a timeout.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
-                without one. To keep waiting, call again.
+                without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
             InvalidArgumentError: The timeout is not a duration of 0 or more.

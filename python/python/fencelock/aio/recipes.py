@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
@@ -22,6 +22,7 @@ from fencelock._scopes import (
 )
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
+from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.recipes import LocksBase, job_arguments
@@ -218,6 +219,20 @@ class Election:
         """
         holders = (await self._client.inspect(self._lock.name)).holders
         return holders[0] if holders else None
+
+    def watch(self) -> AsyncIterator[Holder | None]:
+        """Returns an endless iterator of the leader, or of None while nobody leads.
+
+        The first item is the present state, and each further one waits for a change. The server is
+        asked every 250 ms, so a shorter term can be missed. An outage does not end the wait.
+
+        A wait can be cancelled. The iterator stays usable then, and needs no closing.
+
+        Raises:
+            ClosedError: From the iterator, when the client is closed.
+            FencelockError: From the iterator, a `DeniedError` or `BackendError` of the server.
+        """
+        return Watch(self._client, self._lock.name)
 
 
 Job = Callable[[], object] | Callable[[Lease], object]

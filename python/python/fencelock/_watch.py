@@ -1,0 +1,45 @@
+"""Follows the leader of an election."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Self
+
+from fencelock import _greenlets, _native
+
+if TYPE_CHECKING:
+    from fencelock._base import ClientBase
+    from fencelock.client import Holder
+
+
+class WatchBase:
+    """The state of both watches. They are no generators, which a cancelled wait would end."""
+
+    __slots__ = ("_client", "_known", "_name")
+
+    def __init__(self, client: ClientBase, name: str) -> None:
+        self._client, self._name = client, name
+        # The id of the leader that was reported last; empty if nobody led.
+        self._known: str | None = None
+
+    def _record(self, seen: _native._InspectionParts) -> Holder | None:
+        # `client` imports this module.
+        from fencelock.client import to_inspection
+
+        leader = to_inspection(self._name, seen).holder
+        self._known = "" if leader is None else leader.id
+        return leader
+
+
+class Watch(WatchBase):
+    """The iterator that `Election.watch` returns."""
+
+    __slots__ = ()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Holder | None:
+        native, hub = self._client._native, _greenlets.current_hub()
+        if hub is None:
+            return self._record(native.await_change(self._name, self._known))
+        return self._record(hub.run(native.begin_await_change, self._name, self._known))
