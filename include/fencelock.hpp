@@ -6,9 +6,13 @@
 #ifndef FENCELOCK_HPP
 #define FENCELOCK_HPP
 
+#include <algorithm>
 #include <chrono>
+#include <cstddef>
 #include <cstdint>
 #include <exception>
+#include <functional>
+#include <iterator>
 #include <map>
 #include <memory>
 #include <optional>
@@ -167,6 +171,22 @@ inline std::uint64_t ms(std::optional<std::chrono::milliseconds> time) {
   return static_cast<std::uint64_t>(time->count());
 }
 
+// Runs `call` with out-parameters for a handle and for the error, and returns the handle.
+template <class T, class Call> T *made(Call call) {
+  T *handle = nullptr;
+  throwing([&](fencelock_error **error) { return call(&handle, error); });
+  return handle;
+}
+
+// Copies the bytes of a buffer, and frees it.
+inline std::string take_bytes(fencelock_buffer *buffer) {
+  const owned<fencelock_buffer, fencelock_buffer_free> owner(buffer);
+  const char *bytes = nullptr;
+  std::size_t length = 0;
+  throwing([&](auto error) { return fencelock_buffer_data(buffer, &bytes, &length, error); });
+  return {bytes, length};
+}
+
 } // namespace detail
 
 /// A cancel token: fire() ends waits from another thread, and later ones at once.
@@ -263,6 +283,12 @@ public:
       return fencelock_options_set_linger_ms(handle(), detail::ms(time), error);
     });
   }
+  /// Whether an acquire without a timeout keeps waiting through an outage of any length. Default
+  /// false: it fails after 30 s without the server.
+  Options &outlast_outage(bool outlast) {
+    return set(
+        [&](auto error) { return fencelock_options_set_outlast_outage(handle(), outlast, error); });
+  }
   /// The token that ends waits with these options.
   Options &cancel(const CancelToken &token) {
     return set(
@@ -284,6 +310,11 @@ private:
 /// fencelock.h with handle().
 class ClientOptions {
 public:
+  /// A user and a password. An empty user stands for the URL's.
+  struct Credentials {
+    std::string user, password;
+  };
+
   ClientOptions() {
     detail::throwing([&](fencelock_error **error) {
       fencelock_client_options *made = nullptr;
@@ -316,6 +347,21 @@ public:
     return set(
         [&](auto error) { return fencelock_client_options_set_lazy(handle(), lazy, error); });
   }
+  /// A function that returns the credentials for new connections, in place of the URL's. It runs
+  /// and is destroyed on threads of fencelock, perhaps after its client, so capture by value. Calls
+  /// may block and overlap. If it throws, its last result is used, and what() is logged.
+  ClientOptions &credentials(std::function<Credentials()> function) {
+    if (!function)
+      throw error(FENCELOCK_INVALID_ARGUMENT, "the credentials function is empty");
+    auto owner = std::make_unique<Provider>(std::move(function));
+    const auto destroy = [](void *provider) { delete static_cast<Provider *>(provider); };
+    set([&](auto error) {
+      return fencelock_client_options_set_credentials(handle(), provide, owner.get(), destroy,
+                                                      error);
+    });
+    (void)owner.release();
+    return *this;
+  }
   /// The token that cancels connecting.
   ClientOptions &cancel(const CancelToken &token) {
     return set([&](auto error) {
@@ -326,6 +372,26 @@ public:
   fencelock_client_options *handle() const noexcept { return handle_.get(); }
 
 private:
+  using Provider = std::function<Credentials()>;
+
+  static void provide(void *provider, fencelock_credentials *request) noexcept {
+    const auto fail = [&](std::string_view reason) {
+      return fencelock_credentials_fail(request, reason.data(), reason.size(), nullptr);
+    };
+    try {
+      const Credentials given = (*static_cast<Provider *>(provider))();
+      if (fencelock_credentials_set(request, given.user.data(), given.user.size(),
+                                    given.password.data(), given.password.size(),
+                                    nullptr) != FENCELOCK_OK)
+        fail("its result is too long, or not UTF-8");
+    } catch (const std::exception &thrown) {
+      if (fail(thrown.what()) != FENCELOCK_OK)
+        fail("it threw an exception");
+    } catch (...) {
+      fail("it threw an exception");
+    }
+  }
+
   template <class Call> ClientOptions &set(Call call) {
     detail::throwing(call);
     return *this;
@@ -417,11 +483,214 @@ public:
   bool leave(std::error_code &code) noexcept {
     return detail::coded(code, [&] { return fencelock_leave(handle(), nullptr); });
   }
+  /// Ends the lease in this process, and returns a secret text for Client::adopt in another one.
+  /// The lock stays taken for `keep` at most: up to 24 h, and never less than the TTL, the default.
+  /// After errc::unsupported and errc::invalid_argument, the lease is still held.
+  [[nodiscard]] std::string detach(std::optional<std::chrono::milliseconds> keep = {}) {
+    // 0 would stand for the default, while 1 ms is refused as too short.
+    const std::uint64_t keep_ms = keep ? (std::max)(detail::ms(keep), std::uint64_t{1}) : 0;
+    return detail::take_bytes(detail::made<fencelock_buffer>([&](auto text, auto error) {
+      return fencelock_lease_detach(handle(), keep_ms, text, error);
+    }));
+  }
 
   fencelock_lease *handle() const noexcept { return handle_.get(); }
 
 private:
   detail::owned<fencelock_lease, fencelock_lease_free> handle_;
+};
+
+/// Returns the name of the lock whose lease a text of Lease::detach stands for.
+inline std::string detached_name(std::string_view text) {
+  return detail::take_bytes(detail::made<fencelock_buffer>([&](auto name, auto error) {
+    return fencelock_detached_name(text.data(), text.size(), name, error);
+  }));
+}
+
+/// The parts of a fenced write, which your own Redis client sends: Redis runs the commands only
+/// under one fencing token.
+class Fenced {
+public:
+  /// A Redis command as a list of words, which may have any bytes.
+  using Command = std::vector<std::string_view>;
+
+  /// A call of the script. The words of its commands are valid for as long as it exists.
+  class Call {
+  public:
+    /// The command to send first. Never repeat it if its reply was lost.
+    Command by_hash() const { return command(0); }
+    /// The command to send after the error NOSCRIPT.
+    Command by_source() const { return command(1); }
+
+  private:
+    friend class Fenced;
+    explicit Call(fencelock_script_call *handle) noexcept : handle_(handle) {}
+
+    Command command(std::int32_t with_source) const {
+      fencelock_command lent{};
+      detail::throwing([&](auto error) {
+        return fencelock_script_call_command(handle_.get(), with_source, &lent, error);
+      });
+      Command words;
+      for (std::size_t i = 0; i < lent.count; i++)
+        words.emplace_back(lent.words[i], lent.lengths[i]);
+      return words;
+    }
+
+    detail::owned<fencelock_script_call, fencelock_script_call_free> handle_;
+  };
+
+  /// Commands run while this lease holds. Calls fail once the lease is destroyed.
+  explicit Fenced(const Lease &lease) : lease_(lease.handle()) {}
+  /// For a process that was only told the lock's name, with its prefix, and the fencing token.
+  Fenced(std::string name, std::uint64_t fence) : name_(std::move(name)), fence_(fence) {}
+
+  /// Compares the token with this key, which keeps the greatest one. The data may then be in any
+  /// Redis, and the lock on any backend.
+  Fenced &mark(std::string key) {
+    mark_ = std::move(key);
+    return *this;
+  }
+
+  /// Checks the lease, and builds the call that runs all commands or none. Throws as
+  /// fencelock_fenced_call fails.
+  Call script_call(const std::vector<Command> &commands) const {
+    std::vector<std::vector<const char *>> words(commands.size());
+    std::vector<std::vector<std::size_t>> lengths(commands.size());
+    std::vector<fencelock_command> lent;
+    for (std::size_t i = 0; i < commands.size(); i++) {
+      for (const std::string_view word : commands[i]) {
+        words[i].push_back(word.data());
+        lengths[i].push_back(word.size());
+      }
+      lent.push_back({words[i].size(), words[i].data(), lengths[i].data()});
+    }
+    return Call(detail::made<fencelock_script_call>([&](auto call, auto error) {
+      return fencelock_fenced_call(lease_, name_.data(), name_.size(), fence_,
+                                   mark_ ? mark_->data() : nullptr, mark_ ? mark_->size() : 0,
+                                   lent.data(), lent.size(), call, error);
+    }));
+  }
+
+  /// Interprets the first element of the reply. If that is negative, `failure` is the text at the
+  /// index -status. Throws errc::lost if no command has run, and errc::backend if one has failed.
+  void check_status(std::int64_t status, std::string_view failure = {}) const {
+    detail::throwing([&](auto error) {
+      return fencelock_fenced_check(lease_, name_.data(), name_.size(), status, failure.data(),
+                                    failure.size(), error);
+    });
+  }
+
+private:
+  const fencelock_lease *lease_ = nullptr;
+  std::string name_;
+  std::uint64_t fence_ = 0;
+  std::optional<std::string> mark_;
+};
+
+/// A file that is read and replaced as a whole. Once a holder with a greater fencing token has
+/// opened it, calls throw errc::lost. All calls block on the file system. Paths are UTF-8.
+class FencedFile {
+public:
+  /// Opens the file under a lease, which is checked only now. Its folder must exist.
+  FencedFile(const std::string &path, const Lease &lease)
+      : handle_(detail::made<fencelock_fenced_file>([&](auto file, auto error) {
+          return fencelock_lease_fenced_file(lease.handle(), path.c_str(), file, error);
+        })) {}
+  /// Opens the file for a process that was only told the fencing token.
+  FencedFile(const std::string &path, std::uint64_t fence)
+      : handle_(detail::made<fencelock_fenced_file>([&](auto file, auto error) {
+          return fencelock_fenced_file_open(path.c_str(), fence, file, error);
+        })) {}
+
+  /// Returns the file's bytes, or nothing if it does not exist.
+  std::optional<std::string> read() const {
+    auto *content = detail::made<fencelock_buffer>([&](auto buffer, auto error) {
+      return fencelock_fenced_file_read(handle(), buffer, error);
+    });
+    return content ? std::optional(detail::take_bytes(content)) : std::nullopt;
+  }
+  /// Replaces the file atomically, and waits for the disk.
+  void replace(std::string_view content) {
+    detail::throwing([&](auto error) {
+      return fencelock_fenced_file_replace(handle(), content.data(), content.size(), error);
+    });
+  }
+
+  fencelock_fenced_file *handle() const noexcept { return handle_.get(); }
+
+private:
+  detail::owned<fencelock_fenced_file, fencelock_fenced_file_free> handle_;
+};
+
+/// Follows the leader of an election, which is the holder of its lock; made by Client::watch. It is
+/// also an endless range of the results of next().
+class LeaderWatch {
+public:
+  struct Leader {
+    /// A short text that tells holders apart, and the holder's Options::label.
+    std::string id, label;
+    /// The fencing token; 0 for a client of another library.
+    std::uint64_t fence = 0;
+  };
+
+  class iterator {
+  public:
+    using iterator_category = std::input_iterator_tag;
+    using value_type = std::optional<Leader>;
+    using difference_type = std::ptrdiff_t;
+    using pointer = const value_type *;
+    using reference = const value_type &;
+
+    iterator() = default;
+    explicit iterator(LeaderWatch &watch) : watch_(&watch), leader_(watch.next()) {}
+    reference operator*() const noexcept { return leader_; }
+    pointer operator->() const noexcept { return &leader_; }
+    iterator &operator++() { return *this = iterator(*watch_); }
+    iterator operator++(int) { return std::exchange(*this, iterator(*watch_)); }
+    bool operator==(const iterator &other) const noexcept { return watch_ == other.watch_; }
+    bool operator!=(const iterator &other) const noexcept { return watch_ != other.watch_; }
+
+  private:
+    LeaderWatch *watch_ = nullptr;
+    value_type leader_;
+  };
+
+  /// Blocks until the leader has changed, and returns it; nothing if nobody leads. The first call
+  /// returns the present state. An outage does not end the wait. Throws errc::cancelled if the
+  /// token was fired, and errc::closed if the client was closed.
+  std::optional<Leader> next() {
+    const detail::owned<fencelock_inspection, fencelock_inspection_free> seen(
+        detail::made<fencelock_inspection>([&](auto inspection, auto error) {
+          return fencelock_leader_watch_next(handle(), cancel_, inspection, error);
+        }));
+    std::size_t holders = 0, id_len = 0, label_len = 0;
+    const char *id = "", *label = "";
+    std::uint64_t fence = 0;
+    fencelock_inspection_holders(seen.get(), &holders, nullptr);
+    if (holders == 0)
+      return std::nullopt;
+    fencelock_inspection_holder_id(seen.get(), 0, &id, &id_len, nullptr);
+    fencelock_inspection_holder_label(seen.get(), 0, &label, &label_len, nullptr);
+    fencelock_inspection_holder_fence(seen.get(), 0, &fence, nullptr);
+    return Leader{{id, id_len}, {label, label_len}, fence};
+  }
+
+  iterator begin() { return iterator(*this); }
+  iterator end() noexcept { return {}; }
+
+  fencelock_leader_watch *handle() const noexcept { return handle_.get(); }
+
+private:
+  friend class Client;
+  LeaderWatch(fencelock_client *client, std::string_view name, fencelock_cancel *cancel)
+      : handle_(detail::made<fencelock_leader_watch>([&](auto watch, auto error) {
+          return fencelock_leader_watch_new(client, name.data(), name.size(), watch, error);
+        })),
+        cancel_(cancel) {}
+
+  detail::owned<fencelock_leader_watch, fencelock_leader_watch_free> handle_;
+  fencelock_cancel *cancel_;
 };
 
 /// A client of one server or store. It is move-only, and works from any thread.
@@ -477,6 +746,20 @@ public:
   std::optional<Lease> try_acquire(std::string_view name, const Options &options,
                                    std::error_code &code) {
     return attempt(name, options.handle(), code);
+  }
+
+  /// Takes over the lease that Lease::detach has turned into this text. Throws errc::lost if that
+  /// lease has ended, or was adopted before.
+  Lease adopt(std::string_view text) { return take_over(text, nullptr); }
+  Lease adopt(std::string_view text, const Options &options) {
+    return take_over(text, options.handle());
+  }
+
+  /// Follows the holder of a lock, without joining its queue. The token ends the watch's waits, and
+  /// has to outlive it.
+  LeaderWatch watch(std::string_view name) { return {handle(), name, nullptr}; }
+  LeaderWatch watch(std::string_view name, const CancelToken &token) {
+    return {handle(), name, token.handle()};
   }
 
   /// Ends every wait, releases every lease and closes the connections.
@@ -535,6 +818,12 @@ private:
                                  &lease, nullptr);
       });
     return Lease(lease);
+  }
+
+  Lease take_over(std::string_view text, const fencelock_options *options) {
+    return Lease(detail::made<fencelock_lease>([&](auto lease, auto error) {
+      return fencelock_adopt(handle(), text.data(), text.size(), options, lease, error);
+    }));
   }
 
   std::optional<Lease> attempt(std::string_view name, const fencelock_options *options,

@@ -22,6 +22,8 @@ PROGRAMS = sorted(
     {f"examples/{file.name}" for file in C.glob("examples/*") if file.suffix in (".c", ".cpp")}
     - {WORKER}
 )
+# Libraries that an example needs besides fencelock.
+LIBRARIES = {"examples/fenced.c": ["-lhiredis"]}
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
 STANDARDS = {".c": ["-std=c11", "-D_GNU_SOURCE"], ".cpp": ["-std=c++17"]}
 COMPILERS = {"gcc": {".c": "gcc", ".cpp": "g++"}, "clang": {".c": "clang", ".cpp": "clang++"}}
@@ -45,8 +47,9 @@ class Prefix:
         build([COMPILERS[by][source.suffix], *flags, source, "-o", program, *link])
         return program
 
-    def run(self, url: str, *command: str | Path) -> None:
-        run(command, env={"FENCELOCK_URL": url, "LD_LIBRARY_PATH": str(self.folder / "lib")})
+    def run(self, url: str, *command: str | Path, folder: Path | None = None) -> None:
+        env = {"FENCELOCK_URL": url, "LD_LIBRARY_PATH": str(self.folder / "lib")}
+        run(command, folder, env)
 
 
 @pytest.fixture(scope="session")
@@ -67,8 +70,10 @@ def other_rust_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_program_builds_by_pkg_config(
     name: str, compiler: str, prefix: Prefix, redis_url: str, tmp_path: Path
 ) -> None:
-    program = prefix.compile(C / name, tmp_path, *prefix.pkg_config("--libs"), by=compiler)
-    prefix.run(redis_url, program)
+    libraries = [*prefix.pkg_config("--libs"), *LIBRARIES.get(name, [])]
+    program = prefix.compile(C / name, tmp_path, *libraries, by=compiler)
+    (tmp_path / "password.txt").write_text("the server accepts any password\n")
+    prefix.run(redis_url, program, folder=tmp_path)
 
 
 @pytest.mark.parametrize("compiler", COMPILERS)

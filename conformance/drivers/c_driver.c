@@ -1,4 +1,5 @@
 // Drives fencelock's C interface: a thread for each request. See ../README.md.
+#include "c_fenced.h"
 #include "c_line.h"
 #include <fencelock.h>
 #include <pthread.h>
@@ -26,7 +27,7 @@ struct named {
 };
 
 static pthread_mutex_t registry = PTHREAD_MUTEX_INITIALIZER;
-static struct named *clients, *leases, *tokens, *jobs;
+static struct named *clients, *leases, *tokens, *jobs, *watches, *files;
 
 static void put(struct named **list, const char *name, void *object) {
   struct named *entry = non_null(malloc(sizeof *entry));
@@ -91,6 +92,8 @@ static fencelock_options *build_options(const struct request *request) {
                                           NULL);
   if (field(request, "linger") != NULL)
     fencelock_options_set_linger_ms(options, number(request, "linger"), NULL);
+  if (field(request, "outlast_outage") != NULL)
+    fencelock_options_set_outlast_outage(options, number(request, "outlast_outage") != 0, NULL);
   if (label != NULL)
     fencelock_options_set_label(options, label->value, label->length, NULL);
   if (group != NULL)
@@ -140,11 +143,15 @@ static int32_t acquire_lease(const struct request *request, fencelock_lease **le
   const struct field *name = field(request, "name");
   fencelock_client *client = get(&clients, value(request, "client"), 0);
   fencelock_options *options = build_options(request);
-  int32_t status =
-      strcmp(request->op, "try") == 0
-          ? fencelock_try_acquire(client, name->value, name->length, options, lease, error)
-          : fencelock_acquire(client, name->value, name->length, timeout_ms(request), options,
-                              lease, error);
+  const struct field *text = field(request, "text");
+  int32_t status;
+  if (strcmp(request->op, "adopt") == 0)
+    status = fencelock_adopt(client, text->value, text->length, options, lease, error);
+  else if (strcmp(request->op, "try") == 0)
+    status = fencelock_try_acquire(client, name->value, name->length, options, lease, error);
+  else
+    status = fencelock_acquire(client, name->value, name->length, timeout_ms(request), options,
+                               lease, error);
   fencelock_options_free(options);
   return status;
 }
@@ -241,6 +248,19 @@ static int32_t held(const struct request *request, struct text *out, fencelock_e
   return status;
 }
 
+// Reads the user and the password from the first two lines of a file.
+static void read_credentials(void *path, fencelock_credentials *request) {
+  char user[256], password[256];
+  FILE *file = fopen(path, "r");
+  if (file != NULL && fgets(user, sizeof user, file) && fgets(password, sizeof password, file))
+    fencelock_credentials_set(request, user, strcspn(user, "\n"), password, strcspn(password, "\n"),
+                              NULL);
+  else
+    fencelock_credentials_fail(request, "no file", 7, NULL);
+  if (file != NULL)
+    fclose(file);
+}
+
 static int32_t connect_to(const struct request *request, fencelock_error **error) {
   fencelock_client_options *options = NULL;
   fencelock_client *client = NULL;
@@ -253,11 +273,30 @@ static int32_t connect_to(const struct request *request, fencelock_error **error
                                                      NULL);
   if (field(request, "lazy") != NULL)
     fencelock_client_options_set_lazy(options, 1, NULL);
+  if (field(request, "credentials") != NULL)
+    fencelock_client_options_set_credentials(
+        options, read_credentials, non_null(strdup(value(request, "credentials"))), free, NULL);
   int32_t status = fencelock_connect(value(request, "url"), options, &client, error);
   fencelock_client_options_free(options);
   if (status == FENCELOCK_OK)
     put(&clients, value(request, "client"), client);
   return status;
+}
+
+static void append_first_holder(struct text *out, const fencelock_inspection *inspection) {
+  int32_t foreign = 0;
+  uint32_t slot = 0;
+  uint64_t fence = 0;
+  const char *label = "";
+  size_t length = 0;
+  fencelock_inspection_holder_foreign(inspection, 0, &foreign, NULL);
+  fencelock_inspection_holder_fence(inspection, 0, &fence, NULL);
+  fencelock_inspection_holder_label(inspection, 0, &label, &length, NULL);
+  fencelock_inspection_holder_slot(inspection, 0, &slot, NULL);
+  append(out, " foreign=%d slot=%u label=", foreign, (unsigned)slot);
+  append_encoded(out, label, length);
+  if (fence != 0)
+    append(out, " fence=%llu", (unsigned long long)fence);
 }
 
 static int32_t inspect(const struct request *request, struct text *out, fencelock_error **error) {
@@ -267,25 +306,98 @@ static int32_t inspect(const struct request *request, struct text *out, fenceloc
                                      name->length, &inspection, error);
   if (status != FENCELOCK_OK)
     return status;
-  int32_t foreign = 0;
-  uint64_t waiters = 0, fence = 0;
-  const char *label = "";
-  size_t holders = 0, length = 0;
+  uint64_t waiters = 0;
+  size_t holders = 0;
   fencelock_inspection_holders(inspection, &holders, NULL);
   fencelock_inspection_waiters(inspection, &waiters, NULL);
   append(out, "ok holders=%zu waiters=%llu", holders, (unsigned long long)waiters);
-  if (holders > 0) {
-    fencelock_inspection_holder_foreign(inspection, 0, &foreign, NULL);
-    fencelock_inspection_holder_fence(inspection, 0, &fence, NULL);
-    fencelock_inspection_holder_label(inspection, 0, &label, &length, NULL);
-    uint32_t slot = 0;
-    fencelock_inspection_holder_slot(inspection, 0, &slot, NULL);
-    append(out, " foreign=%d slot=%u label=", foreign, (unsigned)slot);
-    append_encoded(out, label, length);
-    if (fence != 0)
-      append(out, " fence=%llu", (unsigned long long)fence);
-  }
+  if (holders > 0)
+    append_first_holder(out, inspection);
   fencelock_inspection_free(inspection);
+  return FENCELOCK_OK;
+}
+
+static int32_t watch(const struct request *request, fencelock_error **error) {
+  const struct field *name = field(request, "name");
+  fencelock_leader_watch *made = NULL;
+  int32_t status = fencelock_leader_watch_new(get(&clients, value(request, "client"), 0),
+                                              name->value, name->length, &made, error);
+  put(&watches, value(request, "watch"), made);
+  return status;
+}
+
+static int32_t changed(const struct request *request, struct text *out, fencelock_error **error) {
+  fencelock_inspection *inspection = NULL;
+  size_t holders = 0;
+  int32_t status = fencelock_leader_watch_next(get(&watches, value(request, "watch"), 0),
+                                               get(&tokens, request->id, 0), &inspection, error);
+  fencelock_inspection_holders(inspection, &holders, NULL);
+  append(out, "ok leads=%d", holders > 0);
+  if (holders > 0)
+    append_first_holder(out, inspection);
+  fencelock_inspection_free(inspection);
+  return status;
+}
+
+// Appends the bytes of a buffer, which may be NULL, and frees it.
+static void append_buffer(struct text *out, fencelock_buffer *buffer) {
+  const char *bytes = "";
+  size_t length = 0;
+  fencelock_buffer_data(buffer, &bytes, &length, NULL);
+  append_encoded(out, bytes, length);
+  fencelock_buffer_free(buffer);
+}
+
+static int32_t detach(const struct request *request, struct text *out, fencelock_error **error) {
+  fencelock_buffer *text = NULL;
+  append(out, "ok at=%llu text=", boot_ns());
+  int32_t status = fencelock_lease_detach(get(&leases, value(request, "lease"), 0),
+                                          number(request, "keep"), &text, error);
+  append_buffer(out, text);
+  return status;
+}
+
+static int32_t open_file(const struct request *request, fencelock_error **error) {
+  const char *path = value(request, "path");
+  fencelock_fenced_file *file = NULL;
+  int32_t status = field(request, "lease") != NULL
+                       ? fencelock_lease_fenced_file(get(&leases, value(request, "lease"), 0), path,
+                                                     &file, error)
+                       : fencelock_fenced_file_open(path, number(request, "fence"), &file, error);
+  put(&files, value(request, "file"), file);
+  return status;
+}
+
+static int32_t read_file(const struct request *request, struct text *out, fencelock_error **error) {
+  fencelock_buffer *content = NULL;
+  int32_t status =
+      fencelock_fenced_file_read(get(&files, value(request, "file"), 0), &content, error);
+  append(out, "ok %s", content == NULL ? "missing=1" : "content=");
+  append_buffer(out, content);
+  return status;
+}
+
+// Executes the operations on fenced data, detached leases and watches.
+static int32_t execute_other(const struct request *request, struct text *out,
+                             fencelock_error **error) {
+  const char *op = request->op;
+  const struct field *content = field(request, "content");
+  if (strcmp(op, "detach") == 0)
+    return detach(request, out, error);
+  if (strcmp(op, "watch") == 0)
+    return watch(request, error);
+  if (strcmp(op, "changed") == 0)
+    return changed(request, out, error);
+  if (strcmp(op, "fenced") == 0)
+    return fenced(request, get(&leases, value(request, "lease"), 0), out, error);
+  if (strcmp(op, "open_file") == 0)
+    return open_file(request, error);
+  if (strcmp(op, "read_file") == 0)
+    return read_file(request, out, error);
+  if (strcmp(op, "replace_file") == 0)
+    return fencelock_fenced_file_replace(get(&files, value(request, "file"), 0), content->value,
+                                         content->length, error);
+  append(out, "err usage message=no%%20such%%20operation");
   return FENCELOCK_OK;
 }
 
@@ -400,7 +512,8 @@ static void execute(const struct request *request, struct text *out) {
     status = connect_to(request, &error);
   } else if (strcmp(op, "close") == 0) {
     status = fencelock_client_close(get(&clients, value(request, "client"), 0), &error);
-  } else if (strcmp(op, "acquire") == 0 || strcmp(op, "try") == 0) {
+  } else if (strcmp(op, "acquire") == 0 || strcmp(op, "try") == 0 || strcmp(op, "adopt") == 0 ||
+             strcmp(op, "campaign") == 0) {
     status = acquire(request, out, &error);
   } else if (strcmp(op, "together") == 0) {
     status = together(request, out, &error);
@@ -443,7 +556,7 @@ static void execute(const struct request *request, struct text *out) {
   } else if (strcmp(op, "in_child") == 0) {
     status = in_child(request, out, &error);
   } else {
-    append(out, "err usage message=no%%20such%%20operation");
+    status = execute_other(request, out, &error);
   }
   if (status != FENCELOCK_OK) {
     out->length = before;

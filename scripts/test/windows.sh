@@ -90,12 +90,15 @@ test_c() {
     local name ending
     build
     serve
-    for name in basics events on_thread measurements threads; do
+    for name in basics events on_thread measurements threads passing; do
         compile "$name" "bindings/c/tests/$name.c"
         windows_run "$programs/$name.exe"
     done
     compile every bindings/c/tests/every.c
-    RUST_BACKTRACE=0 windows_run "$programs/every.exe" bindings/c/symbols.txt
+    rm -rf "$WINDOWS"/report*
+    RUST_BACKTRACE=0 windows_run "$programs/every.exe" bindings/c/symbols.txt "Z:$WINDOWS/report"
+    compile fenced bindings/c/tests/fenced.c
+    windows_run "$programs/fenced.exe" "Z:$WINDOWS/report"
     compile layer bindings/c/tests/layer.cpp
     windows_run "$programs/layer.exe"
     compile ending bindings/c/tests/ending.c

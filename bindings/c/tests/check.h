@@ -68,4 +68,12 @@ static inline uint64_t fence_of(const fencelock_lease *lease) {
   return fence;
 }
 
+static inline const char *text_of(const fencelock_buffer *buffer) {
+  const char *text = NULL;
+  size_t length = 0;
+  OK(fencelock_buffer_data(buffer, &text, &length, &error));
+  CHECK(strlen(text) == length);
+  return text;
+}
+
 #endif

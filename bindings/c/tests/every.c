@@ -1,5 +1,6 @@
 // Calls every export with every invalid handle, and with a panic inside: each must return an error
-// code, and the process must survive. The argument is the list of exports, all of which are tested.
+// code, and the process must survive. The arguments are the list of exports, all of which are
+// tested, and a path for a fenced file.
 #include "check.h"
 
 #ifdef _WIN32
@@ -9,7 +10,24 @@ __declspec(dllimport) int __stdcall SetEnvironmentVariableA(const char *, const 
 #define unsetenv(name) (!SetEnvironmentVariableA(name, NULL))
 #endif
 
-enum kind { ERROR, CANCEL, CLIENT, LEASE, EVENT, OPTIONS, CLIENT_OPTIONS, INSPECTION, KINDS, NONE };
+enum kind {
+  ERROR,
+  CANCEL,
+  CLIENT,
+  LEASE,
+  EVENT,
+  OPTIONS,
+  CLIENT_OPTIONS,
+  INSPECTION,
+  BUFFER,
+  WATCH,
+  SOURCE,
+  REQUEST,
+  SCRIPT_CALL,
+  FENCED_FILE,
+  KINDS,
+  NONE
+};
 
 // The out-parameters. They are filled with 0x55, which a failed call must not change.
 static union {
@@ -30,11 +48,23 @@ static union {
   fencelock_cancel *cancel;
   fencelock_outcome outcome;
   fencelock_owner_token token;
+  fencelock_buffer *buffer;
+  fencelock_leader_watch *watch;
+  fencelock_credential_source *source;
+  fencelock_credentials *request;
+  fencelock_script_call *call;
+  fencelock_command command;
+  fencelock_fenced_file *file;
 } out, out2;
 static fencelock_error **where;
 static const char TOKEN[] = "fl1-0000000000000000000000";
+static const char DETACHED[] = "fl1-0000000000000000000000.1..78";
+static void *handles[KINDS];
 
 static void on_lost(void *userdata, int32_t reason) { (void)userdata, (void)reason; }
+static void on_request(void *userdata, fencelock_credentials *request) {
+  (void)userdata, (void)request;
+}
 
 struct export {
   const char *name;
@@ -163,6 +193,42 @@ CALL(set_log_records, FENCELOCK_LOG_OFF, NULL, NULL, where)
 CALL(measure, 0, where)
 CALL(take_measurements, NULL, NULL, where)
 CALL(list_instruments, NULL, NULL, where)
+CALL(buffer_data, handle, &out.text, &out2.length, where)
+CALL(buffer_free, handle)
+CALL(lease_detach, handle, 0, &out.buffer, where)
+CALL(begin_detach, handle, 0, NULL, &out.buffer, where)
+CALL(detached_name, "x", 1, &out.buffer, where)
+CALL(adopt, handle, DETACHED, sizeof DETACHED - 1, NULL, &out.lease, where)
+CALL(options_set_adopt, handle, "x", 1, where)
+CALL(options_set_outlast_outage, handle, 1, where)
+CALL(leader_watch_new, handle, "x", 1, &out.watch, where)
+CALL(leader_watch_next, handle, NULL, &out.inspection, where)
+CALL(leader_watch_begin_next, handle, NULL, NULL, where)
+CALL(leader_watch_last, handle, &out.inspection, where)
+CALL(leader_watch_free, handle)
+CALL(client_options_set_credentials, handle, on_request, NULL, NULL, where)
+CALL(client_options_set_credential_source, handles[CLIENT_OPTIONS], handle, where)
+CALL(credentials_set, handle, "x", 1, "x", 1, where)
+CALL(credentials_fail, handle, "x", 1, where)
+CALL(credential_source_new, &out.source, where)
+CALL(credential_source_fd, handle, &out.descriptor, where)
+CALL(credential_source_next, handle, &out.request, where)
+CALL(credential_source_free, handle)
+CALL(fenced_call, handle, NULL, 0, 0, NULL, 0, NULL, 0, &out.call, where)
+CALL(fenced_call_packed, handle, NULL, 0, 0, NULL, 0, NULL, 0, out.bytes, sizeof out.bytes,
+     &out2.length, where)
+CALL(fenced_check, handle, NULL, 0, 1, NULL, 0, where)
+CALL(lease_fenced_name, handle, 0, &out.buffer, where)
+CALL(lease_confirm, handle, where)
+CALL(script_call_command, handle, 0, &out.command, where)
+CALL(script_call_free, handle)
+CALL(lease_fenced_file, handle, "x", &out.file, where)
+CALL(fenced_file_open, "x", 1, &out.file, where)
+CALL(fenced_file_open_for, "x", 1, "x", 1, &out.file, where)
+CALL(fenced_file_read, handle, &out.buffer, where)
+CALL(fenced_file_replace, handle, "x", 1, where)
+CALL(fenced_file_path, handle, &out.buffer, where)
+CALL(fenced_file_free, handle)
 
 #define EXPORT(function, kind, nullable)                                                           \
   { "fencelock_" #function, kind, call_##function, nullable }
@@ -281,12 +347,48 @@ static const struct export EXPORTS[] = {
     EXPORT(measure, NONE, 0),
     EXPORT(take_measurements, NONE, 0),
     EXPORT(list_instruments, NONE, 0),
+    EXPORT(buffer_data, BUFFER, 0),
+    EXPORT(buffer_free, BUFFER, 1),
+    EXPORT(lease_detach, LEASE, 0),
+    EXPORT(begin_detach, LEASE, 0),
+    EXPORT(detached_name, NONE, 0),
+    EXPORT(adopt, CLIENT, 0),
+    EXPORT(options_set_adopt, OPTIONS, 0),
+    EXPORT(options_set_outlast_outage, OPTIONS, 0),
+    EXPORT(leader_watch_new, CLIENT, 0),
+    EXPORT(leader_watch_next, WATCH, 0),
+    EXPORT(leader_watch_begin_next, WATCH, 0),
+    EXPORT(leader_watch_last, WATCH, 0),
+    EXPORT(leader_watch_free, WATCH, 1),
+    EXPORT(client_options_set_credentials, CLIENT_OPTIONS, 0),
+    EXPORT(client_options_set_credential_source, SOURCE, 0),
+    EXPORT(credentials_set, REQUEST, 0),
+    EXPORT(credentials_fail, REQUEST, 0),
+    EXPORT(credential_source_new, NONE, 0),
+    EXPORT(credential_source_fd, SOURCE, 0),
+    EXPORT(credential_source_next, SOURCE, 0),
+    EXPORT(credential_source_free, SOURCE, 1),
+    EXPORT(fenced_call, LEASE, 0),
+    EXPORT(fenced_call_packed, LEASE, 0),
+    EXPORT(fenced_check, LEASE, 1),
+    EXPORT(lease_fenced_name, LEASE, 0),
+    EXPORT(lease_confirm, LEASE, 0),
+    EXPORT(script_call_command, SCRIPT_CALL, 0),
+    EXPORT(script_call_free, SCRIPT_CALL, 1),
+    EXPORT(lease_fenced_file, LEASE, 0),
+    EXPORT(fenced_file_open, NONE, 0),
+    EXPORT(fenced_file_open_for, NONE, 0),
+    EXPORT(fenced_file_read, FENCED_FILE, 0),
+    EXPORT(fenced_file_replace, FENCED_FILE, 0),
+    EXPORT(fenced_file_path, FENCED_FILE, 0),
+    EXPORT(fenced_file_free, FENCED_FILE, 1),
 };
 enum { COUNT = sizeof EXPORTS / sizeof *EXPORTS };
 
 // The exports that return a value instead of a status.
 static const char *const VALUE_EXPORTS[] = {"fencelock_version", "fencelock_abi_version",
-                                            "fencelock_error_message"};
+                                            "fencelock_error_message", "fencelock_fenced_source",
+                                            "fencelock_fenced_sha1"};
 enum { VALUE_EXPORT_COUNT = sizeof VALUE_EXPORTS / sizeof *VALUE_EXPORTS };
 
 static const struct export *find(const char *name) {
@@ -348,8 +450,6 @@ static void panics(const struct export *export, void *handle) {
   CHECK(unsetenv("FENCELOCK_PANIC_IN") == 0);
 }
 
-static void *handles[KINDS];
-
 static void make_one_of_each(void) {
   fencelock_client *client = connected();
   fencelock_lease *lease = taken(client, "every");
@@ -373,7 +473,41 @@ static void make_one_of_each(void) {
   handles[CLIENT_OPTIONS] = client_options, handles[ERROR] = error;
 }
 
+// A lazy client asks for credentials when an acquire needs its connection.
+static void make_a_request(void) {
+  fencelock_client_options *options = NULL;
+  fencelock_client *client = NULL;
+  OK(fencelock_credential_source_new(&out.source, &error));
+  handles[SOURCE] = out.source;
+  OK(fencelock_client_options_new(&options, &error));
+  OK(fencelock_client_options_set_lazy(options, 1, &error));
+  OK(fencelock_client_options_set_credential_source(options, handles[SOURCE], &error));
+  OK(fencelock_connect(NULL, options, &client, &error));
+  OK(fencelock_begin_acquire(client, "x", 1, FENCELOCK_FOREVER, NULL, NULL, &error));
+  for (out.request = NULL; out.request == NULL;)
+    OK(fencelock_credential_source_next(handles[SOURCE], &out.request, &error));
+  handles[REQUEST] = out.request;
+  CHECK(!fencelock_client_options_free(options) && !fencelock_client_free(client));
+}
+
+static void make_one_of_each_result(const char *path) {
+  OK(fencelock_detached_name(DETACHED, sizeof DETACHED - 1, &out.buffer, &error));
+  handles[BUFFER] = out.buffer;
+  OK(fencelock_leader_watch_new(handles[CLIENT], "x", 1, &out.watch, &error));
+  handles[WATCH] = out.watch;
+  OK(fencelock_fenced_call(NULL, "x", 1, 1, NULL, 0, NULL, 0, &out.call, &error));
+  handles[SCRIPT_CALL] = out.call;
+  OK(fencelock_fenced_file_open(path, 1, &out.file, &error));
+  handles[FENCED_FILE] = out.file;
+}
+
 static void free_all(int32_t status) {
+  CHECK(fencelock_buffer_free(handles[BUFFER]) == status);
+  CHECK(fencelock_leader_watch_free(handles[WATCH]) == status);
+  CHECK(fencelock_credentials_fail(handles[REQUEST], "x", 1, NULL) == status);
+  CHECK(fencelock_credential_source_free(handles[SOURCE]) == status);
+  CHECK(fencelock_script_call_free(handles[SCRIPT_CALL]) == status);
+  CHECK(fencelock_fenced_file_free(handles[FENCED_FILE]) == status);
   CHECK(fencelock_event_free(handles[EVENT]) == status);
   CHECK(fencelock_inspection_free(handles[INSPECTION]) == status);
   CHECK(fencelock_options_free(handles[OPTIONS]) == status);
@@ -428,6 +562,12 @@ static void null_out_parameters_are_rejected(void) {
   EXPECT(wrong, fencelock_client_options_set_tls_ca_file(handles[CLIENT_OPTIONS], NULL, &error));
   EXPECT(wrong,
          fencelock_client_options_set_tls_min_version(handles[CLIENT_OPTIONS], "1.1", &error));
+  EXPECT(wrong, fencelock_lease_detach(lease, 0, NULL, &error));
+  EXPECT(wrong, fencelock_begin_detach(lease, 0, NULL, NULL, &error));
+  EXPECT(wrong, fencelock_leader_watch_next(handles[WATCH], NULL, NULL, &error));
+  EXPECT(wrong, fencelock_lease_fenced_file(lease, NULL, &out.file, &error));
+  EXPECT(wrong, fencelock_client_options_set_credentials(handles[CLIENT_OPTIONS], NULL, NULL, NULL,
+                                                         &error));
   CHECK(fencelock_error_lock(of, NULL, &length) == wrong && length == 7);
   CHECK(fencelock_error_retryable(of, NULL) == wrong);
   // None of the failed calls has acquired the lock.
@@ -448,15 +588,21 @@ static void value_exports_survive_a_panic(void) {
   CHECK(fencelock_version() != NULL && strlen(fencelock_version()) == 0);
   CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_abi_version", 1) == 0);
   CHECK(fencelock_abi_version() == UINT32_MAX);
+  CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_fenced_source", 1) == 0);
+  CHECK(strlen(fencelock_fenced_source()) == 0);
+  CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_fenced_sha1", 1) == 0);
+  CHECK(strlen(fencelock_fenced_sha1()) == 0);
   CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_error_message", 1) == 0);
   CHECK(strlen(fencelock_error_message(NULL)) > 0);
   CHECK(unsetenv("FENCELOCK_PANIC_IN") == 0);
 }
 
 int main(int argc, char **argv) {
-  CHECK(argc == 2);
+  CHECK(argc == 3);
   every_export_is_tested(argv[1]);
   make_one_of_each();
+  make_one_of_each_result(argv[2]);
+  make_a_request();
   try_each(0);
   null_out_parameters_are_rejected();
   freeing_null_does_nothing();

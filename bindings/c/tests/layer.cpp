@@ -1,6 +1,8 @@
 // The C++ layer: moves, scopes, exceptions and codes.
 #include "check.h"
 #include <fencelock.hpp>
+#include <filesystem>
+#include <stdexcept>
 #include <type_traits>
 
 using namespace std::chrono_literals;
@@ -87,6 +89,67 @@ static void a_wait_is_measured(fencelock::Client &client) {
   CHECK(std::chrono::abs(std::chrono::duration<double>(waits[0]) - second.waited()) < 2us);
 }
 
+static void a_detached_lease_outlives_its_scope(fencelock::Client &client) {
+  std::string text;
+  {
+    auto lease = client.acquire("f");
+    CHECK(thrown([&] { (void)lease.detach(0ms); }).code() == errc::invalid_argument && lease);
+    text = lease.detach(10min);
+    lease.leave();
+  }
+  CHECK(!client.try_acquire("f") && fencelock::detached_name(text) == "f");
+  auto adopted = client.adopt(text, fencelock::Options().ttl(10min));
+  CHECK(adopted.remaining() > 1min);
+  CHECK(thrown([&] { (void)client.adopt(text); }).loss() == fencelock::loss::refused);
+}
+
+static void a_watch_is_a_range(fencelock::Client &client) {
+  fencelock::Lease lead;
+  std::string seen;
+  auto watch = client.watch("g");
+  for (const auto &leader : watch) {
+    seen += leader ? leader->label : "-";
+    if (seen.size() == 3)
+      break;
+    CHECK(!leader || leader->fence == lead.fence());
+    lead = leader ? fencelock::Lease() : client.acquire("g", fencelock::Options().label("L"));
+  }
+  CHECK(seen == "-L-");
+  fencelock::CancelToken token;
+  token.fire();
+  CHECK(thrown([&] { client.watch("g", token).next(); }).code() == errc::cancelled);
+}
+
+static void writes_are_fenced(fencelock::Client &client) {
+  using namespace std::string_view_literals;
+  auto lease = client.acquire("h");
+  const auto call = fencelock::Fenced(lease).script_call({{"SET", "k", "a\0b"sv}});
+  CHECK(call.by_hash().front() == "EVALSHA" && call.by_source().back() == "a\0b"sv);
+  auto by_fence = fencelock::Fenced("h", lease.fence());
+  CHECK(by_fence.script_call({{"SET", "k", "a\0b"sv}}).by_hash() == call.by_hash());
+  CHECK(by_fence.mark("m").script_call({{"GET", "k"}}).by_hash().at(3) == "m");
+  CHECK(thrown([&] { by_fence.check_status(0); }).lock() == "h");
+
+  const auto folder = std::filesystem::temp_directory_path() / std::to_string(lease.fence());
+  CHECK(std::filesystem::create_directory(folder));
+  const std::string path = (folder / "report").string();
+  fencelock::FencedFile file(path, lease);
+  CHECK(!file.read());
+  file.replace("a\0b"sv);
+  CHECK(fencelock::FencedFile(path, lease.fence() + 1).read() == "a\0b"sv);
+  CHECK(thrown([&] { file.replace("late"); }).code() == errc::lost);
+  std::filesystem::remove_all(folder);
+}
+
+static void credentials_come_from_a_function() {
+  using Credentials = fencelock::ClientOptions::Credentials;
+  fencelock::ClientOptions options;
+  options.connect_timeout(1min).credentials([] { return Credentials{"stranger", "secret"}; });
+  CHECK(thrown([&] { fencelock::Client::connect(options); }).code() == errc::denied);
+  options.credentials([]() -> Credentials { throw std::runtime_error("no vault"); });
+  CHECK(strstr(thrown([&] { fencelock::Client::connect(options); }).what(), "no vault"));
+}
+
 // Closed at the end of the process, and destroyed after that.
 static fencelock::Client for_ever;
 static fencelock::Lease held_for_ever;
@@ -99,6 +162,10 @@ int main() {
   errors_are_exceptions_or_codes(client);
   a_token_cancels(client);
   a_wait_is_measured(client);
+  a_detached_lease_outlives_its_scope(client);
+  a_watch_is_a_range(client);
+  writes_are_fenced(client);
+  credentials_come_from_a_function();
   fencelock::ClientOptions options;
   options.prefix("p:").connect_timeout(4s).response_timeout(4s).lazy(true);
   auto other = fencelock::Client::connect(getenv("FENCELOCK_URL"), options);

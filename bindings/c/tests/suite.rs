@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::{Mutex, PoisonError};
 
-use fencelock_testserver::{TestServer, compile};
+use fencelock_testserver::{TestServer, compile, create_dir};
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
 const ALL_SANITIZERS: &str = "-fsanitize=address,undefined";
@@ -63,6 +63,13 @@ fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
     run(&mut command, name);
 }
 
+/// Runs a test with the path of a file in a new folder.
+fn with_file(test: impl FnOnce(&str)) {
+    let folder = create_dir();
+    test(folder.join("report").to_str().unwrap());
+    std::fs::remove_dir_all(folder).unwrap();
+}
+
 #[test]
 fn basic_functions_work() {
     program("basics", ALL_SANITIZERS, &[]);
@@ -85,7 +92,22 @@ fn measurements_and_log_fields_reach_callbacks() {
 
 #[test]
 fn misuse_and_panics_are_errors_in_every_export() {
-    program("every", ALL_SANITIZERS, &[&format!("{HERE}/symbols.txt")]);
+    with_file(|path| program("every", ALL_SANITIZERS, &[&format!("{HERE}/symbols.txt"), path]));
+}
+
+#[test]
+fn leases_are_passed_on_and_leaders_followed() {
+    program("passing", ALL_SANITIZERS, &[]);
+}
+
+#[test]
+fn fenced_calls_and_files_take_any_bytes() {
+    with_file(|path| program("fenced", ALL_SANITIZERS, &[path]));
+}
+
+#[test]
+fn credentials_come_from_a_callback_or_a_source() {
+    program("credentials", ALL_SANITIZERS, &[]);
 }
 
 #[test]
