@@ -30,9 +30,10 @@ fn options() -> BTreeSet<String> {
     let setters = header.split("int32_t fencelock_options_set_").skip(1);
     let names =
         setters.map(|rest| rest.split('(').next().unwrap().trim_end_matches("_ms").to_owned());
-    // In other languages the first three are methods or their arguments. The rest serve the
+    // In other languages the first four are methods or their arguments. The rest serve the
     // drop-ins.
-    let excluded = ["cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
+    let excluded =
+        ["adopt", "cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
     names.filter(|name| !excluded.contains(&name.as_str())).collect()
 }
 
