@@ -30,10 +30,39 @@ def kind(error)
   end
 end
 
+# A leader watch. An enumerator works only on the thread that began it, and each request has another thread.
+class Watch
+  def initialize(leaders)
+    @requests = Thread::Queue.new
+    Thread.new do
+      Thread.handle_interrupt(Object => :immediate) do
+        while (response = @requests.pop)
+          response << advance(leaders)
+        end
+      end
+    end
+  end
+
+  def next
+    item = Thread::Queue.new.tap { |response| @requests << response }.pop
+    item.is_a?(Exception) ? raise(item) : item
+  end
+
+  private
+
+  def advance(leaders)
+    leaders.next
+  rescue StandardError => e
+    e
+  end
+end
+
 # One request of the runner. Each operation is a public method.
 class Request
   CLIENTS = {}
   LEASES = {}
+  WATCHES = {}
+  FILES = {}
   THREADS = {}
   # A queue for each running job. Pushing true fails the job, and false finishes it.
   JOBS = {}
@@ -73,6 +102,7 @@ class Request
   def connect
     timeout = seconds(:response_timeout) || 5
     options = {prefix: @args[:prefix], response_timeout: timeout, lazy: @args.key?(:lazy)}
+    options[:credentials] = -> { File.readlines(@args[:credentials], chomp: true).first(2) } if @args[:credentials]
     CLIENTS[@args[:client]] = Fencelock.connect(@args[:url], **options)
     nil
   end
@@ -101,6 +131,55 @@ class Request
     end
     "ran=#{digit(ran)}"
   end
+
+  def detach = fields(at: now, text: lease.detach(keep: seconds(:keep)))
+
+  def adopt = keep(client.adopt(@args[:text], ttl: seconds(:ttl), label: @args[:label].to_s))
+
+  def campaign
+    options = {ttl: seconds(:ttl), label: @args[:label].to_s, outlast_outage: @args[:outlast_outage] == "1"}
+    keep(client.election(@args[:name], **options).campaign)
+  end
+
+  def watch
+    WATCHES[@args[:watch]] = Watch.new(client.election(@args[:name]).watch)
+    nil
+  end
+
+  def changed
+    leader = WATCHES.fetch(@args[:watch]).next
+    leader ? fields({leads: 1, label: leader.label, fence: leader.fence}.compact) : "leads=0"
+  end
+
+  def fenced
+    # The runner starts Ruby without RubyGems, as that is faster.
+    require "rubygems"
+    require "redis"
+    redis = Redis.new(url: @args[:url])
+    data = if @args.key?(:lease)
+             Fencelock.fenced(redis, lease, mark: @args[:mark])
+           else
+             Fencelock.fenced(redis, name: @args[:name], fence: @args[:fence].to_i, mark: @args[:mark])
+           end
+    replies = data.run(*@args[:commands].split(";").map { |command| command.split(",", -1) })
+    fields(replies: replies.map { |reply| reply || "nil" }.join(","))
+  ensure
+    redis&.close
+  end
+
+  def open_file
+    path = @args[:path]
+    FILES[@args[:file]] = if @args.key?(:lease)
+                            Fencelock::FencedFile.new(path, lease)
+                          else
+                            Fencelock::FencedFile.new(path, fence: @args[:fence].to_i)
+                          end
+    nil
+  end
+
+  def read_file = file.read&.then { |content| fields(content:) } || "missing=1"
+
+  def replace_file = file.replace(@args[:content]) && nil
 
   def finish = JOBS.fetch(@args[:lease]).push(@args.key?(:failed)) && nil
 
@@ -183,6 +262,8 @@ class Request
   def client = CLIENTS.fetch(@args[:client])
 
   def lease = LEASES.fetch(@args[:lease])
+
+  def file = FILES.fetch(@args[:file])
 
   def seconds(key) = @args[key] && (@args[key].to_i / 1000.0)
 

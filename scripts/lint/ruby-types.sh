@@ -5,7 +5,7 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
-[[ $# != 0 ]] || set -- bindings/ruby/test/test_{fencelock,measurements}.rb scripts/lint/ruby/test_remaining_calls.rb
+[[ $# != 0 ]] || set -- bindings/ruby/test/test_{fencelock,measurements,handover}.rb scripts/lint/ruby/test_remaining_calls.rb
 # These pass wrong types on purpose, raise exceptions inside RBS's own code, or need a server.
 excluded='names_are_texts|bad_input|cannot_be_read|at_any_step|at_any_moment|release_on_postgresql|slow_release'
 

@@ -8,9 +8,9 @@ export FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver" FENCE
 newer="$(tool_folder newer-gems)/gems:$(gem env gempath)"
 
 # Each file has a process of its own, as it loads a library that changes the others.
-for test in redis_clients railtie sidekiq active_job advisory_locks; do
+for test in redis_clients fenced railtie sidekiq active_job advisory_locks; do
     ruby "bindings/ruby/test/test_$test.rb"
 done
-for test in redis_clients sidekiq active_job advisory_rollout; do
+for test in redis_clients fenced credentials sidekiq active_job advisory_rollout; do
     GEM_PATH="$newer" ruby "bindings/ruby/test/test_$test.rb"
 done

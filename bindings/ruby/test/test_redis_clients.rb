@@ -76,10 +76,23 @@ class TestRedisClients < Minitest::Test
     assert_same_server redis, with_store, tls_ca: File.read(files.ca_file)
   end
 
+  def test_a_client_certificate_in_files_is_read_again
+    url, files, = tls
+    stale = Certificates.new(Dir.mktmpdir(nil, Servers.folder))
+    paths = {ca_file: files.ca_file, cert: stale.cert_file, key: stale.key_file}
+    client = Fencelock.connect(Redis.new(url:, ssl_params: paths), lazy: true)
+    assert_raises(Fencelock::Error) { client.lock(name).try_acquire }
+    FileUtils.cp([files.cert_file, files.key_file], File.dirname(stale.cert_file))
+    assert_equal name, client.lock(name).synchronize(timeout: 60, &:name)
+  ensure
+    client&.close
+  end
+
   def test_what_cannot_be_read_is_refused
     sentinels = [{host: "127.0.0.1", port: 1}]
     assert_refused(/several servers/, Redis::Distributed.new([url]))
-    assert_refused(/computes its login/, Redis.new(url:, password: ->(_) { "secret" }))
+    computed = sentinels.map { _1.merge(password: ->(_) { "secret" }) }
+    assert_refused(/login of its Sentinels/, Redis.new(url: "redis://main", sentinels: computed))
     assert_refused(/only replicas/, Redis.new(url: "redis://main", sentinels:, role: :slave))
     assert_refused(/hash is no URL/, {url:, password: "secret"})
     assert_refused(/can't be read/, Redis.new(url: "rediss://127.0.0.1:1", ssl_params: {ca_file: "/nonexistent"}))

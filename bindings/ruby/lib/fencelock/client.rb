@@ -6,15 +6,18 @@ module Fencelock
   #
   # A client of redis-rb or redis-client can stand for the URL, as can its configuration, a `ConnectionPool`, a
   # `Redis::Namespace` or `Sidekiq`. Its address, login, TLS, database and namespace are used, but not its connections.
-  # Explicit options override these settings.
+  # A user or a password that is a callable becomes `credentials`. Explicit options override these settings.
   #
   # Options, times in seconds:
   #
   # - `prefix`: prepended to every lock's name. Clients with different prefixes don't exclude each other. Default none.
   # - `connect_timeout`, `response_timeout`: how long connecting and a response of the server may take. Default 5.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
+  # - `credentials`: a proc that returns `[user, password]` for Redis or PostgreSQL; a nil user is the URL's. It runs on
+  #   a thread of its own before new connections are opened. If it raises, its last result is used.
   # - `tls_ca`, `tls_cert`, `tls_key` (texts in PEM), `tls_server_name`, `tls_min_version` ("1.2" or "1.3") and
   #   `danger_accept_invalid_certs`: options for rediss://, postgres:// and zookeeper+tls:// URLs.
+  # - `tls_cert_file`, `tls_key_file`: paths in place of `tls_cert` and `tls_key`, read again for each connection.
   #
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be
   # reached, and {DeniedError} if the server refuses the password.
@@ -22,12 +25,15 @@ module Fencelock
     url, options = RedisClients.resolve(url, options)
     start_log unless @log_pid == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
+    credentials = options[:credentials]&.then { |function| CredentialSource.new(function) }
     settings = FencelockCalls::ClientSettings.new(
       connect_timeout: connect_timeout && millis(:connect_timeout, connect_timeout),
       response_timeout: response_timeout && millis(:response_timeout, response_timeout),
-      **options
+      credential_source: credentials&.handle, **options.except(:credentials)
     )
-    Client.new(call_uniffi { FencelockCalls.connect(url, settings) })
+    client = Client.new(call_uniffi { FencelockCalls.connect(url, settings) }, credentials)
+  ensure
+    credentials&.stop unless client
   end
 
   # A client that holds a lock. Times are in seconds. A client of another library has no `fence` and no `ttl`.
@@ -51,23 +57,32 @@ module Fencelock
   #   client.close
   class Client
     # @api private
-    attr_reader :handle, :events
+    attr_reader :events
 
     # @api private
-    def initialize(handle)
+    def initialize(handle, credentials)
       @handle = handle
+      @credentials = credentials
       @events = Events.new(handle)
-      ObjectSpace.define_finalizer(self, self.class.finalizer(handle, @events))
+      ObjectSpace.define_finalizer(self, self.class.finalizer(handle, @events, credentials))
     end
 
     # @api private
-    def self.finalizer(handle, events)
+    def self.finalizer(handle, events, credentials)
       proc do
         unless Fencelock.ending?
           events.stop
           Native.fencelock_client_free(handle)
+          credentials&.stop
         end
       end
+    end
+
+    # Returns the native handle for a call that may open a connection.
+    # @api private
+    def handle
+      @credentials&.ensure_thread
+      @handle
     end
 
     # Returns the {Lock} with this name, which has 1 to 512 bytes with the client's prefix. Nothing is sent until the
@@ -89,7 +104,24 @@ module Fencelock
     #   such as 0.02. The next thread gets the lock in microseconds. By default, each release goes to the server.
     # - `confirm_release`: whether {Lock#synchronize} waits for the server's response. Without that wait, it takes one
     #   round trip instead of two. A loss that only the response shows is then logged, not raised. Default true.
+    # - `outlast_outage`: whether a wait without a timeout goes on through an outage of any length. Default false: it
+    #   raises {UnavailableError} after 30 s without the server.
     def lock(name, **options) = Lock.new(self, name, Options.shared(options))
+
+    # Takes over the lease that {Lease#detach} has turned into this text. The new lease has a greater fencing token, so
+    # a text works only once. No waiter gets the lock in between. The options are those of {#lock}.
+    #
+    # With a block, it is like {Lock#synchronize}. Without one, it returns the lease, which the caller must release.
+    #
+    # Raises {LockLostError} with the reason :refused if the lease has ended or was adopted before, and
+    # {InvalidArgumentError} for a damaged text, or one from a client with another prefix. After {UnavailableError},
+    # call again with the same text. If Timeout or Thread#raise ends the call, a lease that it has got is released.
+    def adopt(text, **options, &block)
+      raise Fencelock.invalid("adopt was given a #{text.class}; give the text of detach") unless text.is_a?(String)
+
+      lock = lock(Native.bytes(:fencelock_detached_name, text, text.bytesize), **options).adopting(text)
+      block ? lock.synchronize(&block) : lock.acquire
+    end
 
     # Combines 1 to 100 different locks into {Locks}, which are acquired together: all of them, or none. They may belong
     # to other clients. Callers can't deadlock, in whatever order they name the locks.
@@ -123,21 +155,19 @@ module Fencelock
 
     # Returns the holders of a lock and the number of waiters as an {Inspection}, without changing the lock. Use it for
     # diagnostics only, as the result may be out of date when it arrives.
-    def inspect_lock(name)
-      seen = Fencelock.call_uniffi { FencelockCalls.inspect(@handle, name) }
-      holders = seen.holders.map do |holder|
-        Holder.new(
-          id: holder.id, label: holder.label, fence: holder.fence, foreign: holder.foreign, slot: holder.slot,
-          ttl: holder.ttl && (holder.ttl / 1000.0), remaining: holder.remaining && (holder.remaining / 1000.0)
-        )
-      end
-      Inspection.new(holders:, waiters: seen.waiters)
+    def inspect_lock(name) = inspection(Fencelock.call_uniffi { FencelockCalls.inspect(handle, name) })
+
+    # Waits until the id of the lock's first holder differs from `known`, and returns an {Inspection}. An empty `known`
+    # stands for a free lock, and nil waits for no change.
+    # @api private
+    def await_change(name, known)
+      inspection(Fencelock.call_uniffi { FencelockCalls.await_change(handle, name, known) })
     end
 
     # Takes a lock away from its holder, and hands it to the first waiter. Returns whether the lock was held. The holder
     # loses its lease at once, but its code keeps running. Only a check of the fencing token rejects its late writes.
     def force_release(name)
-      Fencelock.call_uniffi { FencelockCalls.force_release(@handle, name) }
+      Fencelock.call_uniffi { FencelockCalls.force_release(handle, name) }
     end
 
     # Acts on a lock if this owner token holds it, and returns whether it did. `action` is a key of
@@ -147,7 +177,7 @@ module Fencelock
       name = Fencelock.utf8(name)
       results = Native.results
       status = Native.fencelock_token_action(
-        @handle, name, name.bytesize, token, token.bytesize, Native::TOKEN_ACTIONS.fetch(action),
+        handle, name, name.bytesize, token, token.bytesize, Native::TOKEN_ACTIONS.fetch(action),
         Fencelock.millis(:seconds, seconds), 0,
         results.done, FFI::MemoryPointer.new(:uint64), results.error
       )
@@ -164,10 +194,24 @@ module Fencelock
       # Detects a Signal.trap handler, where this raises ThreadError. A handler must not wait for the interrupted code.
       Mutex.new.synchronize { nil }
       Fencelock.call_uniffi { FencelockCalls.close(@handle, Fencelock.millis(:grace, grace)) }
+      @credentials&.stop
+      nil
     rescue ThreadError
       Thread.new { close(grace:) }
     end
 
     def inspect = "#<Fencelock::Client>"
+
+    private
+
+    def inspection(seen)
+      holders = seen.holders.map do |holder|
+        Holder.new(
+          id: holder.id, label: holder.label, fence: holder.fence, foreign: holder.foreign, slot: holder.slot,
+          ttl: holder.ttl && (holder.ttl / 1000.0), remaining: holder.remaining && (holder.remaining / 1000.0)
+        )
+      end
+      Inspection.new(holders:, waiters: seen.waiters)
+    end
   end
 end

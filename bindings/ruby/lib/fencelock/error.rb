@@ -53,8 +53,16 @@ module Fencelock
   class InvalidArgumentError < Error; end
   # This server lacks the requested feature.
   class UnsupportedError < Error; end
+
   # The server responded with an error.
-  class BackendError < Error; end
+  class BackendError < Error
+    # The replies of all commands if one has failed in {Fenced#run}, with each failure as its text; otherwise nil.
+    attr_reader :replies
+
+    # @api private
+    def with_replies(replies) = tap { @replies = replies }
+  end
+
   # A bug in fencelock.
   class InternalError < Error; end
 
@@ -97,6 +105,14 @@ module Fencelock
     raise invalid("the name is #{name.inspect}; give a text")
   rescue EncodingError
     raise invalid("the name #{name.inspect} can't be written in UTF-8; give another text")
+  end
+
+  # Rejects a fencing token that C would read as another number. The library checks the others.
+  # @api private
+  def self.fence(number)
+    return number if number.between?(0, Native::FOREVER)
+
+    raise invalid("the fence is #{number}; pass the fencing token of a lease")
   end
 
   # @api private

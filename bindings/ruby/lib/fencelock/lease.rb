@@ -91,6 +91,29 @@ module Fencelock
       self
     end
 
+    # Ends the lease in this process, and returns a text by which another process takes it over: {Client#adopt}. The
+    # text is a secret. The lock stays taken in between, for `keep` seconds at most: 0.05 to 86400, and never less than
+    # the TTL, which is the default. Afterwards the end of {Lock#synchronize} does nothing, and no loss is reported.
+    #
+    # Raises as {#check} does. Raises {InvalidArgumentError} for `keep`, and {UnsupportedError} on ZooKeeper and with
+    # `shared`, `slots`, `linger` or {Client#once}: the lease is still held then. After {UnavailableError}, the lock is
+    # released in the background. Timeout and Thread#raise wait for the server's response, and then lose the text.
+    def detach(keep: nil)
+      keep = keep ? [Fencelock.millis(:keep, keep), 1].max : 0
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        number = @client.events.number
+        # The handle stays, as the library knows how the scope of a detached lease ends.
+        text = Native.output(:fencelock_begin_detach, live_handle, keep, number)
+        stop_watching
+        failure = @client.events.await_call(number).failure
+        raise failure if failure
+
+        Native.buffer_bytes(text).force_encoding(Encoding::UTF_8)
+      ensure
+        Native.fencelock_buffer_free(text) if text
+      end
+    end
+
     # Returns the lease of the next lock that was acquired together with this one.
     # @api private
     def next(name)
@@ -166,18 +189,21 @@ module Fencelock
 
     def inspect = "#<Fencelock::Lease #{@name.inspect} fence=#{@fence}>"
 
-    private
-
     # The native handle; 0 after a release, which the library refuses.
+    # @api private
     def handle = @handle_box.first || 0
 
-    def call_native(function, *arguments)
-      raise released_before unless @handle_box.first
+    # The native handle. Raises {NotHeldError} after a release.
+    # @api private
+    def live_handle = @handle_box.first || raise(released_before)
 
-      FFI::MemoryPointer.new(:uint64) do |error|
-        raise Fencelock.take_error(error) unless Native.public_send(function, handle, *arguments, error).zero?
-      end
-      nil
+    private
+
+    def call_native(function, *arguments) = Native.checked(function, live_handle, *arguments)
+
+    def stop_watching
+      @client.events.forget(@watch) if @watch
+      @loss_report&.finish(nil)
     end
 
     def released_before = Error.of(FencelockCalls.released_before(@name))
@@ -208,8 +234,7 @@ module Fencelock
         handle = @handle_box.pop or raise released_before
         # Running the finalizer later would cost more than the rest of the release.
         ObjectSpace.undefine_finalizer(self) unless frozen?
-        @client.events.forget(@watch) if @watch
-        @loss_report&.finish(nil)
+        stop_watching
         results = Native.results
         status = Native.public_send(function, handle, 1, number, results.done, results.error)
         @lost_reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?

@@ -53,6 +53,12 @@ module Fencelock
       end
     end
 
+    # Returns a lock whose acquire takes over the lease that was detached as this text.
+    # @api private
+    def adopting(text)
+      configured { |options| Native.checked(:fencelock_options_set_adopt, options, text, text.bytesize) }
+    end
+
     # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
     # @api private
     def with_full_first_attempt

@@ -44,6 +44,10 @@ module Fencelock
     attach_function :fencelock_token_action,
                     %i[uint64 buffer_in size_t buffer_in size_t int32 int64 uint64 pointer pointer pointer], :int32,
                     blocking
+    attach_function :fencelock_lease_fenced_file, %i[uint64 string pointer pointer], :int32, blocking
+    attach_function :fencelock_fenced_file_open, %i[string uint64 pointer pointer], :int32, blocking
+    attach_function :fencelock_fenced_file_read, %i[uint64 pointer pointer], :int32, blocking
+    attach_function :fencelock_fenced_file_replace, %i[uint64 buffer_in size_t pointer], :int32, blocking
 
     attach_function :fencelock_wait_event, %i[uint64 uint64 pointer pointer], :int32
     # This function keeps Ruby's global lock, so that the lease can't expire during a wait for that lock afterwards.
@@ -71,6 +75,28 @@ module Fencelock
     attach_function :fencelock_options_set_outage_ms, %i[uint64 uint64 pointer], :int32
     attach_function :fencelock_options_free, %i[uint64], :int32
     attach_function :fencelock_client_free, %i[uint64], :int32
+    attach_function :fencelock_buffer_data, %i[uint64 pointer pointer pointer], :int32
+    attach_function :fencelock_buffer_free, %i[uint64], :int32
+
+    attach_function :fencelock_begin_detach, %i[uint64 uint64 uint64 pointer pointer], :int32
+    attach_function :fencelock_detached_name, %i[buffer_in size_t pointer pointer], :int32
+    attach_function :fencelock_options_set_adopt, %i[uint64 buffer_in size_t pointer], :int32
+
+    attach_function :fencelock_fenced_source, [], :string
+    attach_function :fencelock_fenced_sha1, [], :string
+    attach_function :fencelock_fenced_call_packed,
+                    %i[uint64 buffer_in size_t uint64 buffer_in size_t buffer_in size_t pointer size_t pointer pointer],
+                    :int32
+    attach_function :fencelock_fenced_check, %i[uint64 buffer_in size_t int64 buffer_in size_t pointer], :int32
+    attach_function :fencelock_fenced_file_path, %i[uint64 pointer pointer], :int32
+    attach_function :fencelock_fenced_file_free, %i[uint64], :int32
+
+    attach_function :fencelock_credential_source_new, %i[pointer pointer], :int32
+    attach_function :fencelock_credential_source_fd, %i[uint64 pointer pointer], :int32
+    attach_function :fencelock_credential_source_next, %i[uint64 pointer pointer], :int32
+    attach_function :fencelock_credential_source_free, %i[uint64], :int32
+    attach_function :fencelock_credentials_set, %i[uint64 buffer_in size_t buffer_in size_t pointer], :int32
+    attach_function :fencelock_credentials_fail, %i[uint64 buffer_in size_t pointer], :int32
 
     callback :log, %i[pointer pointer], :void
     # This function waits for a running log callback, which needs Ruby's global lock.
@@ -103,6 +129,38 @@ module Fencelock
     # Calls a getter of the C library, and returns the number that it writes; 0 if the getter fails.
     def self.query(function, handle, type = :uint64)
       FFI::MemoryPointer.new(type) { |pointer| return read(function, handle, pointer, type) }
+    end
+
+    # Calls a function whose last parameter is the error, and raises that error.
+    def self.checked(function, *arguments)
+      FFI::MemoryPointer.new(:uint64) do |error|
+        raise Fencelock.take_error(error) unless public_send(function, *arguments, error).zero?
+      end
+      nil
+    end
+
+    # As `checked`, for a function that writes a handle or a number. Returns that.
+    def self.output(function, *arguments, type: :uint64)
+      result = FFI::MemoryPointer.new(type)
+      checked(function, *arguments, result)
+      result.get(type, 0)
+    end
+
+    # As `checked`, for a function that writes a buffer. Returns its bytes; nil without a buffer.
+    def self.bytes(function, *arguments)
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        buffer = output(function, *arguments)
+        buffer_bytes(buffer) unless buffer.zero?
+      ensure
+        fencelock_buffer_free(buffer) if buffer&.nonzero?
+      end
+    end
+
+    # Copies a buffer into a binary string.
+    def self.buffer_bytes(buffer)
+      data = FFI::MemoryPointer.new(:pointer)
+      size = output(:fencelock_buffer_data, buffer, data)
+      data.read_pointer.read_bytes(size)
     end
 
     def self.read(function, handle, pointer, type)

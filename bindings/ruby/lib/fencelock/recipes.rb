@@ -69,6 +69,23 @@ module Fencelock
     # Returns the current leader, a {Holder}; nil if there is none.
     def leader = @client.inspect_lock(@lock.name).holders.first
 
+    # Follows the leader, without being a candidate. Yields the current leader, and then each change: a {Holder}, or nil
+    # while nobody leads. Without a block, it returns an Enumerator.
+    #
+    # The client polls every 0.25 s, so it can miss a shorter term. An outage does not end the watch; `break`, Timeout,
+    # Thread#raise and Thread#kill do. Raises {ClosedError} when the client is closed.
+    def watch
+      return to_enum(:watch) unless block_given?
+
+      known = nil
+      # `loop` would swallow a StopIteration of the block.
+      while true # rubocop:disable Style/InfiniteLoop
+        leader = @client.await_change(@lock.name, known).holders.first
+        known = leader ? leader.id.dup : ""
+        yield leader
+      end
+    end
+
     def inspect = "#<Fencelock::Election #{@lock.name.inspect}>"
   end
 

@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require_relative "redis_clients/address"
+require_relative "redis_clients/login"
 require_relative "redis_clients/tls"
 
 module Fencelock
@@ -9,6 +10,8 @@ module Fencelock
   module RedisClients
     # Matches redis-rb 4's built-in connectors and drivers. A custom one could connect elsewhere than its options say.
     PLAIN = /\ARedis::.*::(Connector|Sentinel|Ruby|Hiredis)\z/
+    # Matches the files that define the configurations of redis-client.
+    CONFIG_FILE = %r{redis_client/(sentinel_)?config\.rb\z}
 
     class << self
       # Returns the URL and the options for a URL or a client. The `given` options override the client's.
@@ -18,11 +21,17 @@ module Fencelock
         address = read(target) or return [target&.to_s, given]
         options = address.tls ? Tls.options(address.tls, given) : {}
         options[:prefix] = prefix(address.namespaces) unless given.key?(:prefix) || address.namespaces.empty?
+        options[:credentials] = address.credentials if address.credentials
         [address.url, options.merge(given)]
       end
 
       # Raises the error for a client whose settings can't be used.
       def refuse(what, advice = "give a URL instead") = raise(Fencelock.invalid("the Redis client #{what}; #{advice}"))
+
+      # Whether the client is an instance of a named class. It uses Class#===, as a pool's wrapper delegates `is_a?`.
+      def kind?(client, *names)
+        names.any? { |name| Object.const_defined?(name) && Object.const_get(name).method(:===).call(client) }
+      end
 
       private
 
@@ -52,11 +61,6 @@ module Fencelock
         refuse("is a #{client.class}, which fencelock can't read")
       end
 
-      # Whether the client is an instance of a named class. It uses Class#===, as a pool's wrapper delegates `is_a?`.
-      def kind?(client, *names)
-        names.any? { |name| Object.const_defined?(name) && Object.const_get(name).method(:===).call(client) }
-      end
-
       def read_namespaced(namespaced, client)
         address = read(client) or refuse("has a namespace around a client that fencelock can't read")
         # The `namespace` reader would call a proc, and so hide that the namespace can change.
@@ -84,7 +88,7 @@ module Fencelock
       def login(config)
         password = config.instance_variable_get(:@password)
         # Newer versions wrap a fixed password in a lambda of their own.
-        is_fixed = password.is_a?(Proc) && password.source_location&.first&.end_with?("redis_client/config.rb")
+        is_fixed = password.is_a?(Proc) && password.source_location&.first&.match?(CONFIG_FILE)
         [config.username, is_fixed ? config.password : password]
       end
 

@@ -16,10 +16,13 @@ module Fencelock
       attr_reader :tls
       # The namespaces, in the order in which they prefix a key.
       attr_reader :namespaces
+      # The {Login} if the user or the password is a callable; nil if the URL has them.
+      attr_reader :credentials
 
       # `login` is a user and a password.
       def initialize(login, database, tls)
-        @user, @password = parse_login(login)
+        @credentials = Login.new(*login).then { |parts| parts if parts.computed? }
+        @user, @password = parse_login(login) unless @credentials
         @tls = tls
         @parameters = {db: database.to_i}
         @namespaces = []
@@ -35,6 +38,9 @@ module Fencelock
       # Marks the hosts as Sentinels of the primary with this name, with these logins.
       def behind_sentinels(name, role, logins)
         RedisClients.refuse("uses only replicas", "give a client with role: :master") if role && role.to_s != "master"
+        if logins.any? { |login| Login.new(*login).computed? }
+          RedisClients.refuse("computes the login of its Sentinels", "give them a fixed password")
+        end
         logins = logins.filter_map { |login| parse_login(login) }.uniq
         RedisClients.refuse("has different passwords for its Sentinels") if logins.size > 1
         user, password = logins.first
@@ -58,9 +64,6 @@ module Fencelock
 
       # Returns the user and the password; nil without a password, as the other library then doesn't log in.
       def parse_login(login)
-        if login.any? { |part| part.respond_to?(:call) }
-          RedisClients.refuse("computes its login", "give a URL, with password_file for a password that changes")
-        end
         user, password = login.map(&:to_s)
         [(user unless ["", "default"].include?(user)), password] unless password.empty?
       end

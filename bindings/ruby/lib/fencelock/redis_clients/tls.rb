@@ -15,7 +15,7 @@ module Fencelock
         def options(params, given)
           params = params.transform_keys(&:to_sym).compact
           options = given[:danger_accept_invalid_certs] ? {} : trust(params, given)
-          options.update(identity(params)) unless given.key?(:tls_cert)
+          options.update(identity(params, given)) if (given.keys & %i[tls_cert tls_cert_file]).empty?
           options[:tls_min_version] = "1.3" if TLS13_NAMES.include?(params[:min_version].to_s)
           options
         rescue SystemCallError => e
@@ -36,9 +36,18 @@ module Fencelock
           params[:ca_file] ? {tls_ca: File.read(params[:ca_file])} : {}
         end
 
-        def identity(params)
+        def identity(params, given)
           chain = [params[:cert], *params[:extra_chain_cert]].compact
+          # The engine reads files again for each connection, so a certificate can rotate.
+          if chain.one? && file?(chain.first) && file?(params[:key]) && !given.key?(:tls_key)
+            return {tls_cert_file: File.expand_path(chain.first), tls_key_file: File.expand_path(params[:key])}
+          end
+
           {tls_cert: (chain.map { pem(_1) }.join("\n") if chain.any?), tls_key: params[:key]&.then { pem(_1) }}.compact
+        end
+
+        def file?(value)
+          (value.is_a?(String) || value.respond_to?(:to_path)) && !value.to_s.include?("\0") && File.file?(value)
         end
 
         # Returns PEM text for an OpenSSL object, PEM text or a path.
@@ -46,7 +55,7 @@ module Fencelock
           return value.private_to_pem if value.respond_to?(:private_to_pem)
           return value.to_pem if value.respond_to?(:to_pem)
           return value if value.to_s.include?("-----BEGIN")
-          return File.read(value) if !value.to_s.include?("\0") && File.file?(value)
+          return File.read(value) if file?(value)
 
           # The message leaves the value out, as it may be a key.
           RedisClients.refuse("has a cert or key that is neither PEM nor a file", "give tls_cert and tls_key in PEM")

@@ -1,0 +1,4 @@
+require "fencelock"
+
+client = Fencelock.connect(credentials: -> { ["app", File.read("token").chomp] })
+client.lock("invoice-17").synchronize { |lease| puts "writing under fence #{lease.fence}" }
