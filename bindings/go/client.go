@@ -22,6 +22,8 @@ type Client struct {
 	_      noCopy
 	engine engine.Client
 	module string
+	// login is nil without the option Credentials.
+	login *engine.Login
 }
 
 // noCopy makes go vet report copies of a struct. Collecting one copy would free the handle that all copies share.
@@ -57,13 +59,18 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 	if err != nil {
 		return nil, err
 	}
+	login := clientOptions.Login
 	connected, err := chosen.Connect(ctx, &clientOptions)
 	if err != nil {
+		login.Cancel()
 		return nil, withContextCause(ctx, publicError(adviseNative(err, &clientOptions)))
 	}
-	client := &Client{engine: connected, module: module}
+	client := &Client{engine: connected, module: module, login: login}
 	// Each lease refers to its client, so this cleanup can't run while a lease is in use.
-	runtime.AddCleanup(client, func(connected engine.Client) { connected.Free() }, connected)
+	runtime.AddCleanup(client, func(connected engine.Client) {
+		connected.Free()
+		login.Cancel()
+	}, connected)
 	return client, nil
 }
 
@@ -75,8 +82,14 @@ func (c *Client) Module() string { return c.module }
 // most. Call it before main returns, and note that log.Fatal and os.Exit skip deferred calls. Without Close, locks stay
 // taken for their TTL.
 func (c *Client) Close() error {
+	return publicError(c.closeWithin(0))
+}
+
+// closeWithin closes the engine's client. The login ends afterwards, as the last releases may need a new connection.
+func (c *Client) closeWithin(grace time.Duration) error {
 	defer runtime.KeepAlive(c)
-	return publicError(c.engine.Close(0))
+	defer c.login.Cancel()
+	return c.engine.Close(grace)
 }
 
 // Shutdown closes the client gracefully. No new lock is acquired, and leases are renewed until they are unlocked.
@@ -85,10 +98,7 @@ func (c *Client) Close() error {
 // most for these releases, which continue in the background. Call [Client.Close] afterwards to wait for them.
 func (c *Client) Shutdown(ctx context.Context) error {
 	closed := make(chan error, 1)
-	go func() {
-		defer runtime.KeepAlive(c)
-		closed <- c.engine.Close(engine.Forever)
-	}()
+	go func() { closed <- c.closeWithin(engine.Forever) }()
 	select {
 	case err := <-closed:
 		return withContextCause(ctx, publicError(err))

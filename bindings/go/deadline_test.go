@@ -136,6 +136,25 @@ var contextCalls = map[string]func(p pausable) contextCall{
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(p.Election("a").Leader(ctx)) }
 	},
+	"Election.Watch": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) (err error) {
+			for _, err = range p.Election("a").Watch(ctx) {
+			}
+			return err
+		}
+	},
+	"Client.Adopt": func(p pausable) contextCall {
+		text, err := mustLock(p.t, p.Client, "a").Detach(p.t.Context(), 0)
+		expect(p.t, err, nil)
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.Adopt(ctx, text)) }
+	},
+	"Lease.Detach": func(p pausable) contextCall {
+		lease := mustLock(p.t, p.Client, "a")
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(lease.Detach(ctx, 0)) }
+	},
 	"Lease.Renew": func(p pausable) contextCall {
 		defer p.silence()
 		return mustLock(p.t, p.Client, "a").Renew

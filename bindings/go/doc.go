@@ -13,8 +13,9 @@
 // A [Lease] is renewed in the background until it is unlocked. If it is lost, [Lease.Context] is cancelled before another
 // client can get the lock. Its fencing token, [Lease.Fence], is larger than that of every earlier lease. Pass the token
 // to the resource, and have the resource reject smaller ones.
+// [Lease.Fenced] has Redis do that check, and [Lease.FencedFile] does it for a file.
 //
-// Locks in files need cgo and fencelock's C library. This command reports what is missing:
+// FencedFile and locks in files need cgo and fencelock's C library. This command reports what is missing:
 //
 //	go run github.com/fencelock/fencelock/bindings/go/cmd/fencelock-check
 package fencelock

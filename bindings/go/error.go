@@ -99,7 +99,9 @@ type Error struct {
 	Retryable bool
 	// Ambiguous says whether the server may have executed the command although no response arrived.
 	Ambiguous bool
-	causes    []error
+	// Replies has the replies of all commands if one command of a [Fenced] call has failed, with the text of each failure.
+	Replies []any
+	causes  []error
 	// isBusy is true if a single attempt found the lock taken, which TryLock doesn't report as an error.
 	isBusy bool
 	// measuredCode is the code under which the engine counted a failed acquire, or 0. It differs from Code if a context's

@@ -20,7 +20,8 @@ import (
 //
 // Lock fails with [ErrTimeout] at ctx's deadline, and with [ErrCancelled] if ctx is cancelled. In both cases the caller
 // leaves the queue, and holds no lock. If the server can't be reached until the deadline, or for 30 s without one, Lock
-// fails with [ErrUnavailable]. Other errors are [ErrDenied], [ErrClosed], [ErrInvalidArgument] and [ErrBackend].
+// fails with [ErrUnavailable]; see [OutlastOutage]. Other errors are [ErrDenied], [ErrClosed], [ErrInvalidArgument] and
+// [ErrBackend].
 //
 // At the deadline, Lock waits up to 20 ms for the server's last response. If none comes, the error matches both
 // ErrTimeout and ErrUnavailable. It matches [context.DeadlineExceeded] in either case.

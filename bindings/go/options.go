@@ -55,6 +55,12 @@ func ConfirmRelease(confirm bool) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.ConfirmRelease = &confirm }}
 }
 
+// OutlastOutage is whether a wait without a deadline or [WaitAtMost] continues through an outage of any length. Default
+// false: the wait fails with [ErrUnavailable] after 30 s without the server.
+func OutlastOutage(outlast bool) LockOption {
+	return LockOption{set: func(o *engine.Lock) { o.OutlastOutage = &outlast }}
+}
+
 // MinReplicas is how many replicas of the server must have the lock before it is granted or renewed. Default 0.
 func MinReplicas(count int) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.MinReplicas = &count }}

@@ -3,8 +3,10 @@
 //	rdb := redis.NewClient(&redis.Options{Addr: "localhost:6379"})
 //	client, err := goredisfencelock.Connect(ctx, rdb)
 //
-// Address, credentials, database, Sentinels and the tls.Config are copied from the go-redis client. fencelock opens its
-// own connections, so go-redis' hooks, pools and timeouts have no effect on them.
+// Address, credentials or their provider, database, Sentinels and the tls.Config are copied from the go-redis client.
+// fencelock opens its own connections, so go-redis' hooks, pools and timeouts have no effect on them.
+//
+// [Fenced] runs commands by the go-redis client, and only while a lease holds.
 package goredisfencelock
 
 import (
@@ -18,21 +20,23 @@ import (
 
 // Connect is [fencelock.Connect] for a *redis.Client or *redis.ClusterClient, or for *redis.Options,
 // *redis.FailoverOptions, *redis.ClusterOptions or *redis.UniversalOptions. options override the settings of from.
+// A CredentialsProvider or CredentialsProviderContext becomes the client's [fencelock.Credentials].
 //
 // Connect fails with ErrInvalidArgument if a setting could lead to another server or database, and can't be read: a
-// Dialer, OnConnect, a provider of credentials, a Ring. A failover client hides its Sentinels, so pass its options.
+// Dialer, OnConnect, a StreamingCredentialsProvider, a Ring. A failover client hides its Sentinels, so pass its options.
 func Connect(ctx context.Context, from any, options ...fencelock.ClientOption) (*fencelock.Client, error) {
-	url, config, err := readSettings(from)
+	read, err := readSettings(from)
 	if err != nil {
 		return nil, err
 	}
-	return fencelock.Connect(ctx, url, append([]fencelock.ClientOption{fencelock.TLSConfig(config)}, options...)...)
+	return fencelock.Connect(ctx, read.url, append(read.options(), options...)...)
 }
 
 // sharedClient is a cached client, with the tls.Config that it was created from and a clone of that for comparisons.
 type sharedClient struct {
 	client       *fencelock.Client
 	config, copy *tls.Config
+	provider     provider
 }
 
 var (
@@ -40,26 +44,27 @@ var (
 	sharedByURL = map[string][]sharedClient{}
 )
 
-// Shared returns the process's one client for this address, login and tls.Config, as the drop-ins use it. The client
-// connects at its first use. Don't close it. Argument and errors are those of [Connect].
+// Shared returns the process's one client for this address, login and tls.Config, as the drop-ins use it. Each
+// provider of credentials is a login of its own. The client connects at its first use. Don't close it. Argument and
+// errors are those of [Connect].
 func Shared(from any) (*fencelock.Client, error) {
-	url, config, err := readSettings(from)
+	read, err := readSettings(from)
 	if err != nil {
 		return nil, err
 	}
 	sharedMutex.Lock()
 	defer sharedMutex.Unlock()
 	// A clone lacks the internal state that handshakes change, so clones can be compared.
-	copied := config.Clone()
-	for _, known := range sharedByURL[url] {
-		if known.config == config || reflect.DeepEqual(known.copy, copied) {
+	copied := read.config.Clone()
+	for _, known := range sharedByURL[read.url] {
+		if known.provider.isSame(read.provider) && (known.config == read.config || reflect.DeepEqual(known.copy, copied)) {
 			return known.client, nil
 		}
 	}
-	client, err := fencelock.Connect(context.Background(), url, fencelock.TLSConfig(config), fencelock.Lazy())
+	client, err := fencelock.Connect(context.Background(), read.url, append(read.options(), fencelock.Lazy())...)
 	if err != nil {
 		return nil, err
 	}
-	sharedByURL[url] = append(sharedByURL[url], sharedClient{client, config, copied})
+	sharedByURL[read.url] = append(sharedByURL[read.url], sharedClient{client, read.config, copied, read.provider})
 	return client, nil
 }

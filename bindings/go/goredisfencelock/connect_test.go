@@ -22,6 +22,7 @@ import (
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 )
 
 const password = "p@ss:/?#%&=+ wörd"
@@ -98,7 +99,9 @@ func TestWhatCannotBeReadIsRefused(t *testing.T) {
 		{"Dialer", open(t, &redis.Options{Addr: at, Dialer: NewDialer()})},
 		{"Dialer", &redis.UniversalOptions{Addrs: all, MasterName: "locks", Dialer: NewDialer()}},
 		{"OnConnect", &redis.Options{Addr: at, OnConnect: func(context.Context, *redis.Conn) error { return nil }}},
-		{"CredentialsProvider", &redis.Options{Addr: at, CredentialsProvider: func() (_, _ string) { return }}},
+		{"StreamingCredentialsProvider", &redis.Options{Addr: at, StreamingCredentialsProvider: struct {
+			auth.StreamingCredentialsProvider
+		}{}}},
 		{"NewClient", &redis.ClusterOptions{Addrs: all, NewClient: func(*redis.Options) *redis.Client { return nil }}},
 		{"FailoverOptions", redis.NewFailoverClient(failover)},
 		{"FailoverOptions", redis.NewFailoverClusterClient(failover)},

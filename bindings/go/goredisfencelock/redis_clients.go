@@ -12,14 +12,28 @@ import (
 	"strconv"
 	"strings"
 
+	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	"github.com/redis/go-redis/v9"
 )
 
-// readSettings builds a fencelock URL from a go-redis client or its options. The tls.Config is nil without TLS.
-func readSettings(from any) (string, *tls.Config, error) {
+// settings is what fencelock needs to reach the server of a go-redis client.
+type settings struct {
+	url string
+	// config is nil without TLS.
+	config   *tls.Config
+	provider provider
+}
+
+// options returns the client options for everything but the URL.
+func (s settings) options() []fencelock.ClientOption {
+	return []fencelock.ClientOption{fencelock.TLSConfig(s.config), fencelock.Credentials(s.provider.credentials)}
+}
+
+// readSettings reads the settings of a go-redis client, or of its options.
+func readSettings(from any) (settings, error) {
 	if value := reflect.ValueOf(from); from == nil || value.Kind() == reflect.Pointer && value.IsNil() {
-		return "", nil, dropin.Invalid("the go-redis client is nil; pass a client or its options")
+		return settings{}, dropin.Invalid("the go-redis client is nil; pass a client or its options")
 	}
 	switch from := from.(type) {
 	case *redis.Client:
@@ -35,16 +49,16 @@ func readSettings(from any) (string, *tls.Config, error) {
 	case *redis.UniversalOptions:
 		return readUniversal(*from)
 	case *redis.Ring, *redis.RingOptions:
-		return "", nil, dropin.Invalid("a Ring moves keys when a shard fails, so two clients could hold a lock; " +
+		return settings{}, dropin.Invalid("a Ring moves keys when a shard fails, so two clients could hold a lock; " +
 			"pass the redis.Options of one server")
 	}
-	return "", nil, dropin.Invalid(fmt.Sprintf("the settings of a %T can't be read; pass a *redis.Client or "+
+	return settings{}, dropin.Invalid(fmt.Sprintf("the settings of a %T can't be read; pass a *redis.Client or "+
 		"*redis.ClusterClient of go-redis v9, or a pointer to its options", from))
 }
 
 // readUniversal picks the topology as redis.NewUniversalClient does. It takes the options by value, as go-redis writes
 // defaults into them.
-func readUniversal(options redis.UniversalOptions) (string, *tls.Config, error) {
+func readUniversal(options redis.UniversalOptions) (settings, error) {
 	switch {
 	case options.MasterName != "":
 		return readSentinels(options.Failover())
@@ -54,9 +68,9 @@ func readUniversal(options redis.UniversalOptions) (string, *tls.Config, error) 
 	return readServer(options.Simple())
 }
 
-func readServer(options *redis.Options) (string, *tls.Config, error) {
+func readServer(options *redis.Options) (settings, error) {
 	if options.Addr == "FailoverClient" {
-		return "", nil, hiddenSentinelsError()
+		return settings{}, hiddenSentinelsError()
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
@@ -66,24 +80,24 @@ func readServer(options *redis.Options) (string, *tls.Config, error) {
 	case network == "unix", network == "" && strings.HasPrefix(options.Addr, "/"):
 		path, err := filepath.Abs(options.Addr)
 		if err != nil || options.Addr == "" || options.Addr[0] == '@' || options.TLSConfig != nil {
-			return "", nil, dropin.Invalid("go-redis' Unix socket has no path, or has TLS; give a path, and no TLSConfig")
+			return settings{}, dropin.Invalid("go-redis' Unix socket has no path, or has TLS; give a path, and no TLSConfig")
 		}
 		to.schemeSuffix, to.path = "+unix", path
 	case network == "", network == "tcp", network == "tcp4", network == "tcp6":
 		to.addresses = []string{cmp.Or(options.Addr, "localhost:6379")}
 	default:
-		return "", nil, dropin.Invalid("go-redis' Network is neither tcp nor unix; set one of them")
+		return settings{}, dropin.Invalid("go-redis' Network is neither tcp nor unix; set one of them")
 	}
-	return to.url()
+	return to.settings()
 }
 
-func readSentinels(options *redis.FailoverOptions) (string, *tls.Config, error) {
+func readSentinels(options *redis.FailoverOptions) (settings, error) {
 	if options.ReplicaOnly {
-		return "", nil, dropin.Invalid("the go-redis client uses only replicas, which grant no locks; " +
+		return settings{}, dropin.Invalid("the go-redis client uses only replicas, which grant no locks; " +
 			"pass options without ReplicaOnly and ReadOnly")
 	}
 	if options.MasterName == "" {
-		return "", nil, dropin.Invalid("the FailoverOptions have no MasterName; set the Sentinels' name for the primary")
+		return settings{}, dropin.Invalid("the FailoverOptions have no MasterName; set the Sentinels' name for the primary")
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
@@ -96,18 +110,18 @@ func readSentinels(options *redis.FailoverOptions) (string, *tls.Config, error) 
 			to.query.Set("sentinel_username", options.SentinelUsername)
 		}
 	}
-	return to.url()
+	return to.settings()
 }
 
-func readCluster(options *redis.ClusterOptions) (string, *tls.Config, error) {
+func readCluster(options *redis.ClusterOptions) (settings, error) {
 	if options.ClusterSlots != nil && len(options.Addrs) == 0 {
-		return "", nil, hiddenSentinelsError()
+		return settings{}, hiddenSentinelsError()
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
 		config: options.TLSConfig, schemeSuffix: "+cluster", addresses: options.Addrs, query: url.Values{},
 	}
-	return to.url()
+	return to.settings()
 }
 
 func hiddenSentinelsError() error {
@@ -129,26 +143,29 @@ type target struct {
 	query              url.Values
 }
 
-func (t *target) url() (string, *tls.Config, error) {
+func (t *target) settings() (settings, error) {
 	if err := refuseCallbacks(t.options); err != nil {
-		return "", nil, err
+		return settings{}, err
 	}
 	hosts, err := joinHosts(t.addresses)
 	if t.path == "" && err != nil {
-		return "", nil, err
+		return settings{}, err
 	}
 	scheme, login := "redis", ""
 	if t.config != nil {
 		scheme = "rediss"
 	}
-	if sendsLogin(t.options, "AuthEmptyPassword", t.username, t.password) {
+	// With a provider, go-redis ignores Username and Password.
+	provider := readProvider(t.options)
+	if provider.credentials == nil && sendsLogin(t.options, "AuthEmptyPassword", t.username, t.password) {
 		login = encodeSpaces(url.QueryEscape(t.username)) + ":" + encodeSpaces(url.QueryEscape(t.password)) + "@"
 	}
 	if t.protocol == 2 {
 		t.query.Set("protocol", "2")
 	}
 	path := strings.ReplaceAll(encodeSpaces(url.QueryEscape(t.path)), "%2F", "/")
-	return scheme + t.schemeSuffix + "://" + login + hosts + path + "?" + encodeSpaces(t.query.Encode()), t.config, nil
+	address := scheme + t.schemeSuffix + "://" + login + hosts + path + "?" + encodeSpaces(t.query.Encode())
+	return settings{url: address, config: t.config, provider: provider}, nil
 }
 
 // encodeSpaces turns the pluses of a query-escaped string into %20, as fencelock's URLs don't decode a plus as a space.
@@ -180,10 +197,7 @@ func sendsLogin(options any, flag, username, password string) bool {
 func refuseCallbacks(options any) error {
 	// go-redis sets these two callbacks by default, so only other values count as custom.
 	defaults := map[string]any{"Dialer": redis.NewDialer(&redis.Options{}), "NewClient": redis.NewClient}
-	for _, name := range []string{
-		"Dialer", "NewClient", "ClusterSlots", "OnConnect",
-		"CredentialsProvider", "CredentialsProviderContext", "StreamingCredentialsProvider",
-	} {
+	for _, name := range []string{"Dialer", "NewClient", "ClusterSlots", "OnConnect", "StreamingCredentialsProvider"} {
 		callback := field(options, name)
 		if !isSet(callback) || defaults[name] != nil && sourcePosition(callback) == sourcePosition(reflect.ValueOf(defaults[name])) {
 			continue

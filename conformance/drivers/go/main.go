@@ -171,6 +171,9 @@ func (r request) options() []fencelock.LockOption {
 	if _, has := r.args["timeout"]; has {
 		options = append(options, fencelock.WaitAtMost(r.millis("timeout", 0)))
 	}
+	if r.args["outlast_outage"] == "1" {
+		options = append(options, fencelock.OutlastOutage(true))
+	}
 	if r.args["shared"] != "" {
 		options = append(options, fencelock.Shared(true))
 	}
@@ -179,6 +182,14 @@ func (r request) options() []fencelock.LockOption {
 
 func (r request) acquire() (*fencelock.Lease, error) {
 	return r.client().Lock(r.ctx, r.args["name"], r.options()...)
+}
+
+// granted returns the response for the result of an acquire.
+func (r request) granted(lease *fencelock.Lease, err error) (string, error) {
+	if err != nil {
+		return "", err
+	}
+	return r.storeLease(lease, "lease"), nil
 }
 
 func (r request) together() (string, error) {
@@ -240,11 +251,20 @@ func (r request) execute() (string, error) {
 	case "close":
 		return "", r.client().Close()
 	case "acquire":
-		lease, err := r.acquire()
-		if err != nil {
-			return "", err
-		}
-		return r.storeLease(lease, "lease"), nil
+		return r.granted(r.acquire())
+	case "adopt":
+		return r.granted(r.client().Adopt(r.ctx, r.args["text"], r.options()...))
+	case "campaign":
+		return r.granted(r.client().Election(r.args["name"], r.options()...).Campaign(r.ctx))
+	case "watch":
+		r.watch()
+		return "", nil
+	case "changed":
+		return r.changed()
+	case "fenced":
+		return r.fenced()
+	case "open_file", "read_file", "replace_file":
+		return r.onFile()
 	case "together":
 		return r.together()
 	case "once":
@@ -297,6 +317,10 @@ func (r request) onLease() (string, error) {
 	case "leave":
 		at := now()
 		return fmt.Sprintf("at=%d", at), r.lease().Close()
+	case "detach":
+		at := now()
+		text, err := r.lease().Detach(r.ctx, r.millis("keep", 0))
+		return fmt.Sprintf("at=%d text=%s", at, encode(text)), err
 	case "drop":
 		at := now()
 		leases.Delete(r.args["lease"])
@@ -316,6 +340,14 @@ func (r request) connect() error {
 	}
 	if r.args["lazy"] != "" {
 		options = append(options, fencelock.Lazy())
+	}
+	if path, has := r.args["credentials"]; has {
+		options = append(options, fencelock.Credentials(func(context.Context) (string, string, error) {
+			content, err := os.ReadFile(path)
+			user, rest, _ := strings.Cut(string(content), "\n")
+			password, _, _ := strings.Cut(rest, "\n")
+			return user, password, err
+		}))
 	}
 	client, err := fencelock.Connect(r.ctx, r.args["url"], options...)
 	clients.Store(r.args["client"], client)

@@ -27,6 +27,12 @@ type Engine interface {
 	TakeMeasurements() []Series
 	// Instruments lists everything that the engine can measure.
 	Instruments() []Instrument
+	// DetachedName returns the name of the lock whose lease a text of [Lease.Detach] stands for.
+	DetachedName(text string) (string, error)
+	// Fencer returns the Fencer for a fencing token without its lease. name includes the client's prefix.
+	Fencer(name string, fence uint64) Fencer
+	// OpenFile opens a fenced file for a fencing token without its lease.
+	OpenFile(path string, fence uint64) (File, error)
 }
 
 // Native is the engine of fencelock's C library; nil if the program was built without that library.
@@ -51,12 +57,21 @@ type Client interface {
 	// It returns at the deadline of ctx, with an [*Overdue] if the acquire has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
+	// WatchLeader returns a watch of a lock's first holder. It sends no request.
+	WatchLeader(name string) (LeaderWatch, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
 	// ActOnToken acts on the lock if this token holds it. expiry is for [TokenSet] and [TokenAtLeast].
 	ActOnToken(ctx context.Context, name, token string, action TokenAction, expiry time.Duration) (Validity, error)
 	// Close waits up to grace for leases to be unlocked, then releases the remaining ones and waits for the responses.
 	Close(grace time.Duration) error
 	// Free releases the resources of a client that was garbage-collected.
+	Free()
+}
+
+// LeaderWatch follows the first holder of a lock. It is not safe for concurrent use.
+type LeaderWatch interface {
+	// Next waits until that holder differs from the one that it returned last. The first call returns the present state.
+	Next(ctx context.Context) (Inspection, error)
 	Free()
 }
 
@@ -84,6 +99,7 @@ type Validity struct {
 
 // Lease is an engine's handle for one grant of a lock.
 type Lease interface {
+	Fencer
 	Fence() uint64
 	Slot() int
 	Replicas() int
@@ -101,6 +117,9 @@ type Lease interface {
 	Release(ctx context.Context) (awaitResponse func() error)
 	// Leave is Release for the end of a scope: with ConfirmRelease off, there is no response to wait for.
 	Leave(ctx context.Context) (awaitResponse func() error)
+	// Detach ends the lease, and leaves its lock taken for keep; 0 means the TTL. After an error, the lease is unchanged.
+	// The returned function waits for the text, at most until [GracePeriod] after ctx is done.
+	Detach(keep time.Duration) (awaitText func(ctx context.Context) (string, error), err error)
 	// Watch registers a function that is called once if the lease is lost. The function must not block.
 	Watch(onLoss func(error))
 	// Unwatch removes the function that Watch registered.
@@ -125,6 +144,8 @@ type ClientOptions struct {
 	AcceptInvalidCerts              bool
 	// TLSConfig works only with the WebAssembly module, whose connections are opened by Go.
 	TLSConfig *tls.Config
+	// Login calls the program's credentials function.
+	Login *Login
 }
 
 // Lock holds the name and the options of a lock. A nil field means the default.
@@ -133,6 +154,7 @@ type Lock struct {
 	TTL, MaxHold, Linger *time.Duration
 	Renew, Shared        *bool
 	ConfirmRelease       *bool
+	OutlastOutage        *bool
 	MinReplicas, Slots   *int
 	Label, Group         *string
 	// Tick is set for a job that runs once per tick. A finished job is remembered for Keep; 0 means the default.
@@ -142,6 +164,8 @@ type Lock struct {
 	Expiry *time.Duration
 	// Token is the value to store in the key of a lock with an Expiry.
 	Token *string
+	// Adopt is the secret text of a detached lease, which the acquire takes over.
+	Adopt *string
 }
 
 // Inspection is a snapshot of the holders and waiters of a lock.
@@ -214,6 +238,9 @@ const NoResponseMessage = "the caller did not wait for the answer"
 
 // ReleaseContinuesMessage is the error message of a release whose context ended before the response came.
 const ReleaseContinuesMessage = "the context was done; the release goes on in the background"
+
+// DetachContinuesMessage is the error message of a detach whose context ended before the response came.
+const DetachContinuesMessage = "the context was done during Detach, so nobody can adopt the lease; wait for the lock to expire"
 
 // NothingToAwait is what [Lease.Release] and [Lease.Leave] return if there is no response to wait for.
 func NothingToAwait() error { return nil }

@@ -150,17 +150,22 @@ func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, e
 		if status := C.fencelock_inspect(c.native, bytes, length, &seen, &cErr); status != 0 {
 			return engine.Inspection{}, takeError(status, cErr)
 		}
-		defer C.fencelock_inspection_free(seen)
-		var waiters C.uint64_t
-		var holders C.size_t
-		C.fencelock_inspection_waiters(seen, &waiters, nil)
-		C.fencelock_inspection_holders(seen, &holders, nil)
-		inspection := engine.Inspection{Waiters: int(waiters)}
-		for index := C.size_t(0); index < holders; index++ {
-			inspection.Holders = append(inspection.Holders, readHolder(seen, index))
-		}
-		return inspection, nil
+		return takeInspection(seen), nil
 	})
+}
+
+// takeInspection converts a C inspection, and frees it.
+func takeInspection(seen *C.fencelock_inspection) engine.Inspection {
+	defer C.fencelock_inspection_free(seen)
+	var waiters C.uint64_t
+	var holders C.size_t
+	C.fencelock_inspection_waiters(seen, &waiters, nil)
+	C.fencelock_inspection_holders(seen, &holders, nil)
+	inspection := engine.Inspection{Waiters: int(waiters)}
+	for index := C.size_t(0); index < holders; index++ {
+		inspection.Holders = append(inspection.Holders, readHolder(seen, index))
+	}
+	return inspection
 }
 
 func readHolder(seen *C.fencelock_inspection, index C.size_t) engine.Holder {

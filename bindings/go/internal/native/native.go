@@ -49,6 +49,14 @@ func cBytes(b []byte) *C.char {
 	return (*C.char)(unsafe.Pointer(unsafe.SliceData(b)))
 }
 
+// bufferBytes returns the bytes of a C buffer without copying. They are valid until the buffer is freed.
+func bufferBytes(buffer *C.fencelock_buffer) []byte {
+	var data *C.char
+	var length C.size_t
+	C.fencelock_buffer_data(buffer, &data, &length, nil)
+	return unsafe.Slice((*byte)(unsafe.Pointer(data)), length)
+}
+
 func duration(ms C.uint64_t) time.Duration {
 	if uint64(ms) > uint64(1<<63-1)/uint64(time.Millisecond) {
 		return 1<<63 - 1

@@ -11,6 +11,9 @@
 // Weak symbols let the program link without the library. They are all null in that case.
 #pragma weak fencelock_abi_version
 #pragma weak fencelock_acquire_or_begin
+#pragma weak fencelock_begin_detach
+#pragma weak fencelock_buffer_data
+#pragma weak fencelock_buffer_free
 #pragma weak fencelock_cancel_fire
 #pragma weak fencelock_cancel_free
 #pragma weak fencelock_cancel_new
@@ -22,6 +25,7 @@
 #pragma weak fencelock_client_options_new
 #pragma weak fencelock_client_options_set_cancel
 #pragma weak fencelock_client_options_set_connect_timeout_ms
+#pragma weak fencelock_client_options_set_credentials
 #pragma weak fencelock_client_options_set_danger_accept_invalid_certs
 #pragma weak fencelock_client_options_set_lazy
 #pragma weak fencelock_client_options_set_prefix
@@ -32,12 +36,23 @@
 #pragma weak fencelock_client_options_set_tls_min_version
 #pragma weak fencelock_client_options_set_tls_server_name
 #pragma weak fencelock_connect
+#pragma weak fencelock_credentials_fail
+#pragma weak fencelock_credentials_set
+#pragma weak fencelock_detached_name
 #pragma weak fencelock_error_ambiguous
 #pragma weak fencelock_error_free
 #pragma weak fencelock_error_lock
 #pragma weak fencelock_error_loss
 #pragma weak fencelock_error_message
 #pragma weak fencelock_error_retryable
+#pragma weak fencelock_fenced_call_packed
+#pragma weak fencelock_fenced_check
+#pragma weak fencelock_fenced_file_free
+#pragma weak fencelock_fenced_file_open
+#pragma weak fencelock_fenced_file_read
+#pragma weak fencelock_fenced_file_replace
+#pragma weak fencelock_fenced_sha1
+#pragma weak fencelock_fenced_source
 #pragma weak fencelock_force_release
 #pragma weak fencelock_inspect
 #pragma weak fencelock_inspection_free
@@ -50,9 +65,14 @@
 #pragma weak fencelock_inspection_holder_ttl_ms
 #pragma weak fencelock_inspection_holders
 #pragma weak fencelock_inspection_waiters
+#pragma weak fencelock_leader_watch_begin_next
+#pragma weak fencelock_leader_watch_free
+#pragma weak fencelock_leader_watch_last
+#pragma weak fencelock_leader_watch_new
 #pragma weak fencelock_lease_abandon
 #pragma weak fencelock_lease_check
 #pragma weak fencelock_lease_fence
+#pragma weak fencelock_lease_fenced_file
 #pragma weak fencelock_lease_free
 #pragma weak fencelock_lease_is_done
 #pragma weak fencelock_lease_is_held
@@ -71,6 +91,7 @@
 #pragma weak fencelock_options_add_lock
 #pragma weak fencelock_options_free
 #pragma weak fencelock_options_new
+#pragma weak fencelock_options_set_adopt
 #pragma weak fencelock_options_set_confirm_release
 #pragma weak fencelock_options_set_expiry_ms
 #pragma weak fencelock_options_set_group
@@ -79,6 +100,7 @@
 #pragma weak fencelock_options_set_max_hold_ms
 #pragma weak fencelock_options_set_min_replicas
 #pragma weak fencelock_options_set_once
+#pragma weak fencelock_options_set_outlast_outage
 #pragma weak fencelock_options_set_renew
 #pragma weak fencelock_options_set_shared
 #pragma weak fencelock_options_set_slots
@@ -113,11 +135,22 @@ static inline int32_t fencelock_go_watch(fencelock_lease *lease, uintptr_t call,
   return fencelock_lease_watch(lease, (void *)call, error);
 }
 
+static inline int32_t fencelock_go_detach(fencelock_lease *lease, uint64_t keep_ms, uintptr_t call,
+                                          fencelock_buffer **text, fencelock_error **error) {
+  return fencelock_begin_detach(lease, keep_ms, (void *)call, text, error);
+}
+
+static inline int32_t fencelock_go_next_leader(fencelock_leader_watch *watch,
+                                               fencelock_cancel *cancel, uintptr_t call,
+                                               fencelock_error **error) {
+  return fencelock_leader_watch_begin_next(watch, cancel, (void *)call, error);
+}
+
 // Returns whether the library is linked, and has the ABI that fencelock.h describes.
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_token_action)
+  if (!fencelock_abi_version || !fencelock_begin_detach)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

@@ -66,13 +66,16 @@ func setClientOptions(to *C.fencelock_client_options, from *engine.ClientOptions
 			return C.fencelock_client_options_set_danger_accept_invalid_certs(to, cBool(is), e)
 		})
 	}
+	if from.Login != nil && s.status == C.FENCELOCK_OK {
+		s.status = setLogin(to, from.Login, &s.cErr)
+	}
 	return takeError(s.status, s.cErr)
 }
 
 // lockOptions returns the C options of the first lock, with the other locks added; nil for the defaults. The caller
 // must free them if callerFrees is true.
 func (c *client) lockOptions(locks []engine.Lock) (options *C.fencelock_options, callerFrees bool, err error) {
-	if len(locks) == 1 && locks[0].Tick == nil && locks[0].Token == nil {
+	if len(locks) == 1 && locks[0].Tick == nil && locks[0].Token == nil && locks[0].Adopt == nil {
 		return c.cachedOptions.get(&locks[0])
 	}
 	options, err = newOptions(&locks[0])
@@ -119,6 +122,13 @@ func newOptions(from *engine.Lock) (*C.fencelock_options, error) {
 	})
 	set(&s, from.ConfirmRelease, func(confirm bool, e **C.fencelock_error) C.int32_t {
 		return C.fencelock_options_set_confirm_release(to, cBool(confirm), e)
+	})
+	set(&s, from.OutlastOutage, func(outlast bool, e **C.fencelock_error) C.int32_t {
+		return C.fencelock_options_set_outlast_outage(to, cBool(outlast), e)
+	})
+	set(&s, from.Adopt, func(text string, e **C.fencelock_error) C.int32_t {
+		bytes, length := cText(text)
+		return C.fencelock_options_set_adopt(to, bytes, length, e)
 	})
 	set(&s, from.Label, func(label string, e **C.fencelock_error) C.int32_t {
 		bytes, length := cText(label)

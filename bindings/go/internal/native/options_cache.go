@@ -25,6 +25,7 @@ type optionsCache struct {
 type optionValues struct {
 	ttl, maxHold, linger, expiry  optional[time.Duration]
 	renew, shared, confirmRelease optional[bool]
+	outlastOutage                 optional[bool]
 	minReplicas, slots            optional[int]
 	label, group                  optional[string]
 }
@@ -45,14 +46,14 @@ func valueOf[T comparable](option *T) optional[T] {
 func valuesOf(lock *engine.Lock) optionValues {
 	return optionValues{
 		valueOf(lock.TTL), valueOf(lock.MaxHold), valueOf(lock.Linger), valueOf(lock.Expiry),
-		valueOf(lock.Renew), valueOf(lock.Shared), valueOf(lock.ConfirmRelease),
+		valueOf(lock.Renew), valueOf(lock.Shared), valueOf(lock.ConfirmRelease), valueOf(lock.OutlastOutage),
 		valueOf(lock.MinReplicas), valueOf(lock.Slots),
 		valueOf(lock.Label), valueOf(lock.Group),
 	}
 }
 
-// get returns the C options for a lock without a tick or a token; nil for the defaults. If callerFrees is true, they
-// are not cached, and the caller must free them.
+// get returns the C options for a lock without a tick, a token or a text to adopt; nil for the defaults. If callerFrees
+// is true, they are not cached, and the caller must free them.
 func (cache *optionsCache) get(lock *engine.Lock) (options *C.fencelock_options, callerFrees bool, err error) {
 	values := valuesOf(lock)
 	if values == (optionValues{}) {

@@ -206,13 +206,17 @@ func (l *lease) Check() error {
 	}
 	s := l.session
 	return query(s, s.lostError(), func(now float64) error {
-		checked := s.readRecord(s.module.Xcheck(l.number, now))
-		if failure, isFailure := checked.err.(*engine.Failure); isFailure && failure.Lock == "" {
-			// The module has dropped the released lease, and needs the lock's name to build the error.
-			return s.readRecord(s.module.Xreleased(s.writeInput([]byte(l.name)))).err
-		}
-		return checked.err
+		return l.withName(s.readRecord(s.module.Xcheck(l.number, now)).err)
 	})
+}
+
+// withName replaces the error for a released lease, whose lock's name the module has dropped. The session must be locked.
+func (l *lease) withName(err error) error {
+	s := l.session
+	if failure, isFailure := err.(*engine.Failure); isFailure && failure.Lock == "" {
+		return s.readRecord(s.module.Xreleased(s.writeInput([]byte(l.name)))).err
+	}
+	return err
 }
 
 func (l *lease) Renew(ctx context.Context) error {

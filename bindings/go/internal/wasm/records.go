@@ -23,6 +23,7 @@ const (
 	kindLog
 	kindStartTLS
 	kindWake
+	kindCredentials
 )
 
 const recordSize = 32
@@ -87,6 +88,8 @@ func (s *session) handleOutput() {
 			if other := s.sessions[of]; other != nil {
 				s.toWake = append(s.toWake, other)
 			}
+		case kindCredentials:
+			go s.supplyCredentials(of)
 		case kindClose:
 			if connection := s.connections[of]; connection != nil {
 				delete(s.connections, of)
@@ -216,6 +219,7 @@ func (s *session) putClient(options *engine.ClientOptions) int32 {
 	for _, pem := range []*string{options.TLSCA, options.TLSCert, options.TLSKey, nil, nil, nil} {
 		d.addText(pem)
 	}
+	d.numbers = append(d.numbers, boolToFloat(options.Login != nil))
 	return s.writeBuiltInput(&d)
 }
 
@@ -238,6 +242,8 @@ func (s *session) putLock(lock *engine.Lock) int32 {
 	d.addText(lock.Label)
 	d.addText(lock.Tick)
 	d.addText(lock.Group)
+	addNumber(d, lock.OutlastOutage, boolToFloat)
+	d.addText(lock.Adopt)
 	return s.writeBuiltInput(d)
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // version is the version of the module's interface that this host implements.
-const version = 5
+const version = 6
 
 // never is the wake-up time of a module that has no timer running.
 var never = math.Inf(1)
@@ -26,6 +26,8 @@ type session struct {
 	number int32
 	// tls is the application's TLS configuration; nil if it gave none.
 	tls *tls.Config
+	// login is nil without a credentials function.
+	login *engine.Login
 	// turns counts the calls that may have changed the module's state. It grows only while the session is locked.
 	turns atomic.Uint64
 
@@ -93,6 +95,7 @@ func (i *instance) addSession(options *engine.ClientOptions) (s *session, isShar
 	s = &session{
 		instance:      i,
 		tls:           options.TLSConfig,
+		login:         options.Login,
 		calls:         map[uint32]chan record{},
 		lossCallbacks: map[uint32]func(error){},
 		connections:   map[uint32]*connection{},
