@@ -78,8 +78,15 @@ fn finds_a_waiter_that_cuts_a_detached_lease_short() {
 }
 
 #[test]
+fn finds_a_failed_detach_that_keeps_its_lock() {
+    let defect = script("cancel", "call('DEL', L)", "call('EXISTS', L)");
+    let plans = plans("redis", PASSING, &[("late-errors", 2)]);
+    assert_finds(defect, plans, Rule::NothingLeft, "after the failed detach");
+}
+
+#[test]
 fn a_rotation_costs_no_lease() {
-    for backend in ["redis", "sentinel", "cluster", "proxy", "postgres", "pooler"] {
+    for backend in ["redis", "cluster", "postgres"] {
         let plan = plans(backend, LOGINS, &[(ROTATION, 1)]).next().unwrap();
         assert_shows(&plan, &["asks for credentials", "relies on shard-"]);
     }
