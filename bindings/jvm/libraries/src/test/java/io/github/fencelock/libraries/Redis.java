@@ -11,6 +11,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.TimeUnit;
 
 /** A private server on a free port. Tests read its keys through a Unix socket, even if the port requires TLS. */
 final class Redis implements AutoCloseable {
@@ -19,14 +20,25 @@ final class Redis implements AutoCloseable {
   static final String PASSWORD = "p@ss:/?#%+&= ä";
   static final Duration TIMEOUT = Duration.ofMinutes(2);
 
-  final int port = freePort();
+  int port;
   final Path socket;
-  private final Process process;
+  private Process process;
 
   /** Starts a server with these lines of configuration, in which PORT is its port. */
   Redis(Path parent, String... lines) throws IOException {
     Path folder = Files.createTempDirectory(parent, "r");
     socket = folder.resolve("s");
+    // Another process may take a free port before the server binds it.
+    for (int attempt = 1; !start(folder, lines); attempt++) {
+      if (attempt == 3) {
+        throw new IOException("redis-server does not start: " + Files.readString(folder.resolve("log")));
+      }
+    }
+  }
+
+  /** Starts the server on a new port. Returns false if it has exited. */
+  private boolean start(Path folder, String... lines) throws IOException {
+    port = freePort();
     String settings = String.join("\n", lines).replace("PORT", "" + port);
     String usual = "bind %s\nport %d\nunixsocket %s\ndir %s\n".formatted(HOST, port, socket, folder);
     Path file = Files.writeString(folder.resolve("conf"), usual + settings + "\n");
@@ -34,8 +46,10 @@ final class Redis implements AutoCloseable {
     if (settings.contains("sentinel monitor")) {
       command.add("--sentinel");
     }
-    process = new ProcessBuilder(command).redirectOutput(folder.resolve("log").toFile()).start();
-    await().atMost(TIMEOUT).until(() -> cli("ping").matches("(?s)PONG|NOAUTH.*"));
+    process =
+        new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()).start();
+    await().atMost(TIMEOUT).until(() -> !process.isAlive() || cli("ping").matches("(?s)PONG|NOAUTH.*"));
+    return process.isAlive();
   }
 
   /** Adds the tests' user, and restricts the default user to reading keys. */
@@ -60,6 +74,10 @@ final class Redis implements AutoCloseable {
   static String run(String... command) {
     try {
       Process program = new ProcessBuilder(command).redirectErrorStream(true).start();
+      program.getOutputStream().close();
+      // The read below has no limit, and ignores interrupts.
+      program.onExit().orTimeout(TIMEOUT.toSeconds(), TimeUnit.SECONDS)
+          .exceptionally(late -> program.destroyForcibly());
       return new String(program.getInputStream().readAllBytes()).strip();
     } catch (IOException failed) {
       throw new UncheckedIOException(failed);

@@ -1,6 +1,7 @@
 package io.github.fencelock.libraries;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
@@ -51,6 +52,8 @@ import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 /** The starter in a service with all of Boot's configurations, and alone. */
 @Timeout(300)
 class StarterTest {
+  private static final long LIMIT_S = Redis.TIMEOUT.toSeconds();
+
   @EnableAutoConfiguration
   static class Service {}
 
@@ -166,7 +169,8 @@ class StarterTest {
         FutureTask<String> login = new FutureTask<>(() -> readLogin(database));
         new Thread(login).start();
         runner.run(context -> assertThat(context).getFailure().hasRootCauseInstanceOf(DeniedException.class));
-        assertThat(login.get()).contains("user\0a+b\0", "database\0shop\0").endsWith(Redis.PASSWORD + "\0");
+        assertThat(login.get(LIMIT_S, SECONDS)).contains("user\0a+b\0", "database\0shop\0")
+            .endsWith(Redis.PASSWORD + "\0");
       }
     }
     alone.withPropertyValues("spring.datasource.url=jdbc:mysql://" + Redis.HOST + "/shop")
@@ -176,6 +180,7 @@ class StarterTest {
   /** Acts as a PostgreSQL that refuses a login. Returns the client's startup message and password. */
   private static String readLogin(ServerSocket database) throws IOException {
     try (Socket client = database.accept()) {
+      client.setSoTimeout(database.getSoTimeout());
       var in = new DataInputStream(client.getInputStream());
       var out = new DataOutputStream(client.getOutputStream());
       String startup = new String(in.readNBytes(in.readInt() - 4), UTF_8);
@@ -223,12 +228,12 @@ class StarterTest {
           Client client = context.getBean(Client.class);
           Future<Void> late = executor.submit(() -> {
             stopping.await();
-            client.lock("a").acquire().close();
+            client.lock("a").acquire(Redis.TIMEOUT).close();
             return null;
           });
           context.close();
-          late.get();
-          assertThatThrownBy(() -> client.lock("a").acquire()).isInstanceOf(ClosedException.class);
+          late.get(LIMIT_S, SECONDS);
+          assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class);
         });
   }
 
@@ -236,13 +241,14 @@ class StarterTest {
   void otherWorkGetsTheGracePeriod() {
     alone.withPropertyValues("fencelock.url=memory:", "fencelock.shutdown-grace=5m").run(context -> {
       Client client = context.getBean(Client.class);
-      Lease lease = client.lock("a").acquire();
-      Thread stopping = new Thread(context::close);
-      stopping.start();
-      await().atMost(Redis.TIMEOUT).untilAsserted(() ->
-          assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
-      lease.close();
-      stopping.join();
+      FutureTask<Void> stopping = new FutureTask<>(context::close, null);
+      try (Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.TIMEOUT)) {
+        new Thread(stopping).start();
+        await().atMost(Redis.TIMEOUT).untilAsserted(() ->
+            assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
+        lease.check();
+      }
+      stopping.get(LIMIT_S, SECONDS);
     });
   }
 

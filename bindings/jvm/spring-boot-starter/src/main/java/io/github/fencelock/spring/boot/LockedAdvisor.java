@@ -3,10 +3,8 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import java.lang.reflect.Method;
-import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.config.AopConfigUtils;
@@ -20,7 +18,6 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.function.SingletonSupplier;
 
 /** Wraps the calls of {@link Locked} methods in their locks. */
 @SuppressWarnings("serial") // Spring's advisors are Serializable, but one with a bean factory is never serialized.
@@ -33,14 +30,13 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
 
   private final ConfigurableBeanFactory beans;
   /** Looked up at the first call, as an advisor is made before the ordinary beans. */
-  private final Supplier<Client> client;
+  private volatile Client client;
   private final Map<Class<?>, Map<Method, LockedMethod>> methods = new ConcurrentHashMap<>();
   /** The leases that each thread holds, by name. A thread without any has no map. */
   private final ThreadLocal<Map<String, Lease>> held = new ThreadLocal<>();
 
   LockedAdvisor(ConfigurableBeanFactory beans) {
     this.beans = beans;
-    this.client = SingletonSupplier.of(() -> beans.getBean(Client.class));
     setOrder(ORDER);
     setClassFilter(type -> !methodsOf(type).isEmpty());
     setAdvice((MethodInterceptor) this::invoke);
@@ -77,14 +73,16 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
       outer.check();
       return proceed(call, outer);
     }
-    Lease lease = method.acquire(client.get(), name);
+    Lease lease = method.acquire(client(), name);
     if (held.get() == null) {
-      held.set(new HashMap<>());
+      held.set(new ConcurrentHashMap<>());
     }
-    held.get().put(name, lease);
+    Map<String, Lease> leases = held.get();
+    leases.put(name, lease);
+    // A JTA transaction that times out ends on another thread, which then runs the release.
     Release release = () -> {
-      held.get().remove(name);
-      if (held.get().isEmpty()) {
+      leases.remove(name);
+      if (leases.isEmpty() && held.get() == leases) {
         held.remove();
       }
       lease.close();
@@ -95,6 +93,14 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     try (release) {
       return proceed(call, lease);
     }
+  }
+
+  /** Holds no mutex during the lookup: a thread that makes a bean has Spring's, and may call a locked method. */
+  private Client client() {
+    if (client == null) {
+      client = beans.getBean(Client.class);
+    }
+    return client;
   }
 
   private static Object proceed(MethodInvocation call, Lease lease) throws Throwable {
