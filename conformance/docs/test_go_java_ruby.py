@@ -15,9 +15,13 @@ from programs import GO, JAVA, Command, Program, build, free_port, run
 PROGRAMS = [
     "bindings/go/examples/lock/main.go",
     "bindings/go/otelfencelock/example/main.go",
+    "bindings/jvm/examples/java/FencedWrites.java",
+    "bindings/jvm/examples/java/Following.java",
     "bindings/jvm/examples/java/Invoice.java",
     "bindings/jvm/examples/java/Measured.java",
+    "bindings/jvm/examples/java/Passing.java",
     "bindings/jvm/examples/java/Reentrant.java",
+    "bindings/jvm/examples/java/Rotating.java",
     "bindings/ruby/examples/lock.rb",
     "bindings/ruby/examples/metrics.rb",
 ]
@@ -38,6 +42,8 @@ def prepare(name: str, folder: Path) -> Command:
 
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_example_writes_under_a_fence(name: str, redis_url: str, tmp_path: Path) -> None:
+    # Rotating.java reads this password. A server without one accepts any for its default user.
+    (tmp_path / "token").write_text("any")
     output = run(prepare(name, tmp_path), tmp_path, {"FENCELOCK_URL": redis_url})
     assert "writing under fence" in output
 

@@ -17,6 +17,17 @@
       <artifactId>fencelock</artifactId>
       <version>0.1.0</version>
     </dependency>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>6.0.0</version>
+    </dependency>
+    <!-- Jedis would bring SLF4J 1, which hides SLF4J 2 from the manual's examples that use these jars. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.18</version>
+    </dependency>
   </dependencies>
 
   <build>

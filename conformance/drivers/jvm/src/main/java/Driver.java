@@ -1,9 +1,13 @@
 import io.github.fencelock.Client;
 import io.github.fencelock.ClientOptions;
+import io.github.fencelock.Credentials;
+import io.github.fencelock.Election;
+import io.github.fencelock.FencedFile;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.Holder;
 import io.github.fencelock.Inspection;
+import io.github.fencelock.LeaderWatch;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Leases;
 import io.github.fencelock.Lock;
@@ -16,8 +20,11 @@ import java.io.InputStreamReader;
 import java.net.URLDecoder;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
@@ -29,6 +36,8 @@ final class Driver {
   private static final Map<String, Client> CLIENTS = new ConcurrentHashMap<>();
   private static final Map<String, Lease> LEASES = new ConcurrentHashMap<>();
   private static final Map<String, Thread> THREADS = new ConcurrentHashMap<>();
+  private static final Map<String, LeaderWatch> WATCHES = new ConcurrentHashMap<>();
+  private static final Map<String, FencedFile> FILES = new ConcurrentHashMap<>();
   /** The running jobs. Completing one with true fails it, and with false finishes it. */
   private static final Map<String, CompletableFuture<Boolean>> JOBS = new ConcurrentHashMap<>();
 
@@ -130,14 +139,18 @@ final class Driver {
   }
 
   private Lock lock() {
+    return withOptions(client().lock(args.get("name")));
+  }
+
+  private Lock withOptions(Lock plain) {
     Lock lock =
-        client()
-            .lock(args.get("name"))
+        plain
             .ttl(millis("ttl", 10_000))
             .renew(!"0".equals(args.get("renew")))
             .label(args.getOrDefault("label", ""))
             .minReplicas(Integer.parseInt(args.getOrDefault("min_replicas", "0")))
             .confirmRelease(!"0".equals(args.get("confirm_release")))
+            .outlastOutage("1".equals(args.get("outlast_outage")))
             .shared(args.containsKey("shared"));
     if (args.containsKey("group")) {
       lock = lock.group(args.get("group"));
@@ -210,16 +223,33 @@ final class Driver {
     return "ran=" + digit(ran);
   }
 
+  private ClientOptions clientOptions() {
+    ClientOptions options = new ClientOptions().responseTimeout(millis("response_timeout", 5_000));
+    options = args.containsKey("prefix") ? options.prefix(args.get("prefix")) : options;
+    options = args.containsKey("lazy") ? options.lazy() : options;
+    return args.containsKey("credentials") ? options.credentials(this::readCredentials) : options;
+  }
+
+  private Credentials readCredentials() throws IOException {
+    List<String> lines = Files.readAllLines(Path.of(args.get("credentials")));
+    return new Credentials(lines.get(0), lines.size() > 1 ? lines.get(1) : "");
+  }
+
+  private Election election() {
+    return client()
+        .election(args.get("name"))
+        .ttl(millis("ttl", 10_000))
+        .label(args.getOrDefault("label", ""))
+        .outlastOutage("1".equals(args.get("outlast_outage")));
+  }
+
   private String execute() throws Exception {
     long at = Clock.bootNanos();
     switch (op) {
       case "hello":
         return "name=jvm can=apart,cancel,discard,exact_cancel,release_twice";
       case "connect":
-        ClientOptions options = new ClientOptions().responseTimeout(millis("response_timeout", 5_000));
-        options = args.containsKey("prefix") ? options.prefix(args.get("prefix")) : options;
-        options = args.containsKey("lazy") ? options.lazy() : options;
-        CLIENTS.put(args.get("client"), Fencelock.connect(args.get("url"), options));
+        CLIENTS.put(args.get("client"), Fencelock.connect(args.get("url"), clientOptions()));
         return "";
       case "close":
         client().close();
@@ -270,8 +300,49 @@ final class Driver {
       case "sections":
         return sections();
       default:
+        return executeRecipe(at);
+    }
+  }
+
+  /** Runs the operations that build on a lease: adoption, elections and fenced writes. */
+  private String executeRecipe(long at) throws InterruptedException {
+    switch (op) {
+      case "detach":
+        return "at=" + at + " text=" + encode(lease().detach(args.containsKey("keep") ? millis("keep", 0) : null));
+      case "adopt":
+        return storeLease(client().adopt(args.get("text"), this::withOptions));
+      case "campaign":
+        return storeLease(election().campaign());
+      case "watch":
+        WATCHES.put(args.get("watch"), election().watch());
+        return "";
+      case "changed":
+        return WATCHES.get(args.get("watch")).next().map(Driver::leaderFields).orElse("leads=0");
+      case "fenced":
+        return "replies=" + encode(FencedCommands.run(args, args.containsKey("lease") ? lease() : null));
+      case "open_file":
+        FILES.put(args.get("file"), openFile(Path.of(args.get("path"))));
+        return "";
+      case "read_file":
+        return FILES.get(args.get("file")).read()
+            .map(content -> "content=" + encode(new String(content, StandardCharsets.UTF_8)))
+            .orElse("missing=1");
+      case "replace_file":
+        FILES.get(args.get("file")).replace(args.get("content"));
+        return "";
+      default:
         throw new IllegalArgumentException("no such operation: " + op);
     }
+  }
+
+  private FencedFile openFile(Path path) {
+    return args.containsKey("lease")
+        ? new FencedFile(path, lease())
+        : new FencedFile(path, Long.parseLong(args.get("fence")));
+  }
+
+  private static String leaderFields(Holder leader) {
+    return "leads=1 label=" + encode(leader.getLabel()) + leader.getFence().map(fence -> " fence=" + fence).orElse("");
   }
 
   private static String inspect(Inspection seen) {

@@ -1,10 +1,13 @@
 package io.github.fencelock
 
+import io.github.fencelock.clients.senderOf
 import io.github.fencelock.generated.HolderDetails
+import io.github.fencelock.generated.detachedName
 import kotlinx.coroutines.runBlocking
 import java.lang.ref.Cleaner
 import java.time.Duration
 import java.util.Optional
+import java.util.function.UnaryOperator
 import io.github.fencelock.generated.close as closeClient
 import io.github.fencelock.generated.connect as connectClient
 import io.github.fencelock.generated.forceRelease as forceReleaseLock
@@ -38,15 +41,16 @@ public object Fencelock {
 
     /**
      * Connects to the same server as another library's client, with separate connections. It copies the address, the
-     * login, TLS, Sentinels, the nodes of a cluster, the database and the key prefix. [options] override these.
+     * login or its provider, TLS, Sentinels, the nodes of a cluster, the database and the key prefix. [options]
+     * override these.
      *
      * - Lettuce: `RedisURI`, `RedisClient`, `RedisClusterClient`
      * - Jedis: a pool, or a `UnifiedJedis` such as `RedisClient`, `JedisPooled` or `JedisCluster`
      * - Redisson: `RedissonClient`, `Config`
      * - Spring Data: `RedisConnectionFactory`, `StringRedisTemplate`
      *
-     * @throws InvalidArgumentException for any other object, or for a setting that can't be read, such as a callback
-     * for the password. The other errors are those of connecting by URL
+     * @throws InvalidArgumentException for any other object, or for a setting that can't be read, such as a mapper
+     * of addresses. The other errors are those of connecting by URL
      */
     @JvmSynthetic
     public suspend fun connect(redis: Any?, options: ClientOptions = ClientOptions()): Client =
@@ -70,6 +74,26 @@ public object Fencelock {
     @JvmStatic
     @JvmOverloads
     public fun shared(redis: Any?, options: ClientOptions = ClientOptions()): Client = sharedClient(redis, options)
+
+    /**
+     * Returns an object that sends commands by your Redis client, which Redis runs only while this lease holds.
+     *
+     * - Jedis: a pool, a `Jedis`, or a `UnifiedJedis` such as `RedisClient`, `JedisPooled` or `JedisCluster`
+     * - Lettuce: `StatefulRedisConnection`, `StatefulRedisClusterConnection`
+     * - Redisson: `RedissonClient`
+     * - Spring Data: `RedisConnectionFactory`, `StringRedisTemplate`
+     *
+     * @throws InvalidArgumentException for any other object, such as a pipeline, and for a client that changes keys
+     */
+    @JvmStatic
+    public fun fenced(redis: Any?, lease: Lease): Fenced = Fenced(senderOf(redis), lease, lease.name, lease.fence)
+
+    /** As the other `fenced`, for a process that was only told the lock's name, with its prefix, and the token. */
+    @JvmStatic
+    public fun fenced(redis: Any?, name: String, fence: Long): Fenced {
+        loadLibrary
+        return Fenced(senderOf(redis), null, name, fence)
+    }
 }
 
 /** The default of the argument `minReplicas`, which leaves the URL's number in force. */
@@ -79,7 +103,12 @@ private const val REPLICAS_OF_URL = Int.MIN_VALUE
 internal suspend fun openClient(url: String?, options: ClientOptions): Long {
     checkPlatform()
     startLog
-    return callUniffi { connectClient(url, options.settings) }
+    val base = options.credentialsFunction?.let(CredentialsFunctions::newOptions)
+    try {
+        return callUniffi { connectClient(url, options.settings.copy(baseOptions = base)) }
+    } finally {
+        if (base != null) Native.fencelock_client_options_free(base)
+    }
 }
 
 internal fun isZooKeeperUrl(url: String?): Boolean =
@@ -133,8 +162,9 @@ public open class Client internal constructor(internal val handle: Long, interna
         linger: KotlinDuration? = null,
         label: String = "",
         group: String? = null,
+        outlastOutage: Boolean = false,
     ): Lock {
-        var lock = Lock(this, name).renew(renew).shared(shared).label(label)
+        var lock = Lock(this, name).renew(renew).shared(shared).label(label).outlastOutage(outlastOutage)
         if (minReplicas != REPLICAS_OF_URL) lock = lock.minReplicas(minReplicas)
         slots?.let { lock = lock.slots(it) }
         ttl?.let { lock = lock.ttl(it) }
@@ -143,6 +173,21 @@ public open class Client internal constructor(internal val handle: Long, interna
         group?.let { lock = lock.group(it) }
         return lock
     }
+
+    @JvmSynthetic
+    @Deprecated("Programs that were compiled without outlastOutage call this one.", level = DeprecationLevel.HIDDEN)
+    public fun lock(
+        name: String,
+        ttl: KotlinDuration? = null,
+        renew: Boolean = true,
+        maxHold: KotlinDuration? = null,
+        minReplicas: Int = REPLICAS_OF_URL,
+        shared: Boolean = false,
+        slots: Int? = null,
+        linger: KotlinDuration? = null,
+        label: String = "",
+        group: String? = null,
+    ): Lock = lock(name, ttl, renew, maxHold, minReplicas, shared, slots, linger, label, group, outlastOutage = false)
 
     @JvmSynthetic
     @Deprecated("Programs that were compiled without the option group call this one.", level = DeprecationLevel.HIDDEN)
@@ -166,6 +211,29 @@ public open class Client internal constructor(internal val handle: Long, interna
 
     /** Combines a list of locks, as the other `lockAll` does. */
     public fun lockAll(locks: List<Lock>): Locks = Locks(locks)
+
+    /** Takes over a lease as [adoptBlocking]. A cancelled call releases the lock if it has already got it. */
+    @JvmSynthetic
+    public suspend fun adopt(text: String, options: (Lock) -> Lock = { it }): Lease = adopting(text, options).acquire()
+
+    /**
+     * Takes over the lease that `Lease.detach` has turned into this text, in one attempt. No waiter gets the lock in
+     * between. The new lease has a greater fencing token, and a text works only once.
+     *
+     * @param options Sets the options of the new lease, as in `lock -> lock.ttl(ttl)`. Default: those of a new lock.
+     * @throws LockLostException if the lease has ended, or was adopted before
+     * @throws InvalidArgumentException for a damaged text, or one from a client with another prefix
+     * @throws UnsupportedException on ZooKeeper, and with `shared`, `slots` or `linger`
+     * @throws UnavailableException if the server can't be reached. Call again with the same text
+     */
+    @JvmOverloads
+    @JvmName("adopt")
+    @Throws(InterruptedException::class)
+    public fun adoptBlocking(text: String, options: UnaryOperator<Lock> = UnaryOperator.identity()): Lease =
+        adopting(text, options::apply).acquireBlocking()
+
+    private fun adopting(text: String, options: (Lock) -> Lock): Lock =
+        options(Lock(this, callUniffi { detachedName(text) })).adopting(text)
 
     /** Returns an election, in which the holder of the lock with this name is the leader. Nothing is sent yet. */
     public fun election(name: String): Election = Election(this, lock(name))

@@ -1,18 +1,31 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.ClientSettings
+import kotlinx.coroutines.runBlocking
+import java.nio.file.Path
 import java.security.KeyStore
 import java.time.Duration
+import java.util.concurrent.Callable
 
 /**
  * Options of a client.
  *
  * Each function returns new options: `ClientOptions().prefix("billing:").connectTimeout(Duration.ofSeconds(2))`.
  */
-public class ClientOptions private constructor(internal val settings: ClientSettings) {
-    public constructor() : this(ClientSettings())
+public class ClientOptions private constructor(
+    internal val settings: ClientSettings,
+    internal val credentialsFunction: CredentialsFunction?,
+) {
+    public constructor() : this(ClientSettings(), null)
 
-    private inline fun with(change: ClientSettings.() -> ClientSettings) = ClientOptions(settings.change())
+    private inline fun with(change: ClientSettings.() -> ClientSettings) =
+        ClientOptions(settings.change(), credentialsFunction)
+
+    internal val hasCa: Boolean get() = settings.tlsCa != null || settings.tlsCaFile != null
+
+    internal val hasCert: Boolean get() = settings.tlsCert != null || settings.tlsCertFile != null
+
+    internal fun withCredentials(function: CredentialsFunction) = ClientOptions(settings, function)
 
     /** Prepended to every lock's name. Clients with different prefixes don't exclude each other. Default none. */
     public fun prefix(prefix: String): ClientOptions = with { copy(prefix = prefix) }
@@ -27,13 +40,37 @@ public class ClientOptions private constructor(internal val settings: ClientSett
     public fun lazy(): ClientOptions = with { copy(lazy = true) }
 
     /**
+     * A function that returns the user and the password for Redis or PostgreSQL, in place of the URL's. Use it for
+     * passwords that rotate, and for tokens of IAM, Entra or Vault.
+     *
+     * It is called before new connections are opened, on a thread of its own, and may block. Let it cache a token for
+     * as long as that is valid. If it throws, or takes more than 500 ms, its last result is used. Without one, calls
+     * throw an [UnavailableException] that names only the exception's class, as a message may contain a password.
+     */
+    public fun credentials(function: Callable<Credentials>): ClientOptions =
+        withCredentials(CredentialsFunction(function, function))
+
+    /** As the other `credentials`, with a function that may suspend. */
+    @JvmSynthetic
+    public fun credentials(function: suspend () -> Credentials): ClientOptions =
+        withCredentials(CredentialsFunction(function) { runBlocking { function() } })
+
+    /**
      * The CA certificates to trust instead of the system's, as PEM text. TLS options need a `rediss://`,
      * `postgres://` or `zookeeper+tls://` URL.
      */
-    public fun tlsCa(pem: String): ClientOptions = with { copy(tlsCa = pem) }
+    public fun tlsCa(pem: String): ClientOptions = with { copy(tlsCa = pem, tlsCaFile = null) }
+
+    /** The CA certificates to trust, as [tlsCa], from a PEM file. */
+    public fun tlsCaFile(file: Path): ClientOptions = with { copy(tlsCa = null, tlsCaFile = localPath(file)) }
 
     /** The client certificate with its chain, and its private key, both as PEM text. */
-    public fun tlsCert(cert: String, key: String): ClientOptions = with { copy(tlsCert = cert, tlsKey = key) }
+    public fun tlsCert(cert: String, key: String): ClientOptions =
+        with { copy(tlsCert = cert, tlsKey = key, tlsCertFile = null, tlsKeyFile = null) }
+
+    /** The client certificate, as [tlsCert], from PEM files. Each new connection reads them, so they may be renewed. */
+    public fun tlsCertFiles(cert: Path, key: Path): ClientOptions =
+        with { copy(tlsCert = null, tlsKey = null, tlsCertFile = localPath(cert), tlsKeyFile = localPath(key)) }
 
     /** The CA certificates to trust, as [tlsCa], from a loaded trust store. */
     public fun tlsTrustStore(store: KeyStore): ClientOptions = tlsCa(trustedPem(store))

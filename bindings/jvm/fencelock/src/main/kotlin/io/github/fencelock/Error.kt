@@ -59,7 +59,11 @@ public class InvalidArgumentException internal constructor(message: String) : Fe
 public class UnsupportedException internal constructor(message: String) : FencelockException(message, 10)
 
 /** The server responded with an error. */
-public class BackendException internal constructor(message: String) : FencelockException(message, 11)
+public class BackendException internal constructor(message: String) : FencelockException(message, 11) {
+    /** If a command of [Fenced] has failed: the replies of all commands, with the text of each failure. Else empty. */
+    public var replies: List<Any?> = emptyList()
+        internal set
+}
 
 /** A bug in fencelock. */
 public class InternalException internal constructor(message: String) : FencelockException(message, 12)

@@ -8,6 +8,8 @@ import java.util.concurrent.CopyOnWriteArrayList
 import java.util.concurrent.atomic.AtomicBoolean
 import java.util.concurrent.atomic.AtomicLong
 import java.util.function.Consumer
+import kotlin.time.toJavaDuration
+import kotlin.time.Duration as KotlinDuration
 
 /**
  * One grant of a [Lock], from its acquire until it is released or lost. By default it is renewed in the background.
@@ -56,6 +58,9 @@ public class Lease internal constructor(
     /** This holder's slot of a lock with [Lock.slots], counted from 0. No other holder has the same slot. */
     public val slot: Int
         get() = IntArray(1).also { Native.fencelock_lease_slot(state.handle, it, null) }[0]
+
+    /** The native handle; 0 after a release. */
+    internal val handle: Long get() = state.handle
 
     /** Whether the job had already finished for the tick of this lease. */
     internal val isDone: Boolean
@@ -164,6 +169,41 @@ public class Lease internal constructor(
         callNative { handle, error -> Native.fencelock_lease_abandon_for(handle, wholeMillis(keep), error) }
     }
 
+    /** Detaches the lease as [detachBlocking]. A cancelled call loses the text, and the lock may stay taken. */
+    @JvmSynthetic
+    public suspend fun detach(keep: KotlinDuration? = null): String =
+        // A cancellation must reach only a copy, as the future itself frees the native text.
+        beginDetach(keep?.toJavaDuration()).copy().await().getOrThrow()
+
+    /**
+     * Ends the lease in this process, and returns a text by which another process takes it over: `Client.adopt`. The
+     * text is a secret, like a password for this one lease. Afterwards, [close] does nothing, and no loss is reported.
+     *
+     * @param keep How long the lock stays taken without an adoption: 50 ms to 24 h. Default and minimum: the TTL.
+     * @throws LockLostException if the lease was lost
+     * @throws NotHeldException if the lease was released
+     * @throws InvalidArgumentException if `keep` is out of range. The lease is still held
+     * @throws UnsupportedException on ZooKeeper, and with `shared`, `slots`, `linger` or `once`. It is still held
+     * @throws UnavailableException if the server could not be reached. The lock is released in the background
+     */
+    @JvmOverloads
+    @JvmName("detach")
+    public fun detachBlocking(keep: Duration? = null): String = beginDetach(keep).join().getOrThrow()
+
+    private fun beginDetach(keep: Duration?): CompletableFuture<Result<String>> {
+        val (callId, text) = client.events.nextCallId() to LongArray(1)
+        // The C library takes 0 for the default.
+        val millis = if (keep == null) 0L else wholeMillis(keep.coerceAtLeast(Duration.ofMillis(1)))
+        callNative { handle, error -> Native.fencelock_begin_detach(handle, millis, callId, text, error) }
+        client.events.forget(state.watch)
+        releaseNoWait()
+        return client.events.outcome(callId).thenApply { outcome ->
+            if (outcome.failure == null) return@thenApply runCatching { takeBuffer(text[0]).decodeToString() }
+            Native.fencelock_buffer_free(text[0])
+            Result.failure(outcome.failure)
+        }
+    }
+
     /**
      * Ends the lease, and makes the lock expire after exactly this time. The errors are those of [abandon].
      *
@@ -226,7 +266,7 @@ public class Lease internal constructor(
         cleanable.clean()
     }
 
-    private fun callNative(call: (Long, LongArray) -> Int) {
+    internal fun callNative(call: (Long, LongArray) -> Int) {
         val (handle, error) = state.handle to LongArray(1)
         if (handle == 0L) throw releasedBefore(name).toException()
         checkStatus(call(handle, error), error)

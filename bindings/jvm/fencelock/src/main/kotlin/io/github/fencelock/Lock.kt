@@ -123,6 +123,12 @@ public class Lock private constructor(
     public fun group(group: String): Lock = with { copy(group = group) }
 
     /**
+     * Whether a wait without a timeout continues through an outage of any length. Default false: it throws an
+     * [UnavailableException] after 30 s without the server.
+     */
+    public fun outlastOutage(outlast: Boolean): Lock = with { copy(outlastOutage = outlast) }
+
+    /**
      * Returns a reentrant `java.util.concurrent.locks.Lock` with this name and these options.
      *
      * @param holds The table that records which locks each thread holds. Default: the client's.
@@ -172,6 +178,14 @@ public class Lock private constructor(
         val status = Native.fencelock_options_add_lock(all, client.handle, nameBytes, size, nativeOptions.handle, error)
         Reference.reachabilityFence(this)
         return status
+    }
+
+    /** Returns a lock whose acquire adopts a detached lease. The text is a secret, so its options are not cached. */
+    internal fun adopting(text: String): Lock = Lock(client, name, options) {
+        val bytes = utf8(text, "the text")
+        NativeOptions(options).set { handle, error ->
+            Native.fencelock_options_set_adopt(handle, bytes, bytes.size.toLong(), error)
+        }
     }
 
     /** Returns the lock of a job that runs once for each tick. A finished job is remembered for `keep`. */

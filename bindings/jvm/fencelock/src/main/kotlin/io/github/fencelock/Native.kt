@@ -143,6 +143,85 @@ internal object Native {
     external fun fencelock_wait_event(client: Long, timeout: Long, outcome: LongArray, error: LongArray): Int
 
     external fun fencelock_set_log_records(level: Int, callback: LogCallback?, userdata: Long, error: LongArray): Int
+
+    external fun fencelock_buffer_data(buffer: Long, data: LongArray, size: LongArray, error: LongArray): Int
+
+    external fun fencelock_buffer_free(buffer: Long): Int
+
+    external fun fencelock_begin_detach(lease: Long, keep: Long, call: Long, text: LongArray, error: LongArray): Int
+
+    external fun fencelock_options_set_adopt(options: Long, text: ByteArray, textLength: Long, error: LongArray): Int
+
+    external fun fencelock_client_options_new(options: LongArray, error: LongArray): Int
+
+    external fun fencelock_client_options_free(options: Long): Int
+
+    external fun fencelock_client_options_set_credentials(
+        options: Long,
+        callback: CredentialsCallback,
+        userdata: Long,
+        destroy: DestroyCallback,
+        error: LongArray,
+    ): Int
+
+    external fun fencelock_credentials_set(
+        request: Long,
+        user: ByteArray,
+        userLength: Long,
+        password: ByteArray,
+        passwordLength: Long,
+        error: LongArray?,
+    ): Int
+
+    external fun fencelock_credentials_fail(request: Long, reason: ByteArray, length: Long, error: LongArray?): Int
+
+    external fun fencelock_fenced_source(): Pointer
+
+    external fun fencelock_fenced_sha1(): Pointer
+
+    external fun fencelock_fenced_call_packed(
+        lease: Long,
+        name: ByteArray?,
+        nameLength: Long,
+        fence: Long,
+        mark: ByteArray?,
+        markLength: Long,
+        commands: ByteArray,
+        commandsLength: Long,
+        call: ByteArray,
+        callCapacity: Long,
+        callLength: LongArray,
+        error: LongArray,
+    ): Int
+
+    external fun fencelock_fenced_check(
+        lease: Long,
+        name: ByteArray?,
+        nameLength: Long,
+        status: Long,
+        failure: ByteArray?,
+        failureLength: Long,
+        error: LongArray,
+    ): Int
+
+    external fun fencelock_lease_fenced_file(lease: Long, path: ByteArray, file: LongArray, error: LongArray): Int
+
+    external fun fencelock_fenced_file_open(path: ByteArray, fence: Long, file: LongArray, error: LongArray): Int
+
+    external fun fencelock_fenced_file_read(file: Long, content: LongArray, error: LongArray): Int
+
+    external fun fencelock_fenced_file_replace(file: Long, content: ByteArray, length: Long, error: LongArray): Int
+
+    external fun fencelock_fenced_file_free(file: Long): Int
+}
+
+/** Copies the bytes of a `fencelock_buffer`, and frees it. */
+internal fun takeBuffer(buffer: Long): ByteArray = try {
+    val (data, size, error) = Triple(LongArray(1), LongArray(1), LongArray(1))
+    checkStatus(Native.fencelock_buffer_data(buffer, data, size, error), error)
+    Pointer(data[0]).getByteArray(0, Math.toIntExact(size[0]))
+} finally {
+    Native.fencelock_buffer_free(buffer)
 }
 
 /** `Thread.isVirtual`, or null before Java 21. */
@@ -195,6 +274,9 @@ internal fun checkPlatform() {
     throw UnsupportedException("fencelock's native library can't be loaded ($failure); $advice")
         .apply { initCause(failure) }
 }
+
+/** Calls [checkPlatform] until it has succeeded, for functions that need no client and are called often. */
+internal val loadLibrary: Unit by lazy { checkPlatform() }
 
 /** Why the native library can't be loaded; null if it is loaded. The JVM reports the cause only once, so it is kept. */
 private val loadFailure: LinkageError? by lazy {

@@ -1,6 +1,8 @@
 package io.github.fencelock
 
 import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.flow.Flow
+import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.runInterruptible
 import java.time.Duration
 import java.util.Optional
@@ -93,6 +95,24 @@ public class Election internal constructor(private val client: Client, private v
 
     @JvmSynthetic
     public fun ttl(ttl: KotlinDuration): Election = ttl(ttl.toJavaDuration())
+
+    /** Whether a campaign continues through an outage of any length: see [Lock.outlastOutage]. Default false. */
+    public fun outlastOutage(outlast: Boolean): Election = Election(client, lock.outlastOutage(outlast))
+
+    /**
+     * Follows the leader, without being a candidate. The flow emits the present leader and then each change; null while
+     * nobody leads. It outlasts outages, and ends when it is cancelled, or with a [ClosedException].
+     */
+    @JvmSynthetic
+    @JvmName("watchAsFlow")
+    public fun watch(): Flow<Holder?> = flow {
+        val watch = watchBlocking()
+        while (true) emit(watch.changed())
+    }
+
+    /** Follows the leader, without being a candidate. [LeaderWatch.next] blocks until each change. */
+    @JvmName("watch")
+    public fun watchBlocking(): LeaderWatch = LeaderWatch(client, lock.name)
 
     /**
      * Waits until this candidate leads. It leads until it releases the lease or loses it. It is notified of a loss

@@ -65,10 +65,14 @@ private fun serverOf(hosts: List<String>, config: Any, sentinels: Sentinels?, pr
 }
 
 private fun loginOf(config: Any): Login {
-    val provider = config.callIfPresent("getCredentialsProvider") as Supplier<*>?
-    val isFixed = provider == null || provider.javaClass.name == "$JEDIS.DefaultRedisCredentialsProvider"
-    if (!isFixed || config.callIfPresent("getAuthXManager") != null) refuseCallback()
-    return Login(config.call("getUser") as String?, config.call("getPassword") as String?)
+    val tokens = config.callIfPresent("getAuthXManager")
+    val provider = (tokens ?: config.callIfPresent("getCredentialsProvider")) as Supplier<*>?
+    // Jedis keeps a plain password in this class, too.
+    val isStored = provider == null || provider.javaClass.name == "$JEDIS.DefaultRedisCredentialsProvider"
+    if (!isStored) return Login(null, null, provider?.let(::jedisCredentials))
+    val password = config.call("getPassword") as String?
+    val following = provider?.takeIf { password != null }?.let(::jedisCredentials)
+    return Login(config.call("getUser") as String?, password, following, isStored = true)
 }
 
 private fun tlsOf(isOn: Boolean, socketFactory: Any?, options: Any?): Tls? {
@@ -81,9 +85,12 @@ private fun tlsOf(isOn: Boolean, socketFactory: Any?, options: Any?): Tls? {
     return Tls(mode != "INSECURE", mode == "FULL", trust = store("trust"), keys = store("key"))
 }
 
+/** Returns the object by which a `Jedis` or a `UnifiedJedis` changes keys; null if it has none. */
+internal fun jedisKeyMapper(jedis: Any): Any? =
+    jedis.requireField<Any>("commandObjects").takeIf { it.hasField("keyPreProcessor") }?.field("keyPreProcessor")
+
 private fun prefixOf(jedis: Any): String? {
-    val commands = jedis.requireField<Any>("commandObjects")
-    val mapper = commands.takeIf { it.hasField("keyPreProcessor") }?.field("keyPreProcessor") ?: return null
+    val mapper = jedisKeyMapper(jedis) ?: return null
     if (!mapper.isA("$JEDIS.util.PrefixedKeyArgumentPreProcessor")) refuseKeyMapper()
     return mapper.requireField<String>("prefixString")
 }

@@ -38,7 +38,7 @@ private fun loginOf(uri: Any): Login {
     // Lettuce 7 keeps the password of a URI in a lambda of its own.
     val name = provider.javaClass.name
     if (name != "$LETTUCE.StaticCredentialsProvider" && !name.startsWith("$LETTUCE.RedisURI$")) {
-        refuseCallback()
+        return Login(null, null, lettuceCredentials(provider))
     }
     val credentials = provider.get<Any>("resolveCredentials").get<Any>("block")
     val password = credentials.call("getPassword") as CharArray?

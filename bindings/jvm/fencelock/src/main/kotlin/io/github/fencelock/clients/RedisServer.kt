@@ -1,6 +1,7 @@
 package io.github.fencelock.clients
 
 import io.github.fencelock.ClientOptions
+import io.github.fencelock.CredentialsFunction
 import io.github.fencelock.utf8
 import java.io.File
 import java.io.IOException
@@ -10,13 +11,29 @@ import java.security.GeneralSecurityException
 import java.security.KeyStore
 
 /** A user and a password. An empty string counts as none. */
-internal class Login(user: String?, password: String?) {
+internal class Login(
+    user: String?,
+    password: String?,
+    /** The client's provider of credentials, whose results replace the user and the password. */
+    val provider: CredentialsFunction? = null,
+    /** Whether the provider only stores this login, which the program may replace. */
+    val isStored: Boolean = false,
+) {
     val password = password?.ifEmpty { null }
     val user = user?.ifEmpty { null }
+
+    /**
+     * Adds the provider to options that have no function. A shared client goes by a stored login itself, as equal
+     * logins must give the same client, and must not follow each other's changes.
+     */
+    fun addTo(options: ClientOptions, isShared: Boolean): ClientOptions {
+        if (provider == null || options.credentialsFunction != null || (isShared && isStored)) return options
+        return options.withCredentials(provider)
+    }
 }
 
-internal fun refuseCallback(): Nothing =
-    refuse("a client that gets its password from a callback", "pass a URL, with password_file if the password changes")
+internal fun refuseSentinelProvider(): Nothing =
+    refuse("a client with a provider for the Sentinels' password", "pass a URL, and the option credentials")
 
 internal fun refuseAddressMapper(): Nothing =
     refuse("a client that maps addresses", "pass a URL with the parameter announced")
@@ -88,20 +105,24 @@ internal class Tls(
             if (!checksName && given.tlsServerName == null) {
                 refuse("a client that accepts any server's name", "give tlsServerName or dangerAcceptInvalidCerts")
             }
-            if (isOpaque && given.tlsCa == null && given.tlsCert == null) {
+            if (isOpaque && !options.hasCa && !options.hasCert) {
                 refuse("a client with a ready TLS context", "give its certificates as the options tlsCa and tlsCert")
             }
         }
-        val needsTrust = given.tlsCa == null && !given.dangerAcceptInvalidCerts
+        val needsTrust = !options.hasCa && !given.dangerAcceptInvalidCerts
         return Stores(
             trust = if (needsTrust) (trust ?: jvmDefaultStore("javax.net.ssl.trustStore"))?.read() else null,
-            keys = if (given.tlsCert == null) (keys ?: jvmDefaultStore("javax.net.ssl.keyStore"))?.read() else null,
+            keys = if (!options.hasCert) (keys ?: jvmDefaultStore("javax.net.ssl.keyStore"))?.read() else null,
         )
     }
 }
 
 /** The Sentinels' name for the primary, and their own login. */
-internal class Sentinels(val master: String, val login: Login)
+internal class Sentinels(val master: String, val login: Login) {
+    init {
+        if (login.provider != null && !login.isStored) refuseSentinelProvider()
+    }
+}
 
 /** The connection settings that were read from another library's client. */
 internal class RedisServer(

@@ -4,6 +4,9 @@ import java.net.URL
 import java.net.URLDecoder
 
 private val CLIENT_CLASS_NAMES = listOf("RedissonClient", "RedissonReactiveClient", "RedissonRxClient")
+private val TOPOLOGY_GETTERS =
+    listOf("SingleServer", "MasterSlaveServers", "SentinelServers", "ClusterServers", "ReplicatedServers")
+        .map { "get${it}Config" }
 private val ADDRESS = Regex("(?:redis|valkey)(?<kind>s|\\+uds)?://(?:(?<login>[^/]*)@)?(?<place>.+)")
 
 /** Reads a `RedissonClient` or a `Config`. `withPrefix` is false for Spring's connections, which ignore the prefix. */
@@ -15,13 +18,11 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
     }
     val (mode, addresses) = topologyOf(config)
     val settings = Settings(config, mode)
-    if (!settings.hasDefault("getCredentialsResolver")) refuseCallback()
     if (!settings.hasDefault("getNatMapper")) refuseAddressMapper()
     val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("an unknown kind of address") }
     val first = parts.firstOrNull() ?: refuse("a client without an address")
     val places = parts.map { it["place"]?.value.orEmpty() }
-    val login = first["login"]?.value?.let(::loginOf)
-        ?: Login(settings.text("getUsername"), settings.text("getPassword"))
+    val login = first["login"]?.value?.let(::loginOf) ?: settings.login(places[0].substringBefore("/"))
     return RedisServer(
         hosts = places.map { it.substringBefore("/") }.map { hostAndPort(it.substringBeforeLast(":"), portOf(it)) },
         database = mode.callIfPresent("getDatabase") as Int? ?: 0,
@@ -31,6 +32,13 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
         socket = places[0].takeIf { first["kind"]?.value == "+uds" },
         prefix = { if (withPrefix) settings.prefix() else null },
     )
+}
+
+/** Whether a `RedissonClient` changes the names of keys. */
+internal fun hasNameMapper(redisson: Any): Boolean {
+    val config = redisson.get<Any>("getConfig")
+    val mode = TOPOLOGY_GETTERS.firstNotNullOfOrNull { config.callIfPresent(it) } ?: config
+    return !Settings(config, mode).hasDefault("getNameMapper")
 }
 
 /** Returns the configuration of the topology in use (single server, Sentinels, …), and its addresses. */
@@ -69,6 +77,14 @@ private class Settings(private val config: Any, private val mode: Any) {
     fun hasDefault(getter: String) = customValue(getter) == null
 
     fun text(getter: String) = all(getter).firstOrNull() as String?
+
+    /** Returns the login for the server at `place`, which is a host and a port. */
+    fun login(place: String): Login {
+        val password = text("getPassword")
+        val provider = customValue("getCredentialsResolver")
+            ?.let { redissonCredentials(it, place.substringBeforeLast(":"), portOf(place), password) }
+        return Login(text("getUsername"), password, provider)
+    }
 
     fun prefix(): String? {
         val mapper = customValue("getNameMapper") ?: return null

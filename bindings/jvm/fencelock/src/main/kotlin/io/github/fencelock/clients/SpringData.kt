@@ -1,6 +1,7 @@
 package io.github.fencelock.clients
 
 private const val SPRING = "org.springframework.data.redis"
+private const val SENTINEL_PROVIDER = "createSentinelCredentialsProvider"
 
 /** Reads a `RedisConnectionFactory` of Lettuce, Jedis or Redisson, or a `RedisTemplate` with string keys. */
 internal fun springServer(redis: Any): RedisServer? = when {
@@ -23,7 +24,6 @@ internal fun springServer(redis: Any): RedisServer? = when {
 
 private fun tlsOfLettuce(factory: Any): Tls? {
     val client = factory.get<Any>("getClientConfiguration")
-    if (client.optional("getRedisCredentialsProviderFactory") != null) refuseCallback()
     checkLettuceResources(client.optional("getClientResources"))
     // Reject a proxy, which lacks these fields, and a static primary with replicas, whose getters report localhost.
     factory.requireField<Any>("standaloneConfig")
@@ -51,11 +51,21 @@ private fun serverOf(factory: Any, tls: Tls?): RedisServer {
     return RedisServer(
         hosts = hosts ?: listOf(hostAndPort(factory.get("getHostName"), factory.get("getPort"))),
         database = if (cluster == null) factory.get("getDatabase") else 0,
-        login = loginOf(config, "get"),
+        login = providedLogin(factory, config, hasSentinels = sentinel != null) ?: loginOf(config, "get"),
         tls = tls.takeIf { socket == null },
         sentinels = sentinel?.let { Sentinels(it.get<Any>("getMaster").get("getName"), loginOf(it, "getSentinel")) },
         socket = socket?.get<String>("getSocket"),
     )
+}
+
+/** Returns the login of Lettuce's `RedisCredentialsProviderFactory`; null if there is none. */
+private fun providedLogin(factory: Any, config: Any, hasSentinels: Boolean): Login? {
+    val client = factory.get<Any>("getClientConfiguration")
+    val providers = client.optional("getRedisCredentialsProviderFactory") ?: return null
+    // The default method returns the Sentinels' login from the configuration.
+    val isOverridden = providers.javaClass.methods.any { it.name == SENTINEL_PROVIDER && !it.isDefault }
+    if (hasSentinels && isOverridden) refuseSentinelProvider()
+    return Login(null, null, springCredentials(factory, providers, config))
 }
 
 /** Reads a login. Spring sends no user without a password. */

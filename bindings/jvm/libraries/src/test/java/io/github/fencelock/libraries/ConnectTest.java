@@ -56,7 +56,6 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactor
 import org.springframework.data.redis.core.RedisTemplate;
 import org.springframework.data.redis.core.StringRedisTemplate;
 import redis.clients.jedis.DefaultJedisClientConfig;
-import redis.clients.jedis.DefaultRedisCredentials;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
 import redis.clients.jedis.JedisClientConfig;
@@ -138,14 +137,17 @@ class ConnectTest {
       assertThat(Fencelock.shared(one)).isSameAs(Fencelock.shared(uri));
     }
     assertThat(Fencelock.shared(uri)).isNotSameAs(Fencelock.shared(uri(RedisURI.Builder.redis(HOST, plain.port), 4)));
-    uri.setCredentialsProvider(RedisCredentialsProvider.from(() -> RedisCredentials.just(USER, PASSWORD)));
-    isRefused(uri, "password_file");
+    RedisURI watched = uri(RedisURI.Builder.sentinel(HOST, sentinel.port, "main"), 5);
+    watched.getSentinels().get(0)
+        .setCredentialsProvider(RedisCredentialsProvider.from(() -> RedisCredentials.just(USER, PASSWORD)));
+    isRefused(watched, "Sentinels' password");
   }
 
   @Test
   void readsTlsSettingsFromLettuce() throws Exception {
     RedisURI uri = RedisURI.Builder.redis(HOST, secure.port).withSsl(true).build();
     reaches(uri, withPems(), secure, 0, "a");
+    reaches(uri, LONG_TIMEOUTS.tlsCaFile(files.ca()).tlsCertFiles(files.cert(), files.key()), secure, 0, "a");
     SslOptions.Builder ssl = SslOptions.builder()
         .keystore(files.keyStore().toUri().toURL(), Certificates.PASSWORD.toCharArray())
         .truststore(files.trustStore().toUri().toURL(), Certificates.PASSWORD);
@@ -193,13 +195,10 @@ class ConnectTest {
   @Test
   void refusesJedisSettingsThatCannotBeRead() throws Exception {
     HostAndPort address = new HostAndPort(HOST, plain.port);
-    JedisClientConfig asking = jedis(0).credentialsProvider(() -> new DefaultRedisCredentials(USER, PASSWORD)).build();
     try (Jedis one = new Jedis(address);
-        JedisPool callback = new JedisPool(address, asking);
         JedisPool mapped = new JedisPool(address, jedis(0).hostAndPortMapper(given -> given).build());
         JedisPool dialer = new JedisPool(new GenericObjectPoolConfig<>(), Socket::new, jedis(0).build())) {
       isRefused(one, "its pool");
-      isRefused(callback, "password_file");
       isRefused(mapped, "announced");
       isRefused(dialer, "socket factory");
     }

@@ -1,0 +1,50 @@
+package io.github.fencelock.clients
+
+import io.github.fencelock.Credentials
+import io.github.fencelock.CredentialsFunction
+import io.lettuce.core.RedisCredentialsProvider
+import org.redisson.config.CredentialsResolver
+import org.springframework.data.redis.connection.RedisConfiguration
+import org.springframework.data.redis.connection.lettuce.RedisCredentialsProviderFactory
+import java.net.InetSocketAddress
+import java.util.function.Supplier
+
+// These functions turn the credential providers of other libraries into fencelock's option `credentials`.
+
+/** Calls a provider as Jedis does for a new connection. */
+internal fun jedisCredentials(provider: Supplier<*>) = CredentialsFunction(provider) {
+    val hasHooks = provider.isA("redis.clients.jedis.RedisCredentialsProvider")
+    // A manager of tokens has none before its start. Starting it again does nothing.
+    if (provider.isA("redis.clients.jedis.authentication.AuthXManager")) provider.call("start")
+    try {
+        if (hasHooks) provider.call("prepare")
+        val login: Any? = provider.get()
+        credentialsOf(login?.call("getUser") as String?, login?.call("getPassword") as CharArray?)
+    } finally {
+        if (hasHooks) provider.call("cleanUp")
+    }
+}
+
+internal fun lettuceCredentials(provider: Any) = CredentialsFunction(provider) { resolve(provider) }
+
+/** Uses the provider that a `RedisCredentialsProviderFactory` makes for the connection factory `owner`. */
+internal fun springCredentials(owner: Any, providers: Any, config: Any): CredentialsFunction {
+    val provider = lazy<Any?> {
+        (providers as RedisCredentialsProviderFactory).createCredentialsProvider(config as RedisConfiguration)
+    }
+    return CredentialsFunction(owner) { resolve(checkNotNull(provider.value)) }
+}
+
+/** Asks a resolver about the first server. As in Redisson, the configured password applies if it returns none. */
+internal fun redissonCredentials(resolver: Any, host: String, port: Int, password: String?) =
+    CredentialsFunction(resolver) {
+        val login = (resolver as CredentialsResolver).resolve(InetSocketAddress(host, port)).toCompletableFuture().get()
+        Credentials(login.username, login.password ?: password.orEmpty())
+    }
+
+private fun resolve(provider: Any): Credentials {
+    val login = (provider as RedisCredentialsProvider).resolveCredentials().block()
+    return credentialsOf(login?.username, login?.password)
+}
+
+private fun credentialsOf(user: String?, password: CharArray?) = Credentials(user, password?.concatToString().orEmpty())
