@@ -60,7 +60,7 @@ public class UnsupportedException internal constructor(message: String) : Fencel
 
 /** The server responded with an error. */
 public class BackendException internal constructor(message: String) : FencelockException(message, 11) {
-    /** If a command of [Fenced] has failed: the replies of all commands, with the text of each failure. Else empty. */
+    /** The replies of all commands, with the text of each failure; empty unless a command of [Fenced] has failed. */
     public var replies: List<Any?> = emptyList()
         internal set
 }
