@@ -1,5 +1,5 @@
 # Each target is a line or two; the longer work is in scripts/.
-PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby
+PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby test-kubernetes
 .PHONY: help check demo setup test test-rest $(PARTS) test-all model sim torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:

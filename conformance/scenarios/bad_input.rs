@@ -23,9 +23,10 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("invalid_names_are_rejected", invalid_names_are_rejected),
     Scenario::solo("out_of_range_options_are_rejected", out_of_range_options_are_rejected),
     Scenario::solo("a_closed_client_rejects_calls", a_closed_client_rejects_calls),
-    // Queues on ZooKeeper have no length limit.
+    // Queues on ZooKeeper have no length limit, and those on Kubernetes a lower one.
     Scenario::solo("a_full_queue_rejects_new_waiters", a_full_queue_rejects_new_waiters)
-        .not_on(Backend::ZooKeeper),
+        .not_on(Backend::ZooKeeper)
+        .not_on(Backend::Kubernetes),
     Scenario::solo("a_server_out_of_memory_still_releases", a_server_out_of_memory_still_releases)
         .on(Backend::Redis),
 ];

@@ -143,7 +143,7 @@ fn a_released_name_is_forgotten(stage: &Stage) {
 
 /// Waiters are served in order, and the cost of each does not grow with the queue.
 fn very_many_waiters(stage: &Stage) {
-    let count = scaled(60, 1_000);
+    let count = scaled(60, if stage.backend == Backend::Kubernetes { 200 } else { 1_000 });
     let holder = stage.party(0);
     let parties = [stage.party(0), stage.party(1)];
     // No heartbeat falls due meanwhile (9 s), unless the machine is very slow.

@@ -96,10 +96,10 @@ fn a_deleted_key_loses_the_lease(stage: &Stage) {
 
 fn a_forced_release(stage: &Stage) {
     let (holder, other) = (stage.party(0), stage.party(1));
-    // The holder is notified long before its next renewal. A pooler passes no notifications, so
-    // there the renewal finds the loss.
-    let ttl =
-        if stage.postgres().is_some_and(PostgresFixture::is_pooled) { 6_000 } else { 120_000 };
+    // The holder is notified long before its next renewal. A pooler and Kubernetes pass no
+    // notifications, so there the renewal finds the loss.
+    let is_pooled = stage.postgres().is_some_and(PostgresFixture::is_pooled);
+    let ttl = if is_pooled || stage.backend == Backend::Kubernetes { 6_000 } else { 120_000 };
     let lease = holder.acquire("x").ttl(ttl).lease();
     let waiting = other.acquire("x").start();
     stage.await_queue("x", 1);

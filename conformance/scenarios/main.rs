@@ -18,6 +18,7 @@ mod faults;
 mod fenced;
 mod following;
 mod foreign;
+mod kubernetes;
 mod leases;
 mod lingering;
 mod listing;
@@ -42,6 +43,7 @@ mod zookeeper;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use fencelock_conformance::backend::Backend;
 use fencelock_conformance::runner::{self, Scenario};
 use fencelock_conformance::wine;
 
@@ -67,6 +69,10 @@ const fn millis(ms: u64) -> Duration {
 }
 
 fn main() -> ExitCode {
+    // A Lease has one holder, and does not linger.
+    let [sharing, lingering] = [sharing::ALL, lingering::ALL].map(|scenarios| {
+        scenarios.iter().map(|scenario| scenario.not_on(Backend::Kubernetes)).collect::<Vec<_>>()
+    });
     let in_pooled_processes = [
         exclusion::ALL,
         waiting::ALL,
@@ -75,8 +81,8 @@ fn main() -> ExitCode {
         bad_input::ALL,
         foreign::ALL,
         recipes::ALL,
-        sharing::ALL,
-        lingering::ALL,
+        &sharing,
+        &lingering,
         listing::ALL,
         fenced::ALL,
     ];
@@ -95,6 +101,7 @@ fn main() -> ExitCode {
         embedded::ALL,
         zookeeper::ALL,
         postgres::ALL,
+        kubernetes::ALL,
         servers::ALL,
         measured::ALL,
         passing::ALL,

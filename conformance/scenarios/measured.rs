@@ -78,6 +78,7 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
         Backend::Redis | Backend::Sentinel | Backend::Cluster => "backend=redis",
         Backend::Postgres => "backend=postgresql",
         Backend::ZooKeeper => "backend=zookeeper",
+        Backend::Kubernetes => "backend=kubernetes",
         Backend::File => "backend=file",
     };
     for (instrument, wanted, count) in [

@@ -35,12 +35,21 @@ pub enum Backend {
     Postgres,
     /// The memory of one driver, which has the clients of all roles.
     Memory,
+    /// A shared API server of Kubernetes, with a namespace for each scenario.
+    Kubernetes,
 }
 
 impl Backend {
     /// The backends that several processes can share, in the order in which they run.
-    pub const ALL: [Self; 6] =
-        [Self::Redis, Self::File, Self::ZooKeeper, Self::Sentinel, Self::Cluster, Self::Postgres];
+    pub const ALL: [Self; 7] = [
+        Self::Redis,
+        Self::File,
+        Self::ZooKeeper,
+        Self::Sentinel,
+        Self::Cluster,
+        Self::Postgres,
+        Self::Kubernetes,
+    ];
 
     /// The backend's name in test names and in `FENCELOCK_CONFORMANCE_ON`.
     pub const fn name(self) -> &'static str {
@@ -52,6 +61,7 @@ impl Backend {
             Self::Cluster => "cluster",
             Self::Postgres => "postgres",
             Self::Memory => "memory",
+            Self::Kubernetes => "kubernetes",
         }
     }
 }
@@ -194,6 +204,9 @@ impl Stage {
             // A client does not reveal the tokens of others.
             return (holders > 0).then(|| "unknown".to_owned());
         }
+        if let Some(kubernetes) = &self.kubernetes {
+            return kubernetes.namespace.holder(lock);
+        }
         if let Some(postgres) = &self.postgres {
             return postgres.holder(lock).map(|(token, _)| token);
         }
@@ -208,6 +221,9 @@ impl Stage {
 
     /// Returns the lock's remaining TTL in ms, or a negative number if it is free.
     pub fn remaining_ms(&self, lock: &str) -> i64 {
+        if let Some(kubernetes) = &self.kubernetes {
+            return kubernetes.duration_ms(lock);
+        }
         if let Some(postgres) = &self.postgres {
             return postgres.holder(lock).map_or(-2, |(_, ms)| ms);
         }
@@ -225,6 +241,9 @@ impl Stage {
     pub fn queue_len(&self, lock: &str) -> u64 {
         if let Some(waiters) = self.count_in_memory(lock, "waiters") {
             return waiters;
+        }
+        if let Some(kubernetes) = &self.kubernetes {
+            return kubernetes.namespace.waiters(lock).len() as u64;
         }
         if let Some(postgres) = &self.postgres {
             return postgres.waiters(lock);
@@ -246,7 +265,7 @@ impl Stage {
             left = zookeeper.queue(lock);
         } else if let Some(postgres) = &self.postgres {
             left = postgres.remaining_entries(lock);
-        } else if self.store.is_some() || self.backend == Backend::Memory {
+        } else if matches!(self.backend, Backend::File | Backend::Memory | Backend::Kubernetes) {
             left.resize(usize::try_from(self.queue_len(lock)).unwrap_or(0), "a waiter".to_owned());
         } else {
             left = self.keys();
@@ -260,6 +279,9 @@ impl Stage {
 
     /// Writes a holder with this owner token and a TTL of `ms`, which never releases the lock.
     pub fn plant_holder(&self, lock: &str, token: &str, ms: i64) {
+        if let Some(kubernetes) = &self.kubernetes {
+            return kubernetes.plant_holder(lock, token, ms);
+        }
         if let Some(postgres) = &self.postgres {
             return postgres.plant_holder(lock, token, ms);
         }
@@ -282,6 +304,10 @@ impl Stage {
 
     /// Removes the holder directly, without notifying it or any waiter.
     pub fn delete(&self, lock: &str) {
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.namespace.remove_holder(lock);
+            return;
+        }
         if let Some(postgres) = &self.postgres {
             postgres.delete(lock);
             return;
@@ -298,13 +324,13 @@ impl Stage {
         }
     }
 
-    /// Sets the holder's remaining TTL to `ms`. Does nothing on `ZooKeeper`.
+    /// Sets the holder's remaining TTL to `ms`. Does nothing on `ZooKeeper` and Kubernetes.
     pub fn expire_in(&self, lock: &str, ms: i64) {
         if let Some(postgres) = &self.postgres {
             return postgres.expire_in(lock, ms);
         }
-        if self.zookeeper.is_some() {
-            // A node has no TTL.
+        if self.zookeeper.is_some() || self.kubernetes.is_some() {
+            // These servers keep no time at which a lock ends.
             return;
         }
         match &self.store {
@@ -359,6 +385,10 @@ impl Stage {
 
     /// Asserts that no lock was ever acquired or waited for.
     pub fn assert_untouched(&self) {
+        if let Some(kubernetes) = &self.kubernetes {
+            assert!(kubernetes.namespace.leases().is_empty(), "a lock was acquired or waited for");
+            return;
+        }
         if let Some(postgres) = &self.postgres {
             assert_eq!(postgres.locks(), 0, "a lock was acquired or waited for");
             return;

@@ -21,6 +21,8 @@ pub mod fenced_operations;
 #[cfg(unix)]
 pub mod history;
 #[cfg(unix)]
+pub mod kubernetes;
+#[cfg(unix)]
 pub mod lease;
 pub mod line;
 #[cfg(unix)]

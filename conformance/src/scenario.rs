@@ -12,7 +12,8 @@ pub struct Scenario {
     pub(crate) roles: usize,
     needs: Option<&'static str>,
     on: Option<Backend>,
-    not_on: Option<Backend>,
+    /// A bit for each backend that lacks the feature under test.
+    not_on: u16,
     /// The driver of another library that the scenario starts beside its roles.
     pub(crate) foreign: Option<&'static Language>,
     /// Whether its driver processes may be shared with earlier and later scenarios.
@@ -32,7 +33,7 @@ impl Scenario {
             roles: 1,
             needs: None,
             on: None,
-            not_on: None,
+            not_on: 0,
             foreign: None,
             uses_driver_pool: false,
             runs_in_memory: false,
@@ -63,7 +64,7 @@ impl Scenario {
     /// Not on this backend, which lacks the feature under test.
     #[must_use]
     pub const fn not_on(mut self, backend: Backend) -> Self {
-        self.not_on = Some(backend);
+        self.not_on |= 1 << backend as u16;
         self
     }
 
@@ -102,7 +103,7 @@ impl Scenario {
         if backend == Backend::Memory {
             return self.runs_in_memory;
         }
-        self.on.is_none_or(|on| on == backend) && self.not_on != Some(backend)
+        self.on.is_none_or(|on| on == backend) && self.not_on & (1 << backend as u16) == 0
     }
 
     /// Whether this language can have the first role.

@@ -16,6 +16,7 @@ use crate::backend::{Backend, FileStore, Server};
 use crate::driver::{Driver, LIMIT, Language};
 use crate::driver_pool;
 use crate::history::History;
+use crate::kubernetes::KubernetesFixture;
 use crate::line::{DriverError, Fields, decode};
 use crate::party::Party;
 use crate::postgres::PostgresFixture;
@@ -41,6 +42,8 @@ pub struct Stage {
     pub(crate) group: Option<RedisGroup>,
     /// The database, on [`Backend::Postgres`].
     pub(crate) postgres: Option<PostgresFixture>,
+    /// The namespace, on [`Backend::Kubernetes`].
+    pub(crate) kubernetes: Option<KubernetesFixture>,
     /// The URL for drivers. On Redis, `FENCELOCK_CONFORMANCE_VIA` selects `tls`, `unix` or `resp2`.
     pub url: String,
     _authority: Option<Authority>,
@@ -99,6 +102,12 @@ impl Stage {
             Backend::Sentinel => Self::with_group(cast, backend, RedisGroup::replicated()),
             Backend::Cluster => Self::with_group(cast, backend, RedisGroup::sharded()),
             Backend::Postgres => Self::with_postgres(cast, PostgresFixture::shared()),
+            Backend::Kubernetes => {
+                let kubernetes = KubernetesFixture::shared();
+                let url = kubernetes.namespace.url();
+                let stage = Self::from_parts(cast, backend, Server(None), None, url, None);
+                Self { kubernetes: Some(kubernetes), ..stage }
+            }
             Backend::Memory => {
                 let url = "memory:scenario".to_owned();
                 let stage = Self::from_parts(cast, backend, Server(None), None, url, None);
@@ -171,6 +180,7 @@ impl Stage {
             zookeeper: None,
             group: None,
             postgres: None,
+            kubernetes: None,
             url,
             _authority: authority,
             history: History::default(),
@@ -208,6 +218,11 @@ impl Stage {
     /// Returns the `PostgreSQL` database, if that is the backend.
     pub const fn postgres(&self) -> Option<&PostgresFixture> {
         self.postgres.as_ref()
+    }
+
+    /// Returns the Kubernetes namespace, if that is the backend.
+    pub const fn kubernetes(&self) -> Option<&KubernetesFixture> {
+        self.kubernetes.as_ref()
     }
 
     /// Whether the driver in a role has this capability.

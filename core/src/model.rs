@@ -146,6 +146,8 @@ pub mod parse {
             Url::Embedded(url) => format!("{url} {url:?}"),
             Url::ZooKeeper(url) => format!("{url} {url:?}"),
             Url::Postgres(url) => format!("{url} {url:?}"),
+            #[cfg(feature = "kubernetes")]
+            Url::Kubernetes(url) => format!("{url} {url:?}"),
         })
     }
 

@@ -42,6 +42,7 @@ set_up_pytest() {
 set_up_redis() { install redis-server openssl procps; }
 set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
+set_up_kubernetes() { install kubernetes; }
 set_up_core() { install valgrind strace nutcracker; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
@@ -104,7 +105,7 @@ set_up_lint_generated() {
 
 set_up_all() {
     local part
-    for part in rust pytest redis postgres zookeeper core c cli node jvm ruby go orms; do "set_up_$part"; done
+    for part in rust pytest redis postgres zookeeper kubernetes core c cli node jvm ruby go orms; do "set_up_$part"; done
 }
 
 mkdir -p "$TOOLS"

@@ -61,6 +61,8 @@ for on in sentinel cluster; do
     FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$io_drivers" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
         cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 done
+# With every pair of languages, one API server would be busy for an hour.
+run "Kubernetes" env -u FENCELOCK_LONG make test-kubernetes
 FENCELOCK_CONFORMANCE_ON=postgres run "the conformance suite on Debian's PostgreSQL" \
     cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 postgres="${only:+$(tool_folder postgres-18)/bin}"
@@ -97,6 +99,7 @@ run "torture on a file" env SECONDS_=120 REPORT=target/torture-file.json BACKEND
 run "torture behind Sentinels" env SECONDS_=120 REPORT=target/torture-sentinel.json BACKEND=sentinel scripts/test/torture.sh
 run "torture on a cluster" env SECONDS_=120 REPORT=target/torture-cluster.json BACKEND=cluster scripts/test/torture.sh
 run "torture on three ZooKeepers" env SECONDS_=120 REPORT=target/torture-zookeeper.json BACKEND=zookeeper scripts/test/torture.sh
+run "torture on Kubernetes" env SECONDS_=120 REPORT=target/torture-kubernetes.json BACKEND=kubernetes scripts/test/torture.sh
 run "torture on Debian's PostgreSQL" env SECONDS_=120 REPORT=target/torture-postgres.json BACKEND=postgres scripts/test/torture.sh
 run "torture on PostgreSQL 18" env SECONDS_=120 REPORT=target/torture-postgres-18.json BACKEND=postgres \
     FENCELOCK_POSTGRES_BIN="$postgres" scripts/test/torture.sh

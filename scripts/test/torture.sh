@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Runs the torture test. Variables: SECONDS_ (60), SEED (random), BACKEND (redis, file, zookeeper, sentinel, cluster or
-# postgres), FAULTS (comma-separated kinds; all by default), REPORT (a JSON file to write).
+# Runs the torture test. Variables: SECONDS_ (60), SEED (random), BACKEND (redis, file, zookeeper, sentinel, cluster,
+# postgres or kubernetes), FAULTS (comma-separated kinds; all by default), REPORT (a JSON file to write).
 # FENCELOCK_REDIS_SERVER names another Redis program, and FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 unset FENCELOCK_URL
 
+[[ "${BACKEND:-}" != kubernetes ]] || scripts/setup/setup.sh kubernetes
 cargo build --quiet --locked -p fencelock-torture --bins
 exec "$CARGO_TARGET_DIR/debug/torture" --seconds "${SECONDS_:-60}" --backend "${BACKEND:-redis}" \
     ${SEED:+--seed "$SEED"} ${FAULTS:+--faults "$FAULTS"} ${REPORT:+--report "$REPORT"}

@@ -166,7 +166,8 @@ impl Caller {
                 began: now,
                 until: now.saturating_add(limit.saturating_sub(extra + limit / 20)),
                 // If the replicas don't confirm a grant, its caller releases it and queues again.
-                tolerated_outage: if cx.profile.waits_for_replicas {
+                tolerated_outage: if cx.profile.waits_for_replicas || cx.profile.passes_slow_waiters
+                {
                     Duration::ZERO
                 } else {
                     (cx.profile.tolerated_outage)(task.ttl)
@@ -262,6 +263,8 @@ impl Caller {
             ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
             ErrorKind::Unavailable => is_disturbed || is_hasty,
             ErrorKind::Backend => is_disturbed,
+            // A starting API server denies requests, which a new client can't tell from a wrong Role.
+            ErrorKind::Denied if has_fault("restart-api-server") => is_disturbed,
             // The last error before a timeout may be an expired login. The client retries a release
             // by itself, so that error is never retryable.
             ErrorKind::Denied => {

@@ -84,6 +84,7 @@ pub struct Holder {
 
 /// What a [`Deployment`] supports and promises.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Profile {
     /// The number of nodes that clients can connect to.
     pub nodes: usize,
@@ -103,4 +104,6 @@ pub struct Profile {
     pub fences_on_joining: bool,
     /// Whether the time to notice a silent connection grows with the TTL.
     pub notices_silence_late: bool,
+    /// Whether any outage can cost a waiter its turn, as it must take a free lock itself.
+    pub passes_slow_waiters: bool,
 }

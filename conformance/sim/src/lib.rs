@@ -15,6 +15,7 @@ mod faults;
 mod history;
 mod host;
 pub mod io;
+pub mod kubernetes;
 pub mod network;
 pub mod passwords;
 mod plan;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::defect::Defect;
 use crate::deployment::Deployment;
+use crate::kubernetes::Kubernetes;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
 use crate::rng::Rng;
@@ -32,6 +33,7 @@ pub const BACKENDS: &[Backend] = &[
     Backend { name: "zookeeper", create: |rng| Box::new(Ensemble::new(rng)) },
     Backend { name: "postgres", create: |rng| Box::new(Postgres::new(false, rng)) },
     Backend { name: "pooler", create: |rng| Box::new(Postgres::new(true, rng)) },
+    Backend { name: "kubernetes", create: |rng| Box::new(Kubernetes::new(rng)) },
 ];
 
 impl Backend {

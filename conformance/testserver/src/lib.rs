@@ -1,4 +1,4 @@
-//! Private Redis, Valkey, `ZooKeeper` and `PostgreSQL` servers for tests and benchmarks.
+//! Private Redis, Valkey, `ZooKeeper`, `PostgreSQL` and Kubernetes servers for tests and benchmarks.
 //!
 //! Every [`TestServer`] is a separate process on a free port of 127.0.0.1, with an empty
 //! temporary directory and no persistence. It stops when its value is dropped, and also when the
@@ -15,6 +15,7 @@
 mod clock;
 mod cluster;
 mod commands;
+mod kubernetes;
 mod postgres;
 pub mod preload;
 mod process;
@@ -36,6 +37,7 @@ use std::time::{Duration, Instant};
 
 use clock::Clock;
 pub use cluster::TestCluster;
+pub use kubernetes::{Gateway, Interception, TestKubernetes, TestNamespace};
 pub use postgres::{Rows, Session, SqlError, TestBouncer, TestPostgres};
 pub use process::start as start_child;
 pub use program::compile;

@@ -1,8 +1,9 @@
 //! Starts a private server for tests in other languages, prints its address, and stops it when
 //! standard input closes or SIGTERM or SIGINT arrives.
 //!
-//! The single argument `zookeeper`, `sentinel`, `cluster`, `postgres` or `pgbouncer` (in
-//! transaction mode) selects that kind of server. Any other arguments are passed to a Redis.
+//! The single argument `zookeeper`, `sentinel`, `cluster`, `kubernetes`, `postgres` or `pgbouncer`
+//! (in transaction mode) selects that kind of server. Any other arguments are passed to a Redis.
+//! Arguments after `kubernetes` are the only verbs that its account may use.
 #![expect(clippy::print_stdout, reason = "the address on standard output is the interface")]
 
 use std::io;
@@ -10,7 +11,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use fencelock_testserver::{
-    TestBouncer, TestCluster, TestEnsemble, TestGroup, TestPostgres, TestServer,
+    TestBouncer, TestCluster, TestEnsemble, TestGroup, TestKubernetes, TestPostgres, TestServer,
 };
 
 fn main() {
@@ -19,7 +20,7 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     // Declared here, so that the servers live until `main` returns.
-    let (redis, zookeeper, group, cluster, postgres, bouncer);
+    let (redis, zookeeper, group, cluster, postgres, bouncer, kubernetes);
     if arguments == ["sentinel"] {
         group = TestGroup::start(1);
         println!("{}", group.url());
@@ -29,6 +30,14 @@ fn main() {
     } else if arguments == ["zookeeper"] {
         zookeeper = TestEnsemble::start(1, 500);
         println!("{}", zookeeper.url());
+    } else if let ["kubernetes", verbs @ ..] = &arguments[..] {
+        kubernetes = TestKubernetes::start();
+        let namespace = if verbs.is_empty() {
+            kubernetes.namespace()
+        } else {
+            kubernetes.namespace_with(verbs)
+        };
+        println!("{}", namespace.url());
     } else if arguments == ["postgres"] {
         postgres = TestPostgres::start();
         println!("{}", postgres.url());

@@ -14,6 +14,7 @@ use fencelock_conformance::redis_group::PrimaryFailure;
 use fencelock_conformance::stage::Stage;
 use fencelock_conformance::support::boot_nanos;
 use fencelock_conformance::zookeeper::ZooKeeperFixture;
+use fencelock_testserver::TestKubernetes;
 
 use crate::event::EventKind;
 use crate::kind::FaultKind;
@@ -82,6 +83,11 @@ impl Injector<'_> {
             && let Some(had_effect) = self.disturb_postgres(postgres, kind, rng)
         {
             return had_effect;
+        }
+        if let Some(kubernetes) = stage.kubernetes()
+            && disturb_api_server(kubernetes.namespace.cluster, kind, rng)
+        {
+            return true;
         }
         if let (Some(group), Some(lock)) = (stage.group(), rng.choice(self.locks)) {
             match kind {
@@ -324,6 +330,9 @@ impl Injector<'_> {
         if let Some(zookeeper) = self.stage.zookeeper() {
             return zookeeper.delete(lock);
         }
+        if let Some(kubernetes) = self.stage.kubernetes() {
+            return kubernetes.namespace.remove_holder(lock);
+        }
         if let Some(group) = self.stage.group() {
             let key = group.key(lock);
             return group.query::<u64>(&key, &["DEL", &key]) == 1;
@@ -409,6 +418,23 @@ fn disturb_ensemble(zookeeper: &ZooKeeperFixture, kind: FaultKind, rng: &mut Rng
         _ => return None,
     }
     Some(true)
+}
+
+/// Injects a fault into the API server. Returns false if this kind does not affect servers.
+fn disturb_api_server(cluster: &TestKubernetes, kind: FaultKind, rng: &mut Rng) -> bool {
+    match kind {
+        FaultKind::ServerStop | FaultKind::ServerStopLong => {
+            cluster.pause();
+            sleep_ms(rng.u64(if kind == FaultKind::ServerStop { SHORT } else { LONG }));
+            cluster.resume();
+        }
+        FaultKind::ServerRestart => {
+            cluster.kill();
+            cluster.launch();
+        }
+        _ => return false,
+    }
+    true
 }
 
 fn stop_server(stage: &Stage, ms: u64) -> bool {

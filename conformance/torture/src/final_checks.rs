@@ -96,6 +96,9 @@ fn leftovers(stage: &Stage) -> Vec<String> {
     if let Some(postgres) = stage.postgres() {
         return postgres.remaining_entries("%");
     }
+    if let Some(kubernetes) = stage.kubernetes() {
+        return kubernetes.remaining_entries();
+    }
     if let Some(store) = stage.file_store() {
         let now = i64::try_from(boot_nanos()).unwrap_or(i64::MAX);
         let held = "SELECT count(*) FROM lock WHERE token IS NOT NULL AND until > ?1";

@@ -212,6 +212,7 @@ impl FaultKind {
             }
             Backend::File => only_file || everywhere,
             Backend::Memory => false,
+            Backend::Kubernetes => everywhere || on_network || of_server,
             Backend::ZooKeeper => {
                 everywhere || on_network || of_server || matches!(self, Self::Partition)
             }

@@ -13,9 +13,10 @@ use fencelock_torture::run::{BOUNDS, Config, run};
 use fencelock_torture::{log, report};
 
 const USAGE: &str = "\
-torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster|postgres] [--processes N]
-        [--faults KIND,KIND] [--report FILE] [--log FILE]
+torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster|postgres|kubernetes]
+        [--processes N] [--languages N] [--faults KIND,KIND] [--report FILE] [--log FILE]
     60 seconds, FENCELOCK_SEED or a random seed, redis, 2 processes of each language, every kind of fault.
+    --languages 2 takes only the first two languages, which are Rust's.
 torture --check LOG
     checks a saved log again.
     FENCELOCK_REDIS_SERVER names another server than redis-server,
@@ -31,7 +32,7 @@ fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, Str
     let mut words = words;
     let (mut seconds, mut seed, mut processes) = (60, seed_or(fastrand::u64(..1_000_000_000)), 2);
     let (mut backend, mut report, mut log) = (Backend::Redis, None, None);
-    let mut kinds = None;
+    let (mut kinds, mut languages) = (None, usize::MAX);
     while let Some(word) = words.next() {
         let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
         let number = || value.parse().map_err(|_| format!("{word} {value}: not a whole number"));
@@ -39,6 +40,7 @@ fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, Str
             "--seconds" => seconds = number()?,
             "--seed" => seed = number()?,
             "--processes" => processes = value.parse().map_err(|_| format!("{word} {value}"))?,
+            "--languages" => languages = value.parse().map_err(|_| format!("{word} {value}"))?,
             "--backend" => {
                 let found = Backend::ALL.into_iter().find(|backend| backend.name() == value);
                 backend = found.ok_or_else(|| format!("no backend {value}"))?;
@@ -57,6 +59,7 @@ fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, Str
     let log = log.unwrap_or_else(of_this_run);
     let mut config = Config::new(backend, Duration::from_secs(seconds), seed, log);
     config.processes = processes;
+    config.languages = config.languages.get(..languages).unwrap_or(config.languages);
     config.plan.kinds = kinds.unwrap_or(config.plan.kinds);
     Ok(Arguments { config, report, keep })
 }

@@ -119,7 +119,8 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
         Backend::File => Stage::open(Vec::new(), Backend::File),
         Backend::ZooKeeper => Stage::open_ensemble(Vec::new()),
         Backend::Postgres => Stage::open_replicated_postgres(Vec::new()),
-        backend @ (Backend::Sentinel | Backend::Cluster | Backend::Memory) => {
+        backend
+        @ (Backend::Sentinel | Backend::Cluster | Backend::Memory | Backend::Kubernetes) => {
             Stage::open(Vec::new(), backend)
         }
     };
@@ -210,12 +211,18 @@ fn proxied_port(stage: &Stage) -> Option<u16> {
         Backend::ZooKeeper => stage.zookeeper().map(|zookeeper| zookeeper.ensemble.port(0)),
         Backend::Sentinel | Backend::Cluster => stage.group().map(RedisGroup::port),
         Backend::Postgres => stage.postgres().map(|postgres| postgres.primary().port()),
+        Backend::Kubernetes => {
+            stage.kubernetes().map(|kubernetes| kubernetes.namespace.cluster.port())
+        }
     }
 }
 
 /// Returns the locks' names. A name tells the workers which options to use with that lock.
 fn locks(backend: Backend) -> Vec<String> {
     let mut locks: Vec<String> = (0..LOCKS).map(|number| format!("lock-{number}")).collect();
+    if backend == Backend::Kubernetes {
+        return locks;
+    }
     if backend != Backend::Postgres {
         LINGERING_LOCK.clone_into(&mut locks[LOCKS - 3]);
     }
@@ -237,7 +244,10 @@ fn seats(config: &Config, stage: &Stage, proxy: Option<&Proxy>) -> Vec<Seat> {
                 (Some(proxy), Some(zookeeper), ..) => zookeeper.url_via(proxy.port()),
                 (Some(proxy), _, Some(group), _) => group.url_via(proxy.port()),
                 (Some(proxy), .., Some(postgres)) => postgres.url_via([proxy.port()]),
-                (Some(proxy), None, None, None) => proxy.url(),
+                (Some(proxy), None, None, None) => match stage.kubernetes() {
+                    Some(kubernetes) => kubernetes.namespace.url_via(proxy.port()),
+                    None => proxy.url(),
+                },
             };
             let is_never_killed = (process + number).is_multiple_of(2);
             seats.push(Seat::new(seats.len(), language, &url, is_never_killed));
@@ -268,6 +278,11 @@ fn version(stage: &Stage) -> String {
     if let Some(postgres) = stage.postgres() {
         let version = postgres.text("SELECT split_part(current_setting('server_version'), ' ', 1)");
         return format!("PostgreSQL {}, 1 replica", version.unwrap_or_default());
+    }
+    if let Some(kubernetes) = stage.kubernetes() {
+        let version =
+            kubernetes.namespace.cluster.expect("GET", "/version", &serde_json::Value::Null);
+        return format!("Kubernetes {}", version["gitVersion"].as_str().unwrap_or("?"));
     }
     let info: String = match stage.group() {
         Some(group) => group.query("x", &["INFO", "server"]),

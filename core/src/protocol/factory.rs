@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+#[cfg(feature = "kubernetes")]
+use super::kubernetes::{self, Cluster};
 use super::lane::LaneSource;
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
 use super::memory::{MemoryProtocol, Stores};
@@ -33,6 +35,8 @@ pub(crate) enum Factory {
     Postgres(Arc<Database>),
     #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
     ZooKeeper(Arc<zookeeper::Ensemble>),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(Arc<Cluster>),
     /// The name of the store.
     #[cfg(any(feature = "memory", not(target_family = "wasm")))]
     Memory(String),
@@ -91,6 +95,10 @@ impl Factory {
                 let ensemble = zookeeper::Ensemble::new(url, options, resources.unix_time)?;
                 Self::ZooKeeper(Arc::new(ensemble))
             }
+            #[cfg(feature = "kubernetes")]
+            Url::Kubernetes(url) => {
+                Self::Kubernetes(Arc::new(Cluster::new(url, options, resources.platform)?))
+            }
             #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Url::Embedded(url) => {
                 EmbeddedUrl::check_tls(&options.tls)?;
@@ -132,6 +140,10 @@ impl Factory {
                 let service = zookeeper::EnsembleClient::new(ensemble.clone(), options);
                 AnyProtocol::Other(Box::new(Tasks::new(service)))
             }
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(cluster) => {
+                AnyProtocol::Other(kubernetes::protocol(cluster.clone(), options))
+            }
             #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Self::Memory(name) => {
                 let stores = (resources.stores)(resources.unix_time);
@@ -149,6 +161,8 @@ impl Factory {
             Self::Postgres(database) => return database.host_tls(),
             #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
             Self::ZooKeeper(ensemble) => ensemble.tls(),
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(cluster) => cluster.tls(),
             #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Self::Memory(_) => None,
         };
@@ -174,6 +188,8 @@ impl fmt::Display for Factory {
             Self::Postgres(database) => database.fmt(f),
             #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
             Self::ZooKeeper(ensemble) => ensemble.fmt(f),
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(cluster) => cluster.fmt(f),
             #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Self::Memory(name) => write!(f, "memory:{name}"),
         }

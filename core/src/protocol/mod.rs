@@ -5,6 +5,8 @@
 //! callers wait, and when a lease ends.
 
 pub(crate) mod factory;
+#[cfg(feature = "kubernetes")]
+pub(crate) mod kubernetes;
 pub(crate) mod lane;
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
 pub(crate) mod ledger;
@@ -17,7 +19,12 @@ pub(crate) mod redis;
 pub(crate) mod release;
 mod request;
 mod seam;
-#[cfg(any(feature = "postgres", feature = "zookeeper", not(target_family = "wasm")))]
+#[cfg(any(
+    feature = "kubernetes",
+    feature = "postgres",
+    feature = "zookeeper",
+    not(target_family = "wasm")
+))]
 pub(crate) mod tasks;
 pub(crate) mod times;
 mod types;

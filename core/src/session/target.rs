@@ -47,6 +47,8 @@ impl Target {
             #[cfg(feature = "postgres")]
             Factory::Postgres(database) => database.prepare_tls(Dialer::with_policy)?,
             Factory::ZooKeeper(ensemble) => Dialer::for_hosts(ensemble.tls(), ensemble.hosts())?,
+            #[cfg(feature = "kubernetes")]
+            Factory::Kubernetes(cluster) => Dialer::for_hosts(cluster.tls(), cluster.hosts())?,
             Factory::Memory(_) => Dialer::default(),
         };
         Ok(Self::Protocol { factory, dialer })
@@ -115,10 +117,11 @@ mod tests {
         for (url, feature, is_there) in [
             ("file:locks.db", "`embedded`", cfg!(feature = "embedded")),
             ("memory:", "", true),
+            ("kubernetes+http://host/a", "`kubernetes`", cfg!(feature = "kubernetes")),
             ("postgres://user@host", "`postgres`", cfg!(feature = "postgres")),
             ("rediss://host?danger_accept_invalid_certs=true", "`tls`", cfg!(feature = "tls")),
         ] {
-            let target = Target::new(url::parse(url).unwrap(), &ClientOptions::new());
+            let target = url::parse(url).and_then(|url| Target::new(url, &ClientOptions::new()));
             assert_eq!(target.is_ok(), is_there, "{url}");
             if let Err(error) = target {
                 assert_eq!(error.kind(), ErrorKind::Unsupported);

@@ -9,6 +9,7 @@ debian_package prometheus-node-exporter command -v prometheus-node-exporter
 debian_package redis-server command -v "${FENCELOCK_REDIS_SERVER:-redis-server}"
 debian_package zookeeper test -e "${FENCELOCK_ZOOKEEPER:-/usr/share/java/zookeeper.jar}"
 
+tool kubernetes from_conda --no-deps kubernetes-server=1.34.3 etcd=3.4.16
 tool kvrocks from_conda kvrocks=2.14.0
 tool postgres-18 from_conda postgresql=18.6
 tool redis-6.2 from_conda redis-server=6.2.6

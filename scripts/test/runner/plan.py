@@ -116,11 +116,14 @@ _SEARCHES = targets.of("model", "reference", "interleavings", "fuzz")
 _SIM = targets.of("sim")
 _TORTURE = targets.of("torture")
 _C = targets.of("c")
-_CORE = targets.other_than(_SEARCHES, _SIM, _TORTURE, _C, "--test scenarios --test postgres")
+_KUBERNETES = "--test kubernetes"
+_CORE = targets.other_than(
+    _SEARCHES, _SIM, _TORTURE, _C, _KUBERNETES, "--test scenarios --test postgres"
+)
 # `--lib` also builds the libraries without tests. To exclude others than these would change the
 # features of shared dependencies, and so build those again.
 _UNITS = f"--exclude fencelock-python --exclude fencelock-wasm --lib {targets.programs()}"
-_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper orms"
+_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper kubernetes orms"
 
 _BUILDS = [
     *map(_setup, _PARTS.split()),
@@ -130,6 +133,7 @@ _BUILDS = [
     _build("cli", "cargo build --locked --workspace --bin fencelock", "build-programs"),
     _build_tests("core", _CORE),
     _build_tests("c", _C),
+    _build_tests("kubernetes", _KUBERNETES),
     _build("c-library", "scripts/install/c-library.sh --build"),
     _build_tests("scenarios", "--test scenarios"),
     _build_tests("units", _UNITS),
@@ -152,7 +156,8 @@ _NODE_SUITES = [
     _script("node-declarations", "git diff --exit-code -- node/lib/native.d.ts", "build-node"),
 ]
 _CLI_NEEDS = "setup-redis setup-cli build-cli"
-_CLI_SUITES = [_pytest("cli", "bindings/cli", f"-k 'not ({_NEEDS_SERVER})' tests", _CLI_NEEDS, 3)]
+_CLI_TESTS = f"-k 'not ({_NEEDS_SERVER} or kubernetes)' tests"
+_CLI_SUITES = [_pytest("cli", "bindings/cli", _CLI_TESTS, _CLI_NEEDS, 3)]
 _C_SUITES = [
     _cargo("c", _C, "setup-redis setup-c build-c"),
     _pytest(
@@ -221,7 +226,19 @@ _RUBY_SUITES = [
 _SERVERS = "setup-redis setup-postgres setup-zookeeper"
 _DRIVERS = "build-python build-node build-go build-jvm build-ruby"
 _CURRENT_REDIS = "bundles:: replicas:: one_address:: resp2:: scripts::"
+_KUBERNETES_NEEDS = "setup-kubernetes build-kubernetes"
+_QUICK_KUBERNETES = _cargo("kubernetes", _KUBERNETES, _KUBERNETES_NEEDS, "--skip slow::")
+_KUBERNETES_SUITES = [
+    _QUICK_KUBERNETES,
+    _cargo("kubernetes-slow", _KUBERNETES, _KUBERNETES_NEEDS, "slow::"),
+    _cargo("sim-kubernetes", _SIM, "setup-kubernetes build-searches", "kubernetes::"),
+    _pytest(
+        "cli-kubernetes", "bindings/cli", "tests/test_kubernetes.py", "setup-kubernetes build-cli"
+    ),
+    _scenarios("scenarios-kubernetes", f"setup-kubernetes {_DRIVERS}", on="kubernetes"),
+]
 _SERVER_SUITES = [
+    _QUICK_KUBERNETES,
     _cargo("core-servers", _CORE, f"{_SERVERS} build-core", "postgres zookeeper"),
     _cargo("core-units-zookeeper", _UNITS, "setup-zookeeper build-units", "sessions_tests"),
     _cargo("test-servers", "--test postgres", "setup-postgres build-searches"),
@@ -301,7 +318,7 @@ def _language_scenarios(language: str, drivers: str, needs: str = "") -> Step:
     )
 
 
-_LANGUAGES = {
+_PARTS_ALONE = {
     "core": [*_CORE_SUITES, _language_scenarios("rust", "rust-async,rust-blocking")],
     "python": [
         *_PYTHON_SUITES,
@@ -313,6 +330,7 @@ _LANGUAGES = {
     "go": [*_GO_SUITES, _language_scenarios("go", "go,go-wasm", "build-go")],
     "jvm": [*_JVM_SUITES, _language_scenarios("jvm", "jvm", "build-jvm")],
     "ruby": [*_RUBY_SUITES, _language_scenarios("ruby", "ruby", "build-ruby")],
+    "kubernetes": _KUBERNETES_SUITES,
 }
 _FIRST = [*_PYTHON_SUITES, *_NODE_SUITES, *_CLI_SUITES, *_CORE_SUITES, *_C_SUITES, _FIRST_SCENARIOS]
 _REST = [*_SERVER_SUITES, *_GO_SUITES, *_JVM_SUITES, *_RUBY_SUITES, *_OTHER_SUITES]
@@ -320,12 +338,12 @@ _REST = [*_SERVER_SUITES, *_GO_SUITES, *_JVM_SUITES, *_RUBY_SUITES, *_OTHER_SUIT
 GROUPS = {
     "test": _names(_FIRST),
     "test-rest": _names(_REST),
-    **{f"test-{language}": _names(suites) for language, suites in _LANGUAGES.items()},
+    **{f"test-{part}": _names(suites) for part, suites in _PARTS_ALONE.items()},
 }
 """The suites of each target of the Makefile."""
 
 STEPS = {
-    step.name: step for steps in (_BUILDS, _FIRST, _REST, *_LANGUAGES.values()) for step in steps
+    step.name: step for steps in (_BUILDS, _FIRST, _REST, *_PARTS_ALONE.values()) for step in steps
 }
 """All steps. If two are ready to start, the earlier one goes first."""
 

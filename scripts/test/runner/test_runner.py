@@ -304,11 +304,12 @@ def test_surefire_selects_the_failed_method(tmp_path):
     assert (report.passed, [f.selector for f in report.failures]) == (1, [("-Dtest=a.B#slow",)])
 
 
-def test_ci_runs_every_suite_but_the_scenarios_of_single_languages():
+def test_ci_runs_every_suite_but_the_scenarios_of_single_languages_and_those_of_kubernetes():
     suites = {name for name, step in plan.STEPS.items() if step.framework}
     alone = {"rust", "python", "node", "c", "go", "jvm", "ruby"}
     in_ci = {*plan.GROUPS["test"], *plan.GROUPS["test-rest"]}
-    assert suites - in_ci == {f"scenarios-{language}" for language in alone}
+    kubernetes = {*plan.GROUPS["test-kubernetes"]} - {"kubernetes"}
+    assert suites - in_ci == {f"scenarios-{language}" for language in alone} | kubernetes
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 //! `fencelock doctor`: checks whether a server can keep the guarantees, and says how to fix it.
 
+mod kubernetes;
 mod postgres;
 mod probe;
 mod redis;
@@ -84,6 +85,7 @@ impl Doctor {
             format_latency(begun.elapsed())
         ))];
         let is_postgres = client.server().starts_with("postgres:");
+        let is_kubernetes = client.server().starts_with("kubernetes");
         let (mut ttl, mut has_store) = (DEFAULT_TTL, true);
         if let Some(path) = client.server().strip_prefix("file:")
             && matches!(std::fs::exists(path), Ok(false))
@@ -95,8 +97,13 @@ impl Doctor {
         match client.server_info() {
             Ok(reports) => {
                 for (server, info) in reports {
-                    let check_server =
-                        if is_postgres { postgres::check_server } else { redis::check_server };
+                    let check_server = if is_postgres {
+                        postgres::check_server
+                    } else if is_kubernetes {
+                        kubernetes::check_server
+                    } else {
+                        redis::check_server
+                    };
                     let info = Info(&info);
                     findings.extend(check_server(&server, &info));
                     findings.extend(check_clock(&info));
@@ -111,7 +118,9 @@ impl Doctor {
                     }
                 }
             }
-            Err(error) if is_postgres => findings.push(error_finding(error.to_string(), "")),
+            Err(error) if is_postgres || is_kubernetes => {
+                findings.push(error_finding(error.to_string(), ""))
+            }
             // Locks need no INFO, and some hosted servers lack it.
             Err(error) => findings.push(warning(
                 format!("the server does not report its configuration: {error}"),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock::Error;
 use fencelock::blocking::{Client, Lock};
 
-use super::{Finding, PROBE_LOCK, measure, ok_finding, postgres, redis, warning};
+use super::{Finding, PROBE_LOCK, kubernetes, measure, ok_finding, postgres, redis, warning};
 use crate::duration::format_latency;
 
 /// Measures an acquire with its release, and a hand-over. An error names any missing permission.
@@ -50,7 +50,13 @@ fn measure_hand_over(client: &Client, lock: &Lock, is_postgres: bool) -> Result<
                 "a waiter gets the lock only {} after its release, as messages don't arrive",
                 format_latency(took)
             ),
-            if is_postgres { postgres::WITHOUT_POOLER } else { redis::SUBSCRIBE },
+            if is_postgres {
+                postgres::WITHOUT_POOLER
+            } else if client.server().starts_with("kubernetes") {
+                kubernetes::WATCH
+            } else {
+                redis::SUBSCRIBE
+            },
         )
     })
 }

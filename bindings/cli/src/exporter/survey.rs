@@ -134,7 +134,8 @@ impl Surveyor {
     }
 
     fn may_evict(&self) -> Option<bool> {
-        if self.client.server().starts_with("postgres:") {
+        if ["postgres:", "kubernetes"].iter().any(|scheme| self.client.server().starts_with(scheme))
+        {
             return Some(false);
         }
         // Locks need no INFO, and some hosted servers lack it. Other backends give an empty list.

@@ -129,6 +129,7 @@ impl Deployment for Postgres {
             waits_for_replicas: false,
             fences_on_joining: false,
             notices_silence_late: false,
+            passes_slow_waiters: false,
         }
     }
 

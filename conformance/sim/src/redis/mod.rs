@@ -289,6 +289,7 @@ impl Deployment for Redis {
             waits_for_replicas: self.settings.has_min_replicas,
             fences_on_joining: false,
             notices_silence_late: false,
+            passes_slow_waiters: false,
         }
     }
 

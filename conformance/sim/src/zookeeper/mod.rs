@@ -184,6 +184,7 @@ impl Deployment for Ensemble {
             waits_for_replicas: false,
             fences_on_joining: true,
             notices_silence_late: true,
+            passes_slow_waiters: false,
         }
     }
 

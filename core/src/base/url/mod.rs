@@ -4,6 +4,8 @@
 
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
 mod embedded;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 mod parameters;
 mod password_file;
 #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
@@ -26,6 +28,8 @@ use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
 pub(crate) use self::embedded::{EmbeddedUrl, Location};
+#[cfg(feature = "kubernetes")]
+pub(crate) use self::kubernetes::{KubernetesUrl, is_dns_label};
 pub(crate) use self::password_file::parse_password_file;
 #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
 pub(crate) use self::postgres::PostgresUrl;
@@ -96,6 +100,8 @@ pub(crate) enum Url {
     ZooKeeper(ZooKeeperUrl),
     #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
     Postgres(Box<PostgresUrl>),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(KubernetesUrl),
 }
 
 impl Url {
@@ -108,6 +114,8 @@ impl Url {
             Self::ZooKeeper(url) => url.prefix.as_deref(),
             #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
             Self::Postgres(url) => url.prefix.as_deref(),
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(url) => url.prefix.as_deref(),
         }
     }
 
@@ -143,6 +151,8 @@ impl Url {
             Self::ZooKeeper(_) => 0,
             #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
             Self::Postgres(_) => 0,
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(_) => 0,
         }
     }
 }
@@ -186,11 +196,25 @@ pub(crate) fn parse(text: &str) -> Result<Url> {
     if let Some(database) = postgres::parse(url)? {
         return Ok(Url::Postgres(Box::new(database)));
     }
+    #[cfg(feature = "kubernetes")]
+    if let Some(cluster) = kubernetes::parse(url)? {
+        return Ok(Url::Kubernetes(cluster));
+    }
+    #[cfg(not(any(feature = "kubernetes", target_family = "wasm")))]
+    if url.get(..10).is_some_and(|start| start.eq_ignore_ascii_case("kubernetes")) {
+        return Err(Error::new(
+            ErrorKind::Unsupported,
+            "this URL names Kubernetes, but fencelock was built without its client",
+            "enable the feature `kubernetes` of the crate fencelock, which \
+             `default-features = false` turns off",
+        ));
+    }
     #[cfg(target_family = "wasm")]
     for (scheme, what) in [
         ("file:", "files"),
         ("memory:", "memory"),
         ("zookeeper", "ZooKeeper"),
+        ("kubernetes", "Kubernetes"),
         ("postg", "PostgreSQL"),
         ("jdbc:postgresql", "PostgreSQL"),
         ("jdbc:aws-wrapper:postgresql", "PostgreSQL"),

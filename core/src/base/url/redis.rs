@@ -174,7 +174,7 @@ fn unknown_scheme() -> Error {
     Error::invalid(
         "the URL does not begin with a known scheme",
         "begin it with redis:// (rediss:// for TLS), redis+unix:///path, postgres://, \
-         zookeeper://, file:PATH or memory:",
+         zookeeper://, kubernetes:, file:PATH or memory:",
     )
 }
 

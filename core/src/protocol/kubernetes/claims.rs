@@ -1,0 +1,227 @@
+//! Takes a lock for a claim, or keeps the claim in the lock's queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::api::{Call, Verb};
+use super::errors::contended;
+use super::holding::Lease;
+use super::locks::{Lock, Outcome, View};
+use super::names::id_of;
+use super::record::{Place, Record, micros};
+use super::{Leases, patches, turn};
+use crate::base::clock::{Moment, valid_until};
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::protocol::poll_times::window;
+use crate::protocol::tasks::now;
+use crate::protocol::{Answer, Claim, Granted, Obstacle};
+
+/// How often one request decides again, because another client changed the Lease first.
+pub(super) const MAX_ROUNDS: usize = 10;
+/// The most waiters of a lock. All annotations of an object may have 256 KB.
+const MAX_WAITERS: usize = 200;
+/// How often a full queue is cleared at most.
+const CLEARING_PERIOD: Duration = Duration::from_secs(60);
+
+/// What happens to a claim that can't take the lock and is not in its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    /// The lock is reported as busy.
+    Try,
+    /// The claim joins the queue.
+    Join,
+    /// The claim is reported as gone: a later waiter has passed it. It returns with its old ticket.
+    Poll,
+}
+
+/// What a claim does next.
+enum Step {
+    /// The claim holds the lock by a request whose response was lost, or by an offer.
+    Confirm,
+    Take,
+    Wait {
+        ticket: u64,
+        time: Duration,
+    },
+    Enter(Arc<Record>),
+}
+
+/// How long a waiter relies on a silent watch. A live holder renews sooner, if it has the same TTL.
+fn silence_limit(claim: &Claim) -> Duration {
+    window(claim.ttl()) / 2
+}
+
+impl Leases {
+    fn next_step(&self, view: &View, id: &str) -> Step {
+        let Some(record) = &view.record else { return Step::Take };
+        if record.is_held_by(id) {
+            return Step::Confirm;
+        }
+        let rank = record.rank_of(id);
+        let time = turn::wait(record, rank.unwrap_or(record.queue.len()), self.times(view));
+        match rank {
+            _ if time.is_zero() => Step::Take,
+            Some(rank) => Step::Wait { ticket: record.queue[rank].ticket, time },
+            None => Step::Enter(record.clone()),
+        }
+    }
+
+    /// Returns the view that a claim's first decision is based on, from memory if possible.
+    async fn first_view(
+        &self,
+        lock: &Lock,
+        claim: &Claim,
+        entry: Entry,
+        deadline: Moment,
+    ) -> Result<View> {
+        let is_watched = lock.state().watch.is_some();
+        let Some(known) = lock.view() else { return self.read(lock, deadline).await };
+        let is_current = is_watched && now() < known.seen + silence_limit(claim);
+        let is_enough = match self.next_step(&known, &id_of(&claim.token)) {
+            // A grant tests the view itself. But a holder's stamp is judged by the `Date` that comes
+            // with it, as the server's clock may have been set back since the last response.
+            Step::Take => known.record.as_ref().is_none_or(|record| record.holder().is_none()),
+            _ => is_current && entry != Entry::Try,
+        };
+        if known.is_trusted && is_enough {
+            return Ok(known);
+        }
+        let view = self.read(lock, deadline).await?;
+        if is_watched && now() >= known.seen + silence_limit(claim) && view.version != known.version
+        {
+            // The watch has missed a change, so its connection is probably dead.
+            lock.state().watch = None;
+        }
+        Ok(view)
+    }
+
+    /// Takes the lock if it is the claim's turn, and otherwise does what `entry` says.
+    pub(super) async fn advance(
+        self: &Arc<Self>,
+        lock: &Arc<Lock>,
+        claim: &Claim,
+        entry: Entry,
+        deadline: Moment,
+    ) -> Result<Answer> {
+        let id = id_of(&claim.token);
+        let mut view = self.first_view(lock, claim, entry, deadline).await?;
+        // An error after a successful write must make the engine withdraw the claim.
+        let mut has_written = false;
+        for _ in 0..MAX_ROUNDS {
+            let mark = move |error: Error| if has_written { error.maybe_done() } else { error };
+            let lease = match (self.next_step(&view, &id), entry) {
+                (Step::Confirm, _) => {
+                    self.renew(lock, claim, deadline).await.map_err(Error::maybe_done)?
+                }
+                (Step::Take, _) => self.take(lock, &view, claim, deadline).await.map_err(mark)?,
+                (Step::Wait { ticket, time }, _) => {
+                    let poll_at = (now() + time).min(view.seen + silence_limit(claim));
+                    self.keep_watching(lock, poll_at);
+                    let (ticket, granted_until) = (Some(ticket), valid_until(now(), claim.ttl()));
+                    let obstacle = Obstacle::Lease;
+                    return Ok(Answer::Queued { ticket, poll_at, granted_until, obstacle });
+                }
+                (Step::Enter(_), Entry::Try) => return Ok(Answer::Busy { retry_at: now() }),
+                (Step::Enter(_), Entry::Poll) => return Ok(Answer::Gone),
+                (Step::Enter(record), Entry::Join) => {
+                    self.join(lock, &record, claim, deadline).await.map_err(mark)?;
+                    (has_written, view) = (true, lock.view().unwrap_or(view));
+                    continue;
+                }
+            };
+            if let Some(Lease { fence, until }) = lease {
+                return Ok(Answer::Granted { grant: Granted::alone(fence), valid_until: until });
+            }
+            view = self.read(lock, deadline).await.map_err(mark)?;
+        }
+        Err(contended().maybe_done())
+    }
+
+    /// Advances waiting claims in the order of the queue, so that none passes another.
+    pub(super) async fn poll(
+        self: &Arc<Self>,
+        lock: &Arc<Lock>,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Result<Vec<Answer>> {
+        let record = lock.view().and_then(|view| view.record).unwrap_or_default();
+        let rank = |at: usize| record.rank_of(&id_of(&claims[at].token));
+        let order: std::collections::BTreeSet<_> =
+            (0..claims.len()).map(|at| (rank(at), at)).collect();
+        let mut answers = vec![Answer::Gone; claims.len()];
+        for (_, at) in order {
+            answers[at] = self.advance(lock, &claims[at], Entry::Poll, deadline).await?;
+        }
+        Ok(answers)
+    }
+
+    /// Grants the lock to the claim; `None` if the Lease is no longer as in `view`.
+    async fn take(
+        self: &Arc<Self>,
+        lock: &Lock,
+        view: &View,
+        claim: &Claim,
+        deadline: Moment,
+    ) -> Result<Option<Lease>> {
+        let (name, time) = (&lock.full_name, self.api.time());
+        let call = if let Some(record) = &view.record {
+            self.patch(lock, patches::grant(record, name, claim, time))
+        } else {
+            let path = format!("{}?fieldManager=fencelock", self.api.leases);
+            Call::new(Verb::Create, &path, Some(patches::create(&lock.object, name, claim, time)))
+        };
+        let Outcome::Done(record, sent) = self.send(lock, &call, deadline).await? else {
+            return Ok(None);
+        };
+        if call.verb == Verb::Create {
+            self.tidy_soon();
+        }
+        Lease::accept(lock, claim, &record, sent).map(Some)
+    }
+
+    async fn join(
+        &self,
+        lock: &Lock,
+        record: &Record,
+        claim: &Claim,
+        deadline: Moment,
+    ) -> Result<()> {
+        let time = self.api.time();
+        // Waiters write no heartbeats. The dead ones in a full queue are found by removing all: the
+        // living return with their tickets.
+        let is_full = record.queue.len() >= MAX_WAITERS && claim.ticket == 0;
+        if is_full && time.abs_diff(record.cleared) < CLEARING_PERIOD {
+            let advice = "reduce the callers that wait for one lock, or use another backend";
+            let what = "the queue is full: it has 200 waiters";
+            return Err(Error::new(ErrorKind::Backend, what, advice).retryable());
+        }
+        let next = record.queue.last().map_or(0, |last| last.ticket + 1).max(micros(time));
+        let ticket = if claim.ticket == 0 { next } else { claim.ticket };
+        let place = Place { ticket, id: id_of(&claim.token), label: claim.label.to_string() };
+        let patch =
+            patches::join(&lock.full_name, &place, is_full.then_some((&record.queue, time)));
+        self.send(lock, &self.patch(lock, patch), deadline).await.map(drop)
+    }
+
+    /// Withdraws the claim with this id, together with all others that are leaving the lock.
+    pub(super) async fn leave(&self, lock: &Lock, id: &str, deadline: Moment) -> Result<()> {
+        let ids = lock.state().leaving.clone();
+        if !ids.contains(id) {
+            return Ok(());
+        }
+        let call = self.patch(lock, patches::leave(ids.iter()));
+        match self.send(lock, &call, deadline).await? {
+            Outcome::Done(record, _) => {
+                if let Some(holder) = record.holder()
+                    && ids.iter().any(|id| record.is_held_by(id))
+                {
+                    self.free(lock, holder, deadline).await?;
+                }
+            }
+            Outcome::Refused => {}
+            Outcome::Conflict => return Err(contended()),
+        }
+        lock.state().leaving.retain(|id| !ids.contains(id));
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Turns the API server's refusals into errors.
+
+use serde_json::Value;
+
+use crate::base::error::{Error, ErrorKind};
+
+/// The Role that a client needs, as the command that creates it.
+const ROLE: &str = "bind this Role to the account: kubectl create role fencelock \
+    --resource=leases --verb=get,create,patch,watch,list,delete";
+
+pub(super) fn unsupported(what: &str, advice: &'static str) -> Error {
+    Error::new(ErrorKind::Unsupported, format!("{what} does not work on Kubernetes"), advice)
+}
+
+/// The error for a response that no API server sends.
+pub(super) fn garbled() -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        "the server does not answer like the API server of Kubernetes",
+        "check the URL's host and port; the API server itself needs kubernetes://, with TLS",
+    )
+}
+
+/// The error for a change whose preconditions failed every time.
+pub(super) fn contended() -> Error {
+    let what = "the API server rejected each change of the Lease";
+    let advice = "try again; if this persists, look for an admission webhook that rejects Leases";
+    Error::new(ErrorKind::Backend, what, advice).retryable()
+}
+
+pub(super) fn throttled() -> Error {
+    Error::new(
+        ErrorKind::Unavailable,
+        "the API server asks this client to send fewer requests",
+        "try again later, or give the account a FlowSchema with a higher priority",
+    )
+}
+
+/// The error for a status that the caller has no use for. `has_worked` is true if the same kind of
+/// request has succeeded before: a server that is starting denies even permitted users.
+pub(super) fn refusal(status: u16, body: &Value, has_worked: bool) -> Error {
+    let message = body["message"].as_str().unwrap_or("no reason given");
+    let message = message.replace(char::is_control, " ");
+    let what = format!("Kubernetes answered {status}: {message}");
+    let denied = |what, advice| {
+        let error = Error::new(ErrorKind::Denied, what, advice);
+        if has_worked { error.retryable() } else { error }
+    };
+    match status {
+        401 => denied(what, "give a valid token as password_file, or a certificate as tls_cert"),
+        403 => denied(what, ROLE),
+        408 | 409 | 500.. => Error::unavailable(what),
+        _ if body["kind"] != "Status" => garbled(),
+        404 => Error::new(ErrorKind::Backend, what, "create the namespace, or correct the URL"),
+        _ => Error::new(ErrorKind::Backend, what, "check the cluster's admission rules for Leases"),
+    }
+}

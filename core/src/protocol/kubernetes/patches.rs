@@ -1,0 +1,148 @@
+//! The bodies of all writes. The server applies a JSON Patch with its `test` steps atomically. A
+//! `PUT` would conflict with every waiter that joins or leaves, and could recreate a deleted Lease.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use super::names::{CLEARED, FENCE, HOLDER, LABEL, NAME, TIDY_AFTER, TTL, WAITER, id_of};
+use super::record::{Place, Record, Spec, format_time, micros};
+use super::tidy::UNUSED_TIME;
+use crate::protocol::Claim;
+
+const HOLDER_FIELD: &str = "/spec/holderIdentity";
+const RENEWED_FIELD: &str = "/spec/renewTime";
+const SECONDS_FIELD: &str = "/spec/leaseDurationSeconds";
+const TRANSITIONS_FIELD: &str = "/spec/leaseTransitions";
+
+fn step(operation: &str, path: &str, value: impl Into<Value>) -> Value {
+    json!({"op": operation, "path": path, "value": value.into()})
+}
+
+fn annotation(key: &str) -> String {
+    format!("/metadata/annotations/{}", key.replace('/', "~1"))
+}
+
+/// The claim's TTL in whole seconds, rounded up.
+pub(super) fn seconds_of(claim: &Claim) -> u64 {
+    claim.ttl_ms.div_ceil(1000).max(1)
+}
+
+pub(super) fn identity_of(claim: &Claim) -> String {
+    format!("{HOLDER}{}", id_of(&claim.token))
+}
+
+/// A new Lease that the claim holds. `name` is the lock's name with the client's prefix.
+pub(super) fn create(object: &str, name: &str, claim: &Claim, time: Duration) -> Value {
+    let tidy_after = (time + claim.ttl() + UNUSED_TIME).as_secs();
+    json!({
+        "apiVersion": "coordination.k8s.io/v1",
+        "kind": "Lease",
+        "metadata": {
+            "name": object,
+            "labels": {TIDY_AFTER: tidy_after.to_string()},
+            "annotations": {NAME: name, LABEL: &*claim.label, TTL: claim.ttl_ms.to_string()},
+        },
+        "spec": {
+            "holderIdentity": identity_of(claim),
+            "leaseDurationSeconds": seconds_of(claim),
+            "acquireTime": format_time(time),
+            "renewTime": format_time(time),
+            "leaseTransitions": 0,
+        },
+    })
+}
+
+/// Grants the lock to the claim, unless it was granted, renewed or released since `record`. Removes
+/// the claim from the queue, with all waiters ahead of it.
+pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) -> Value {
+    let rank = record.rank_of(&id_of(&claim.token));
+    let is_unchanged = step("test", "/metadata/resourceVersion", &*record.version);
+    let mut steps = match &record.spec {
+        Spec { uid, holder: Some(holder), renewed: Some(at), transitions: Some(count), .. }
+            if record.has_annotations =>
+        {
+            let mut tests = vec![
+                step("test", "/metadata/uid", &**uid),
+                step("test", HOLDER_FIELD, &**holder),
+                step("test", RENEWED_FIELD, &**at),
+                step("test", TRANSITIONS_FIELD, *count),
+            ];
+            // A newcomer must not pass a waiter that has joined meanwhile.
+            tests.extend(rank.is_none().then_some(is_unchanged));
+            tests
+        }
+        _ => vec![is_unchanged],
+    };
+    if !record.has_annotations {
+        steps.push(step("add", "/metadata/annotations", Map::new()));
+    }
+    // The field is an int32.
+    let transitions = record.spec.transitions.unwrap_or_default().wrapping_add(1) % (1 << 31);
+    steps.extend([
+        step("add", HOLDER_FIELD, identity_of(claim)),
+        step("add", SECONDS_FIELD, seconds_of(claim)),
+        step("add", "/spec/acquireTime", format_time(time)),
+        step("add", RENEWED_FIELD, format_time(time)),
+        step("add", TRANSITIONS_FIELD, transitions),
+        step("add", &annotation(FENCE), (record.fence + 1).max(micros(time)).to_string()),
+        step("add", &annotation(NAME), name),
+        step("add", &annotation(LABEL), &*claim.label),
+        step("add", &annotation(TTL), claim.ttl_ms.to_string()),
+    ]);
+    let passed = rank.map_or(usize::MAX, |rank| rank + 1);
+    let remove = |place: &Place| json!({"op": "remove", "path": annotation(&format!("{WAITER}{}", place.id))});
+    steps.extend(record.queue.iter().take(passed).map(remove));
+    steps.into()
+}
+
+/// Renews the claim's lease, whose duration is at least `seconds`. The duration never falls, as
+/// another process with the same token may rely on it.
+pub(super) fn renew(claim: &Claim, seconds: u64, time: Duration) -> Value {
+    let mut steps = vec![
+        step("test", HOLDER_FIELD, identity_of(claim)),
+        step("add", RENEWED_FIELD, format_time(time)),
+    ];
+    if seconds_of(claim) > seconds {
+        steps.extend([
+            step("test", SECONDS_FIELD, seconds),
+            step("add", SECONDS_FIELD, seconds_of(claim)),
+            step("add", &annotation(TTL), claim.ttl_ms.to_string()),
+        ]);
+    }
+    steps.into()
+}
+
+/// Frees the lock as client-go does. The Lease stays, as it has the last fence.
+pub(super) fn release(holder: &str, time: Duration) -> Value {
+    json!([
+        step("test", HOLDER_FIELD, holder),
+        step("add", HOLDER_FIELD, ""),
+        step("add", SECONDS_FIELD, 1),
+        step("add", RENEWED_FIELD, format_time(time)),
+    ])
+}
+
+/// Adds a waiter. `clearing` has the places to remove, and the time at which that happens.
+pub(super) fn join(name: &str, place: &Place, clearing: Option<(&[Place], Duration)>) -> Value {
+    let others = clearing.map(|(others, _)| others).unwrap_or_default();
+    let mut patch = leave(others.iter().map(|other| &other.id));
+    let notes = &mut patch["metadata"]["annotations"];
+    notes[NAME] = name.into();
+    notes[format!("{WAITER}{}", place.id)] = format!("{} {}", place.ticket, place.label).into();
+    if let Some((_, time)) = clearing {
+        notes[CLEARED] = micros(time).to_string().into();
+    }
+    patch
+}
+
+/// Removes the waiters with these ids, if they are in the queue.
+pub(super) fn leave<'a>(ids: impl Iterator<Item = &'a String>) -> Value {
+    let notes: Map<_, _> = ids.map(|id| (format!("{WAITER}{id}"), Value::Null)).collect();
+    json!({"metadata": {"annotations": notes}})
+}
+
+/// The options of a deletion that fails if the Lease has changed since `record`.
+pub(super) fn delete(record: &Record) -> Value {
+    json!({"preconditions": {"uid": record.spec.uid, "resourceVersion": record.version}})
+}

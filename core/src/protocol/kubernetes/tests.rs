@@ -1,0 +1,131 @@
+//! Tests of the parts that need no server.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::http::Parser;
+use super::names::{is_object_name, object_name};
+use super::record::{Record, format_time};
+use super::server_clock::ServerClock;
+use super::tidy::is_unused;
+use super::turn::{Times, next_renew_time, wait};
+use crate::base::clock::Moment;
+
+const STAMP: Duration = Duration::from_secs(1_800_000_000);
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+/// A Lease of 20 s that was renewed at [`STAMP`], and that a waiter joined a minute later.
+fn record(holder: &str) -> Record {
+    let renewal = json!({"f:spec": {"f:renewTime": {}}});
+    let lease = json!({
+        "metadata": {
+            "name": "a", "uid": "u", "resourceVersion": "7",
+            "creationTimestamp": format_time(STAMP),
+            "annotations": {"waiter.fencelock/b": "10 second one", "waiter.fencelock/c": "9 "},
+            "managedFields": [
+                {"time": format_time(STAMP), "fieldsV1": renewal},
+                {"time": format_time(STAMP + ms(60_000)), "fieldsV1": {"f:metadata": {}}},
+            ],
+        },
+        "spec": {
+            "holderIdentity": holder,
+            "leaseDurationSeconds": 20,
+            "renewTime": "2001-01-01T00:00:00.000000Z",
+        },
+    });
+    Record::parse(&lease).unwrap()
+}
+
+#[test]
+fn a_lease_is_parsed() {
+    let record = record("fl1-a");
+    let queue: Vec<_> = record.queue.iter().map(|place| (&*place.id, &*place.label)).collect();
+    assert_eq!(queue, [("c", ""), ("b", "second one")]);
+    assert_eq!((record.fence, record.stamp), (1_800_000_001_000_000, Some(STAMP)));
+    assert!(record.is_held_by("a") && Record::parse(&json!({"kind": "Status"})).is_err());
+}
+
+#[test]
+fn a_holder_ends_by_our_clock_or_by_the_stamp_but_never_by_its_renew_time() {
+    let after = |unchanged, server| {
+        let times = Times { unchanged: ms(unchanged), server: STAMP + ms(server) };
+        wait(&record("other"), 0, times)
+    };
+    assert_eq!([after(0, 0), after(20_000, 0), after(20_400, 0)], [ms(20_400), ms(400), ms(0)]);
+    assert_eq!([after(0, 29_000), after(0, 30_000)], [ms(1_000), ms(0)]);
+}
+
+#[test]
+fn a_free_lock_is_left_to_those_ahead_for_a_while() {
+    let times = Times { unchanged: ms(0), server: STAMP };
+    assert_eq!([0, 1, 50].map(|ahead| wait(&record(""), ahead, times)), [0, 1_050, 3_500].map(ms));
+}
+
+#[test]
+fn each_renewal_is_in_a_later_whole_second() {
+    assert_eq!(next_renew_time(ms(5_100), ms(5_900)), ms(6_900));
+    assert_eq!(next_renew_time(ms(9_900), ms(5_200)), ms(10_200));
+    assert_eq!(next_renew_time(ms(5_100), ms(8_300)), ms(8_300));
+}
+
+#[test]
+fn a_lease_is_unused_an_hour_after_its_last_change_and_its_end() {
+    let after = |holder, seconds: u64| is_unused(&record(holder), STAMP + ms(seconds * 1000));
+    assert!(!after("", 3_660) && after("", 3_661));
+    assert!(!after("other", 3_680) && after("other", 3_681));
+}
+
+#[test]
+fn the_servers_time_is_never_overestimated() {
+    let (mut clock, at) = (ServerClock::default(), |time| Moment::PAST + ms(time));
+    clock.note(ms(50_000), at(0), at(10));
+    clock.note(ms(50_000), at(500), at(510));
+    assert_eq!(clock.at(at(1_010)), ms(50_980), "the first response gives the better bound");
+    clock.note(ms(45_000), at(1_000), at(1_010));
+    assert_eq!(clock.at(at(1_010)), ms(45_000), "the clock was set back");
+}
+
+#[test]
+fn every_name_has_a_valid_lease_of_its_own() {
+    assert_eq!(object_name("kube-scheduler.v2"), "kube-scheduler.v2");
+    assert!(object_name("Report@2026-01-01:done").starts_with("report-2026-01-01-done-"));
+    let (long, cut) = ("n".repeat(254), format!("{} b", "a".repeat(39)));
+    let names = ["A", "a", "a:", "-a", "a..b", "é", "\0", "a/b", "..", &long, &cut];
+    let objects: std::collections::BTreeSet<_> = names.map(object_name).into();
+    assert!(objects.len() == names.len() && objects.iter().all(|name| is_object_name(name)));
+}
+
+/// Parses a response that arrives byte by byte.
+fn parse(response: &str) -> crate::base::error::Result<(Option<Duration>, String)> {
+    let (mut parser, mut head, mut body) = (Parser::default(), None, Vec::new());
+    for byte in response.bytes() {
+        parser.input.push(byte);
+        if head.is_none() {
+            head = parser.head()?;
+        }
+        while head.is_some() && !parser.has_ended() && parser.piece(&mut body)? {}
+    }
+    assert!(parser.has_ended() && parser.input.is_empty());
+    Ok((head.unwrap().retry_after, String::from_utf8(body).unwrap()))
+}
+
+#[test]
+fn responses_are_parsed_from_any_pieces() {
+    let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let whole = format!("{chunked}2\r\nab\r\n1\r\nc\r\n0\r\n\r\n");
+    assert_eq!(parse(&whole).unwrap(), (None, "abc".to_owned()));
+    let busy = "HTTP/1.1 429 Busy\r\nretry-after: 3\r\ncontent-length: 2\r\n\r\n{}";
+    assert_eq!(parse(busy).unwrap(), (Some(ms(3_000)), "{}".to_owned()));
+    for bad in [
+        "-ERR unknown command\r\n".to_owned(),
+        "HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n".to_owned(),
+        format!("{chunked}ffffffffffffffff\r\n"),
+        format!("{chunked}1\r\nabc"),
+    ] {
+        assert!(parse(&bad).is_err(), "{bad}");
+    }
+}

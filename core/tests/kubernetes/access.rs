@@ -1,0 +1,92 @@
+//! Addresses, certificates, tokens and permissions.
+
+use std::fs;
+use std::process::Command;
+
+use fencelock::ErrorKind;
+use fencelock::blocking::Client;
+use fencelock_testserver::{Authority, Interception, TestKubernetes};
+use serde_json::{Value, json};
+
+use crate::{connect, eventually, lock, namespace, options};
+
+/// Has the URL for a child process that stands for a pod.
+const POD_URL: &str = "FENCELOCK_TEST_POD_URL";
+
+#[test]
+fn a_pod_needs_no_address() {
+    if let Ok(url) = std::env::var(POD_URL) {
+        return lock(&connect(&url), "a").acquire().unwrap().release().unwrap();
+    }
+    let namespace = namespace();
+    let url = format!("kubernetes:?service_account={}", namespace.service_account().display());
+    let mut pod = Command::new(std::env::current_exe().unwrap());
+    pod.args(["access::a_pod_needs_no_address", "--exact"]).env_clear().env(POD_URL, url);
+    let outside = String::from_utf8(pod.output().unwrap().stdout).unwrap();
+    assert!(outside.contains("KUBERNETES_SERVICE_HOST is not set"), "{outside}");
+    pod.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    let inside = pod.env("KUBERNETES_SERVICE_PORT", namespace.cluster.port().to_string()).output();
+    assert!(namespace.lease("a").is_object(), "{inside:?}");
+}
+
+#[test]
+fn a_client_certificate_or_a_proxy_replaces_the_token() {
+    let namespace = namespace();
+    let authority = namespace.cluster.authority();
+    let issued = authority.issue_to_role(&namespace.name);
+    let by_certificate = format!(
+        "kubernetes://localhost:{}/{}?tls_ca={}&tls_cert={}&tls_key={}",
+        namespace.cluster.port(),
+        namespace.name,
+        authority.ca().display(),
+        issued.cert.display(),
+        issued.key.display(),
+    );
+    let proxy = namespace.gateway(|_| Interception::Pass).url;
+    let _lease = lock(&connect(&by_certificate), "a").acquire().unwrap();
+    assert!(lock(&connect(&proxy), "a").try_acquire().unwrap().is_none());
+    let in_clear = Client::connect(&format!("{proxy}?password_file=token")).unwrap_err();
+    assert_eq!(in_clear.kind(), ErrorKind::InvalidArgument);
+}
+
+#[test]
+fn an_unknown_certificate_is_rejected() {
+    let namespace = namespace();
+    fs::copy(Authority::new().ca(), namespace.service_account().join("ca.crt")).unwrap();
+    let client = Client::lazy(&namespace.url(), options()).unwrap();
+    let error = client.inspect("a").unwrap_err();
+    assert!(error.to_string().contains("no trusted CA"), "{error}");
+}
+
+#[test]
+fn a_denial_names_the_role() {
+    let namespace = TestKubernetes::shared().namespace_with(&["get"]);
+    let client = connect(&namespace.url());
+    let error = lock(&client, "a").acquire().unwrap_err();
+    assert!(error.kind() == ErrorKind::Denied && !error.is_retryable(), "{error}");
+    for part in ["cannot create", "create role", "--verb=get,create,patch,watch,list,delete"] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+    let report = client.server_info().unwrap().remove(0).1;
+    assert!(report.contains("denied:create,patch,watch,list,delete\n"), "{report}");
+}
+
+#[test]
+fn a_rotated_token_is_read_again() {
+    let namespace = namespace();
+    let (cluster, file) = (namespace.cluster, namespace.service_account().join("token"));
+    let secrets = format!("/api/v1/namespaces/{}/secrets", namespace.name);
+    cluster.expect("POST", &secrets, &json!({"metadata": {"name": "old"}}));
+    let old = namespace.issue_token(&json!({"apiVersion": "v1", "kind": "Secret", "name": "old"}));
+    eventually("the old token is valid", || namespace.status_for(&old) == Some(404));
+    fs::write(&file, &old).unwrap();
+    let lease = lock(&connect(&namespace.url()), "a").acquire().unwrap();
+
+    cluster.expect("DELETE", &format!("{secrets}/old"), &Value::Null);
+    eventually("the old token is invalid", || namespace.status_for(&old) == Some(401));
+    let error = Client::connect_with(&namespace.url(), options()).unwrap_err();
+    assert!(error.kind() == ErrorKind::Denied && !error.to_string().contains(&old), "{error}");
+    fs::write(&file, namespace.issue_token(&Value::Null)).unwrap();
+    lease.renew().unwrap();
+    lease.release().unwrap();
+}
