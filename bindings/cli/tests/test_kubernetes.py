@@ -15,7 +15,7 @@ def test_a_job_is_run_once_listed_and_forced(
 ) -> None:
     with server("kubernetes") as url:
         monkeypatch.setenv("FENCELOCK_URL", url)
-        job = ["run", "report", "--ttl", "60s", "--once", "monday", "--", "echo", "ran"]
+        job = ["run", "report", "--ttl", "60s", "--once-every", "1h", "--", "echo", "ran"]
         assert [fencelock(*job).stdout for _ in range(2)] == ["ran\n", ""]
         holder = start("run", "leader", "--ttl", "9s", "--label", "pod-7", "--", "sleep", "120")
         eventually(lambda: holds("leader"), "the lock is held")
