@@ -22,21 +22,26 @@ use crate::zookeeper::ZooKeeperFixture;
 
 /// How many scenarios run at a time: they wait far more than they compute.
 const PARALLEL_SCENARIOS: usize = 12;
+/// The same on Kubernetes, where each request takes its server milliseconds of processor time.
+const PARALLEL_ON_KUBERNETES: usize = 2;
 
 /// Whether this is an exhaustive run (`FENCELOCK_LONG=1`, which `make test-all` sets).
 pub fn is_long() -> bool {
     std::env::var_os("FENCELOCK_LONG").is_some_and(|value| value == "1")
 }
 
-/// Returns the backends that `FENCELOCK_CONFORMANCE_ON` lists, separated by commas; all by default.
-/// `none` is for a script that runs all tests of the workspace, and the scenarios afterwards.
+/// Returns the backends that `FENCELOCK_CONFORMANCE_ON` lists, separated by commas; by default all
+/// except Kubernetes. `none` is for a script that runs all tests of the workspace, and the scenarios
+/// afterwards.
 fn backends() -> Vec<Backend> {
     let all = [&Backend::ALL[..], &[Backend::Memory]].concat();
     let Ok(named) = std::env::var("FENCELOCK_CONFORMANCE_ON") else {
         // `FENCELOCK_CONFORMANCE_VIA` selects a Redis transport, so it means nothing for other
         // backends.
         let via = std::env::var_os("FENCELOCK_CONFORMANCE_VIA").is_some();
-        return if via { vec![Backend::Redis] } else { all };
+        // Kubernetes runs only if it is named, as it bears fewer scenarios at a time.
+        let usual = all.into_iter().filter(|backend| *backend != Backend::Kubernetes);
+        return if via { vec![Backend::Redis] } else { usual.collect() };
     };
     if named == "none" {
         return Vec::new();
@@ -146,8 +151,13 @@ impl Case {
 #[expect(clippy::print_stdout, reason = "a run says what it covers")]
 pub fn main(scenarios: &[Scenario], languages: &'static [Language]) -> ExitCode {
     let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(PARALLEL_SCENARIOS);
     let (selection, backends) = (Selection::from_env(languages), backends());
+    let is_kubernetes = backends == [Backend::Kubernetes];
+    arguments.test_threads.get_or_insert(if is_kubernetes {
+        PARALLEL_ON_KUBERNETES
+    } else {
+        PARALLEL_SCENARIOS
+    });
     let mut coverage = Coverage::new(&backends);
     let mut trials = Vec::new();
     for &backend in &backends {

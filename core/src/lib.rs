@@ -22,6 +22,7 @@
 //! | `redis://host:6379/0`, `rediss://…` with TLS, `redis+unix:///path` | all that use this server |
 //! | `postgres://user@host:5432/database` | all that use this database |
 //! | `zookeeper://h1,h2,h3/path` | all that use this ensemble |
+//! | `kubernetes:` in a pod, `kubernetes://host:6443/namespace` | all that use this namespace |
 //! | `file:PATH` | all processes of this machine |
 //! | `memory:` | this process |
 //!

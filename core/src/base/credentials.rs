@@ -61,7 +61,8 @@ impl fmt::Debug for CredentialSource {
 
 impl ClientOptions {
     /// A function that returns the user and the password for Redis or PostgreSQL, in place of the
-    /// URL's. Use it for passwords that rotate, and for tokens of IAM, Entra or Vault.
+    /// URL's; on Kubernetes, the password is the bearer token. Use it for passwords that rotate,
+    /// and for tokens of IAM, Entra or Vault.
     ///
     /// The function is called before new connections are opened, on a thread of its own, and may
     /// block. Let it cache a token for as long as that is valid. If it fails, or takes more than

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use fencelock::ErrorKind;
 use fencelock::blocking::Client;
+use fencelock::{Credentials, ErrorKind};
 use fencelock_testserver::{Authority, Interception, TestKubernetes};
 use serde_json::{Value, json};
 
@@ -80,13 +80,18 @@ fn a_rotated_token_is_read_again() {
     let old = namespace.issue_token(&json!({"apiVersion": "v1", "kind": "Secret", "name": "old"}));
     eventually("the old token is valid", || namespace.status_for(&old) == Some(404));
     fs::write(&file, &old).unwrap();
-    let lease = lock(&connect(&namespace.url()), "a").acquire().unwrap();
+    let by_file = connect(&namespace.url());
+    let (url, path) = (namespace.url().replace("/token&", "/missing&"), file.clone());
+    let function = move || fs::read_to_string(&path).map(|token| Credentials::new("", token));
+    let by_function = Client::connect_with(&url, options().credentials(function)).unwrap();
+    let leases = [lock(&by_file, "a"), lock(&by_function, "b")].map(|lock| lock.acquire().unwrap());
 
     cluster.expect("DELETE", &format!("{secrets}/old"), &Value::Null);
     eventually("the old token is invalid", || namespace.status_for(&old) == Some(401));
     let error = Client::connect_with(&namespace.url(), options()).unwrap_err();
     assert!(error.kind() == ErrorKind::Denied && !error.to_string().contains(&old), "{error}");
     fs::write(&file, namespace.issue_token(&Value::Null)).unwrap();
-    lease.renew().unwrap();
-    lease.release().unwrap();
+    leases[0].renew().unwrap();
+    // A function that is slow on a busy machine serves only a later connection.
+    eventually("the function's new token is used", || leases[1].renew().is_ok());
 }

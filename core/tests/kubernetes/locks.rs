@@ -95,6 +95,20 @@ fn each_renewal_is_in_a_later_second_and_none_shortens_the_lease() {
 }
 
 #[test]
+fn a_lease_is_adopted_once_and_its_queue_stays() {
+    let namespace = namespace();
+    let (one, other) = (connect(&namespace.url()), connect(&namespace.url()));
+    let lease = lock(&one, "a").acquire().unwrap();
+    let waiting = enqueue(&namespace, lock(&one, "a"), 1);
+    let text = lease.detach(None).unwrap();
+    let adopted = lock(&other, "a").adopt(&text).unwrap();
+    assert!(adopted.fence() > lease.fence() && namespace.waiters("a").len() == 1);
+    assert_eq!(lock(&one, "a").adopt(&text).unwrap_err().kind(), ErrorKind::Lost);
+    adopted.release().unwrap();
+    assert!(waiting.join().unwrap().fence() > adopted.fence());
+}
+
+#[test]
 fn a_forced_release_or_a_deletion_is_found_at_the_next_renewal() {
     let namespace = namespace();
     let (one, other) = (connect(&namespace.url()), connect(&namespace.url()));

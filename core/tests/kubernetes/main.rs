@@ -8,6 +8,7 @@
 mod access;
 mod faults;
 mod locks;
+mod manual;
 mod slow;
 
 use std::thread::{self, JoinHandle};

@@ -91,9 +91,14 @@ impl Https {
         let format = match (method, body) {
             ("PATCH", Value::Array(_)) => "json-patch+json",
             ("PATCH", _) => "merge-patch+json",
+            (_, Value::String(_)) => "yaml",
             _ => "json",
         };
-        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let body = match body {
+            Value::Null => String::new(),
+            Value::String(yaml) => yaml.clone(),
+            body => body.to_string(),
+        };
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\
              User-Agent: test\r\nContent-Type: application/{format}\r\n\

@@ -206,7 +206,7 @@ impl TestKubernetes {
     }
 
     /// Sends a request as the administrator, and returns the status and the body. A `PATCH` with
-    /// an array is a JSON Patch. Retries while the server is down or starting.
+    /// an array is a JSON Patch, and a string is YAML. Retries while the server is down or starting.
     pub fn request(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
         let send = || self.admin.request(ADMIN, method, path, body).ok();
         let is_final = |(status, _): &(u16, Value)| !matches!(status, 429 | 500..);

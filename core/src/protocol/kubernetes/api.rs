@@ -14,6 +14,7 @@ use super::errors::{garbled, refusal, throttled};
 use super::http::{Connection, Head};
 use super::server_clock::ServerClock;
 use crate::base::clock::Moment;
+use crate::base::credentials::CredentialCache;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::ClientOptions;
 use crate::base::sync::Mutex;
@@ -73,6 +74,8 @@ pub(super) struct Api {
     /// The path of the namespace's Leases.
     pub(super) leases: String,
     connect_timeout: Duration,
+    /// The results of the option `credentials`, which a driver refreshes for each new connection.
+    credentials: Option<Arc<CredentialCache>>,
     calls: Semaphore,
     renewals: Semaphore,
     state: Mutex<State>,
@@ -105,6 +108,7 @@ impl Api {
             leases: format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"),
             cluster,
             connect_timeout: options.connect_timeout,
+            credentials: options.credential_cache.clone(),
             calls: Semaphore::new(MAX_CONNECTIONS),
             renewals: Semaphore::new(MAX_CONNECTIONS),
             state: Mutex::default(),
@@ -129,21 +133,21 @@ impl Api {
         Error::unavailable(format!("{} did not answer in time", self.cluster.name()))
     }
 
-    /// Sends a request. Retries it after a 429 if time remains, and after a 401 with a new token.
+    /// Sends a request. Retries it after a 429 if time remains, and once after a 401.
     ///
     /// Returns a response that is a success, or a 404, 409 or 422 from the API server. The error
     /// is ambiguous if a write may have been carried out.
     pub(super) async fn call(&self, call: &Call, deadline: Moment) -> Result<Reply> {
         let slots = if call.is_renewal { &self.renewals } else { &self.calls };
         let _slot = timeout_at(deadline, slots.acquire()).await.map_err(|_| self.silent())?;
-        let mut has_new_token = false;
+        let mut is_retry = false;
         loop {
-            let token = self.prepare(deadline).await?;
-            let (head, reply) = self.exchange(call, token.as_deref(), deadline).await?;
+            self.wait_for_pause(deadline).await?;
+            let (head, reply) = self.exchange(call, deadline).await?;
             let is_status = reply.body["kind"] == "Status";
             match reply.status {
                 429 => {}
-                401 if !has_new_token && self.token()? != token => has_new_token = true,
+                401 if !is_retry => is_retry = true,
                 200..300 if head.date.is_none() || !reply.body.is_object() => {
                     return Err(self.lost(call, garbled()));
                 }
@@ -161,9 +165,9 @@ impl Api {
 
     /// Begins a watch on a connection of its own, and returns that before the first event.
     pub(super) async fn watch(&self, path: &str, deadline: Moment) -> Result<Connection> {
-        let token = self.prepare(deadline).await?;
+        self.wait_for_pause(deadline).await?;
         let (mut connection, sent) = (self.open(deadline).await?, now());
-        let request = self.encode(&Call::new(Verb::Watch, path, None), token.as_deref());
+        let request = self.encode(&Call::new(Verb::Watch, path, None))?;
         let head = connection.send(&request).await?;
         self.note(&head, sent);
         if head.status == 200 {
@@ -188,20 +192,23 @@ impl Api {
         error.maybe_done()
     }
 
-    /// Waits until the server takes requests again, and returns the token.
-    async fn prepare(&self, deadline: Moment) -> Result<Option<String>> {
+    /// Waits until the server takes requests again.
+    async fn wait_for_pause(&self, deadline: Moment) -> Result<()> {
         loop {
             let paused_until = self.state.lock().paused_until;
             match paused_until.filter(|until| *until > now()) {
                 Some(until) if until >= deadline => return Err(throttled()),
                 Some(until) => sleep_until(until).await,
                 None if now() >= deadline => return Err(self.silent()),
-                None => return self.token(),
+                None => return Ok(()),
             }
         }
     }
 
     fn token(&self) -> Result<Option<String>> {
+        if let Some(credentials) = &self.credentials {
+            return Ok(Some(credentials.get()?.password.trim().to_owned()));
+        }
         let known = self.state.lock().token.clone();
         if let Some((token, _)) = known.as_ref().filter(|(_, until)| now() < *until) {
             return Ok(Some(token.clone()));
@@ -212,10 +219,6 @@ impl Api {
             Ok(Some(token)) => token,
             Err(error) => known.ok_or(error)?.0,
         };
-        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let what = "the token has a space, or a character that is not ASCII";
-            return Err(Error::new(ErrorKind::Denied, what, "give only the token itself"));
-        }
         self.state.lock().token = Some((token.clone(), now() + TOKEN_AGE));
         Ok(Some(token))
     }
@@ -231,8 +234,10 @@ impl Api {
             let pause = head.retry_after.unwrap_or_default().clamp(MIN_PAUSE, MAX_PAUSE);
             state.paused_until = state.paused_until.max(Some(now() + pause));
         }
-        if let (401, Some((_, until))) = (head.status, &mut state.token) {
-            *until = Moment::PAST;
+        if head.status == 401 {
+            // The next request reads the file, or opens a connection and so calls the function.
+            state.token.iter_mut().for_each(|(_, until)| *until = Moment::PAST);
+            state.idle.clear();
         }
     }
 
@@ -250,15 +255,11 @@ impl Api {
         }
     }
 
-    async fn exchange(
-        &self,
-        call: &Call,
-        token: Option<&str>,
-        deadline: Moment,
-    ) -> Result<(Head, Reply)> {
+    async fn exchange(&self, call: &Call, deadline: Moment) -> Result<(Head, Reply)> {
         let (mut connection, sent) = (self.connection(deadline).await?, now());
+        let request = self.encode(call)?;
         let response = timeout_at(deadline, async {
-            let head = connection.send(&self.encode(call, token)).await?;
+            let head = connection.send(&request).await?;
             Ok((head, connection.read_body().await?))
         });
         let (head, body) =
@@ -269,14 +270,14 @@ impl Api {
             })?;
         self.note(&head, sent);
         let mut state = self.state.lock();
-        if !head.closes && state.idle.len() < MAX_CONNECTIONS {
+        if !head.closes && head.status != 401 && state.idle.len() < MAX_CONNECTIONS {
             state.idle.push((connection, now()));
         }
         let (status, body) = (head.status, serde_json::from_slice(&body).unwrap_or_default());
         Ok((head, Reply { status, body, sent }))
     }
 
-    fn encode(&self, call: &Call, token: Option<&str>) -> Vec<u8> {
+    fn encode(&self, call: &Call) -> Result<Vec<u8>> {
         let (method, format) = match (call.verb, &call.body) {
             (Verb::Get | Verb::List | Verb::Watch, _) => ("GET", "json"),
             (Verb::Create, _) => ("POST", "json"),
@@ -291,8 +292,12 @@ impl Api {
             self.cluster.authority(),
             env!("CARGO_PKG_VERSION")
         );
-        // Writing to a String cannot fail.
-        if let Some(token) = token {
+        if let Some(token) = self.token()? {
+            if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+                let what = "the token has a space, or a character that is not ASCII";
+                return Err(Error::new(ErrorKind::Denied, what, "give only the token itself"));
+            }
+            // Writing to a String cannot fail.
             let _ = write!(text, "Authorization: Bearer {token}\r\n");
         }
         let body = call.body.as_ref().map(Value::to_string).unwrap_or_default();
@@ -301,6 +306,6 @@ impl Api {
             let _ = write!(text, "Content-Type: application/{format}\r\n");
             let _ = write!(text, "Content-Length: {length}\r\n");
         }
-        (text + "\r\n" + &body).into_bytes()
+        Ok((text + "\r\n" + &body).into_bytes())
     }
 }

@@ -44,6 +44,8 @@ enum Step {
         time: Duration,
     },
     Enter(Arc<Record>),
+    /// The lease that the claim wants to adopt is gone.
+    GiveUp,
 }
 
 /// How long a waiter relies on a silent watch. A live holder renews sooner, if it has the same TTL.
@@ -52,12 +54,20 @@ fn silence_limit(claim: &Claim) -> Duration {
 }
 
 impl Leases {
-    fn next_step(&self, view: &View, id: &str) -> Step {
-        let Some(record) = &view.record else { return Step::Take };
-        if record.is_held_by(id) {
+    fn next_step(&self, view: &View, claim: &Claim) -> Step {
+        let Some(record) = &view.record else {
+            return if claim.adopts.is_some() { Step::GiveUp } else { Step::Take };
+        };
+        let id = id_of(&claim.token);
+        if record.is_held_by(&id) {
             return Step::Confirm;
         }
-        let rank = record.rank_of(id);
+        if let Some(old) = &claim.adopts {
+            let is_there = record.is_held_by(&id_of(&old.token)) && record.fence == old.fence;
+            let is_valid = is_there && turn::is_held(record, self.times(view));
+            return if is_valid { Step::Take } else { Step::GiveUp };
+        }
+        let rank = record.rank_of(&id);
         let time = turn::wait(record, rank.unwrap_or(record.queue.len()), self.times(view));
         match rank {
             _ if time.is_zero() => Step::Take,
@@ -77,10 +87,11 @@ impl Leases {
         let is_watched = lock.state().watch.is_some();
         let Some(known) = lock.view() else { return self.read(lock, deadline).await };
         let is_current = is_watched && now() < known.seen + silence_limit(claim);
-        let is_enough = match self.next_step(&known, &id_of(&claim.token)) {
+        let is_enough = match self.next_step(&known, claim) {
             // A grant tests the view itself. But a holder's stamp is judged by the `Date` that comes
             // with it, as the server's clock may have been set back since the last response.
             Step::Take => known.record.as_ref().is_none_or(|record| record.holder().is_none()),
+            Step::GiveUp => false,
             _ => is_current && entry != Entry::Try,
         };
         if known.is_trusted && is_enough {
@@ -103,13 +114,12 @@ impl Leases {
         entry: Entry,
         deadline: Moment,
     ) -> Result<Answer> {
-        let id = id_of(&claim.token);
         let mut view = self.first_view(lock, claim, entry, deadline).await?;
         // An error after a successful write must make the engine withdraw the claim.
         let mut has_written = false;
         for _ in 0..MAX_ROUNDS {
             let mark = move |error: Error| if has_written { error.maybe_done() } else { error };
-            let lease = match (self.next_step(&view, &id), entry) {
+            let lease = match (self.next_step(&view, claim), entry) {
                 (Step::Confirm, _) => {
                     self.renew(lock, claim, deadline).await.map_err(Error::maybe_done)?
                 }
@@ -121,7 +131,9 @@ impl Leases {
                     let obstacle = Obstacle::Lease;
                     return Ok(Answer::Queued { ticket, poll_at, granted_until, obstacle });
                 }
-                (Step::Enter(_), Entry::Try) => return Ok(Answer::Busy { retry_at: now() }),
+                (Step::GiveUp, _) | (Step::Enter(_), Entry::Try) => {
+                    return Ok(Answer::Busy { retry_at: now() });
+                }
                 (Step::Enter(_), Entry::Poll) => return Ok(Answer::Gone),
                 (Step::Enter(record), Entry::Join) => {
                     self.join(lock, &record, claim, deadline).await.map_err(mark)?;

@@ -42,7 +42,8 @@ impl Cluster {
         platform: Platform,
     ) -> Result<Self> {
         let mut tls = options.tls.clone().merge(url.tls.clone())?;
-        if !url.encrypted && (tls != TlsOptions::default() || url.password_file.is_some()) {
+        let has_token = url.password_file.is_some() || options.credentials.is_some();
+        if !url.encrypted && (tls != TlsOptions::default() || has_token) {
             return Err(Error::invalid(
                 format!("a token or TLS options are given, but {url} does not use TLS"),
                 "write kubernetes://, or leave them out: kubectl proxy logs in by itself",

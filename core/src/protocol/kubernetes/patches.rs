@@ -54,9 +54,11 @@ pub(super) fn create(object: &str, name: &str, claim: &Claim, time: Duration) ->
 }
 
 /// Grants the lock to the claim, unless it was granted, renewed or released since `record`. Removes
-/// the claim from the queue, with all waiters ahead of it.
+/// the claim from the queue, with all waiters ahead of it. An adoption leaves the queue as it is.
 pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) -> Value {
-    let rank = record.rank_of(&id_of(&claim.token));
+    let is_adoption = claim.adopts.is_some();
+    let passed = record.rank_of(&id_of(&claim.token)).map(|rank| rank + 1);
+    let passed = if is_adoption { Some(0) } else { passed };
     let is_unchanged = step("test", "/metadata/resourceVersion", &*record.version);
     let mut steps = match &record.spec {
         Spec { uid, holder: Some(holder), renewed: Some(at), transitions: Some(count), .. }
@@ -69,7 +71,7 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
                 step("test", TRANSITIONS_FIELD, *count),
             ];
             // A newcomer must not pass a waiter that has joined meanwhile.
-            tests.extend(rank.is_none().then_some(is_unchanged));
+            tests.extend(passed.is_none().then_some(is_unchanged));
             tests
         }
         _ => vec![is_unchanged],
@@ -90,9 +92,8 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
         step("add", &annotation(LABEL), &*claim.label),
         step("add", &annotation(TTL), claim.ttl_ms.to_string()),
     ]);
-    let passed = rank.map_or(usize::MAX, |rank| rank + 1);
     let remove = |place: &Place| json!({"op": "remove", "path": annotation(&format!("{WAITER}{}", place.id))});
-    steps.extend(record.queue.iter().take(passed).map(remove));
+    steps.extend(record.queue.iter().take(passed.unwrap_or(usize::MAX)).map(remove));
     steps.into()
 }
 
