@@ -10,11 +10,10 @@ pub(super) const WATCH: &str =
 pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let text = |name| info.get(name).unwrap_or_default();
     let (namespace, denied) = (text("namespace"), text("denied"));
+    let create = format!("kubectl -n {namespace} create");
     let remedy = format!(
-        "kubectl -n {namespace} create role fencelock --resource=leases \
-         --verb=get,create,patch,watch,list,delete\n\
-         kubectl -n {namespace} create rolebinding fencelock --role=fencelock \
-         --serviceaccount={namespace}:ACCOUNT"
+        "{create} role fencelock --resource=leases --verb=get,create,patch,watch,list,delete\n\
+         {create} rolebinding fencelock --role=fencelock --serviceaccount={namespace}:ACCOUNT"
     );
     let what = format!("the account lacks these verbs on the namespace's Leases: {denied}");
     let permissions = if denied.is_empty() {

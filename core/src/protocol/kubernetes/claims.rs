@@ -1,5 +1,6 @@
 //! Takes a lock for a claim, or keeps the claim in the lock's queue.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +115,13 @@ impl Leases {
         entry: Entry,
         deadline: Moment,
     ) -> Result<Answer> {
+        let id = id_of(&claim.token);
+        // Its withdrawal may have been sent with an earlier one, and would not undo a later write.
+        if lock.state().leaving.contains_key(&id) {
+            return Ok(Answer::Gone);
+        }
+        let is_queued =
+            |view: &View| view.record.as_ref().is_some_and(|of| of.rank_of(&id).is_some());
         let mut view = self.first_view(lock, claim, entry, deadline).await?;
         // An error after a successful write must make the engine withdraw the claim.
         let mut has_written = false;
@@ -123,6 +131,8 @@ impl Leases {
                 (Step::Confirm, _) => {
                     self.renew(lock, claim, deadline).await.map_err(Error::maybe_done)?
                 }
+                // A waiter's grant removes its place, so it fails if it arrives after a withdrawal.
+                (Step::Take, Entry::Poll) if !is_queued(&view) => return Ok(Answer::Gone),
                 (Step::Take, _) => self.take(lock, &view, claim, deadline).await.map_err(mark)?,
                 (Step::Wait { ticket, time }, _) => {
                     let poll_at = (now() + time).min(view.seen + silence_limit(claim));
@@ -158,8 +168,7 @@ impl Leases {
     ) -> Result<Vec<Answer>> {
         let record = lock.view().and_then(|view| view.record).unwrap_or_default();
         let rank = |at: usize| record.rank_of(&id_of(&claims[at].token));
-        let order: std::collections::BTreeSet<_> =
-            (0..claims.len()).map(|at| (rank(at), at)).collect();
+        let order: BTreeSet<_> = (0..claims.len()).map(|at| (rank(at), at)).collect();
         let mut answers = vec![Answer::Gone; claims.len()];
         for (_, at) in order {
             answers[at] = self.advance(lock, &claims[at], Entry::Poll, deadline).await?;
@@ -217,10 +226,12 @@ impl Leases {
 
     /// Withdraws the claim with this id, together with all others that are leaving the lock.
     pub(super) async fn leave(&self, lock: &Lock, id: &str, deadline: Moment) -> Result<()> {
-        let ids = lock.state().leaving.clone();
-        if !ids.contains(id) {
+        if lock.state().leaving.get(id) == Some(&true) {
+            lock.state().leaving.remove(id);
             return Ok(());
         }
+        let ids: BTreeSet<_> =
+            lock.state().leaving.keys().cloned().chain([id.to_owned()]).collect();
         let call = self.patch(lock, patches::leave(ids.iter()));
         match self.send(lock, &call, deadline).await? {
             Outcome::Done(record, _) => {
@@ -233,7 +244,11 @@ impl Leases {
             Outcome::Refused => {}
             Outcome::Conflict => return Err(contended()),
         }
-        lock.state().leaving.retain(|id| !ids.contains(id));
+        let leaving = &mut lock.state().leaving;
+        leaving.remove(id);
+        for (id, is_removed) in leaving {
+            *is_removed |= ids.contains(id);
+        }
         Ok(())
     }
 }

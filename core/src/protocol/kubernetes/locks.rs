@@ -1,7 +1,7 @@
 //! What a client remembers of each lock. It saves requests and times a holder's silence; every
 //! write tests what it relies on, so none of it has to be current.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,8 +46,9 @@ pub(super) struct Lock {
 pub(super) struct State {
     pub(super) view: Option<View>,
     pub(super) holding: Option<Holding>,
-    /// The ids of the claims that are still to be withdrawn.
-    pub(super) leaving: BTreeSet<String>,
+    /// The ids of the claims whose withdrawal has not had its turn. The value is true if an earlier
+    /// withdrawal has already removed the claim.
+    pub(super) leaving: BTreeMap<String, bool>,
     pub(super) watch: Option<Watch>,
 }
 

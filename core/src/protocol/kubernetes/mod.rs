@@ -228,7 +228,7 @@ impl Leases {
 
     async fn cancel(self: &Arc<Self>, claim: &Claim, deadline: Moment) -> Result<()> {
         let (lock, id) = (self.locks.get(&claim.name), names::id_of(&claim.token));
-        lock.state().leaving.insert(id.clone());
+        lock.state().leaving.insert(id.clone(), false);
         let leave = |this: Arc<Self>, lock: Arc<Lock>, deadline| async move {
             this.leave(&lock, &id, deadline).await
         };
