@@ -17,8 +17,10 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_detached_lease_outlives_its_process", a_detached_lease_outlives_its_process)
         .unreleased()
         .not_on(Backend::ZooKeeper),
+    // Kubernetes has no slots, and no expiry that a scenario could move.
     Scenario::solo("what_cannot_be_adopted_is_refused", what_cannot_be_adopted_is_refused)
-        .not_on(Backend::ZooKeeper),
+        .not_on(Backend::ZooKeeper)
+        .not_on(Backend::Kubernetes),
     Scenario::solo("detach_is_unsupported_on_zookeeper", detach_is_unsupported_on_zookeeper)
         .on(Backend::ZooKeeper),
 ];
