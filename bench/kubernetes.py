@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from harness.contenders import BENCH, CARGO_TARGET, rust
+from harness.contenders import BENCH, CARGO_TARGET, OUT, rust
 from harness.participant import Participant, start_participant
 
 sys.path.append(str(BENCH.parent / "scripts"))
@@ -45,7 +45,7 @@ class ClientGo:
         spec = {"leaseDurationSeconds": 15}
         self.call("POST", self.leases, {"metadata": {"name": "rival"}, "spec": spec})
 
-    def call(self, method: str, path: str, body: object = None) -> Any:  # noqa: ANN401
+    def call(self, method: str, path: str, body: object = None) -> Any:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         self.connection.request(method, path, json.dumps(body).encode() if body else None, headers)
         response = self.connection.getresponse()
@@ -99,6 +99,7 @@ def main() -> None:
     cargo_build("--profile", profile, "--workspace", "--bin", "fencelock-bench")
     program = CARGO_TARGET / ("debug" if profile == "dev" else profile) / "fencelock-bench"
     contender = replace(rust("blocking", "Rust"), command=[str(program), "--mode", "blocking"])
+    OUT.mkdir(exist_ok=True)
     with private_server("debug", "kubernetes", *VERBS) as url:
         ours, rival = start_participant(contender, url, CLIENT_CORE), ClientGo(url)
         own, theirs, handed = [], [], []

@@ -192,12 +192,12 @@ impl Leases {
     }
 
     /// Builds the request for a patch.
-    pub(super) fn patch(&self, lock: &Lock, patch: serde_json::Value) -> Call {
+    pub(super) fn patch(&self, lock: &Lock, body: serde_json::Value) -> Call {
         // The server stamps each manager's last change. A change of the queue must not look like a
         // renewal, so merge patches have another manager.
-        let manager = if patch.is_array() { "fencelock" } else { "fencelock-queue" };
+        let manager = if body.is_array() { "fencelock" } else { "fencelock-queue" };
         let path = format!("{}?fieldManager={manager}", self.path_of(&lock.object));
-        Call::new(Verb::Patch, &path, Some(patch))
+        Call::new(Verb::Patch, &path, Some(body))
     }
 
     /// Sends a request about a lock's Lease, and notes what the response says about it.
