@@ -58,6 +58,18 @@ fn leases_pass_between_clients() {
     assert_no_rule_is_broken(plans("zookeeper", PASSING, &[]).take(1));
 }
 
+/// In this plan, the server extends a lease to `keep`, and is then away for longer than the TTL.
+#[test]
+fn a_failed_detach_is_undone_after_a_long_outage() {
+    let round = [("flaky-link", 6), ("no-new-connections", 0)];
+    let mut plan = plans("postgres", PASSING, &round).find(|plan| plan.seed == 135).unwrap();
+    plan.clients = 1;
+    for fault in plan.faults.iter_mut().filter(|fault| fault.length.is_zero()) {
+        (fault.at, fault.length) = (fault.at - Duration::from_secs(6), Duration::from_secs(6));
+    }
+    assert_no_rule_is_broken(std::iter::once(plan));
+}
+
 #[test]
 fn finds_faulty_adoptions() {
     let grant = "fence, refusal = grant_lock(token, ttl, label)";

@@ -65,6 +65,15 @@ impl Withdrawal {
         Self { ttl, step: Step::First { at: now, lapses_at, straggling, allows_stall: true } }
     }
 
+    /// Starts the withdrawal of a lease that the server may have extended to `keep`.
+    pub(crate) fn of_kept(ttl: Duration, keep: Duration, now: Moment) -> Self {
+        let lapses_at = now + ttl.max(keep) + PAUSE;
+        Self {
+            ttl,
+            step: Step::First { at: now, lapses_at, straggling: false, allows_stall: false },
+        }
+    }
+
     /// Starts a withdrawal whose first cancel was already answered, but perhaps before the claim's
     /// last request reached the server.
     pub(crate) fn late(ttl: Duration, now: Moment) -> Self {

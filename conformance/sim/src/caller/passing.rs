@@ -27,7 +27,6 @@ const ROUNDING: Duration = ms(2);
 pub(crate) struct Detached {
     text: String,
     token: String,
-    ttl: Duration,
     /// The lease. It has to keep its lock until its `until`.
     holding: Holding,
     /// When the text is delivered, each time to the first adopter that looks.
@@ -113,15 +112,8 @@ impl Caller {
         cx.io.secrets.push(token.clone());
         let holding = Holding { until: now + keep, ..holding };
         let deliveries = Vec::new();
-        self.passing.detaching = Some(Detached {
-            text,
-            token,
-            ttl,
-            holding,
-            deliveries,
-            attempts: 0,
-            is_adopted: false,
-        });
+        self.passing.detaching =
+            Some(Detached { text, token, holding, deliveries, attempts: 0, is_adopted: false });
         self.leases.clear();
         self.step = Step::Detach;
         true
@@ -235,13 +227,9 @@ impl Caller {
             // A server that loses the release has the lease again.
             let may_be_back = old.may_be_lost(cx)
                 || ["crash", "fail-over"].iter().any(|name| cx.plan.has_fault(name, began, now));
-            // The client retries the release only for the lease's TTL, even if `keep` is longer.
-            let subject = Subject { shard: None, ..old.holding.subject() };
-            let has_given_up = cx.io.disturbances.outage(subject, began, now) > old.ttl;
             let holder = cx.deployment.holder(lock, now);
             if holder.is_some_and(|holder| holder.token == old.token)
                 && !may_be_back
-                && !has_given_up
                 && !process.is_closing()
             {
                 let message =

@@ -1,6 +1,7 @@
 //! The actions that a machine gives its host, and the routing of responses back to the machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::attempts::Caller;
 use super::leases::Lapse;
@@ -56,8 +57,8 @@ pub(crate) enum ReplyTo {
     /// The last renewal of a lease that is left to lapse. `call` waits for the outcome, if set.
     Keep { call: Option<u32>, claim: Arc<Claim>, lapse: Lapse, deadline: Moment },
     /// A request that leaves a lock taken until it expires. `failure` is that of the last renewal,
-    /// and `release` is withdrawn if either request fails.
-    LetLapse { call: Option<u32>, failure: Option<Error>, release: Option<Arc<Claim>> },
+    /// and `release`, which may be kept for its time, is withdrawn if either request fails.
+    LetLapse { call: Option<u32>, failure: Option<Error>, release: Option<(Arc<Claim>, Duration)> },
     /// An inspection for a call that waits for another holder.
     Watch { call: u32 },
     /// The release of the holder that an acquire replaces.

@@ -10,6 +10,7 @@ use super::{
 use crate::base::detached::{Detached, Predecessor};
 use crate::base::options::{MAX_TTL, MIN_TTL, whole_ms};
 use crate::protocol::why;
+use crate::protocol::withdrawal::Withdrawal;
 
 /// How long a lock stays taken after its lease has ended for the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -139,7 +140,8 @@ impl Machine {
             Ok(None) => Some(Error::lost(LossReason::Refused)),
             Err(error) => Some(error.permanent()),
         };
-        let release = matches!(lapse, Lapse::Detached(_)).then(|| claim.clone());
+        let release =
+            if let Lapse::Detached(keep) = lapse { Some((claim.clone(), keep)) } else { None };
         let reply_to = ReplyTo::LetLapse { call, failure, release };
         self.send_request(reply_to, Request::LetLapse { claim }, deadline);
     }
@@ -148,15 +150,16 @@ impl Machine {
     pub(in crate::decisions::machine) fn finish_lapse(
         &mut self,
         call: Option<u32>,
-        release: Option<Arc<Claim>>,
+        release: Option<(Arc<Claim>, Duration)>,
         result: Result<()>,
     ) {
         match (call, result) {
             (Some(call), Ok(())) => self.done(call),
             (Some(call), Err(error)) => match release {
-                Some(claim) => {
+                Some((claim, keep)) => {
                     self.fail(call, error.permanent().at(&claim.name));
-                    self.withdraw(claim, false, self.now);
+                    let withdrawal = Withdrawal::of_kept(claim.ttl(), keep, self.now);
+                    self.schedule_withdrawal(claim, withdrawal);
                 }
                 None => self.fail(call, error),
             },
