@@ -2,6 +2,7 @@
 //! signals, typed errors) are in `lib/`, in TypeScript, and the locks in the core.
 
 #![expect(clippy::needless_pass_by_value, reason = "napi gives arguments by value")]
+#![cfg_attr(test, allow(dead_code, reason = "napi exports no function in a test build"))]
 
 mod client;
 mod credentials;

@@ -53,7 +53,7 @@ impl Arrays {
     fn new(head: [&'static str; 2], tail: &[Vec<u8>]) -> Self {
         let all = || head.into_iter().map(str::as_bytes).chain(tail.iter().map(Vec::as_slice));
         // An empty word has a dangling address, which some languages reject as corrupt.
-        let start = |word: &[u8]| if word.is_empty() { b"\0".as_ptr() } else { word.as_ptr() };
+        let start = |word: &[u8]| if word.is_empty() { c"".as_ptr().cast() } else { word.as_ptr() };
         Self {
             words: all().map(|word| start(word).expose_provenance()).collect(),
             lengths: all().map(<[u8]>::len).collect(),

@@ -59,6 +59,7 @@ pub struct ClientSettings {
 
 /// Options of a lock. Times are in ms.
 #[derive(Debug, uniffi::Record)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct LockOptions {
     /// How long a crashed holder blocks the others; 10 s by default.
     #[uniffi(default = None)]

@@ -65,7 +65,8 @@ fn a_failed_detach_is_undone_after_a_long_outage() {
     let mut plan = plans("postgres", PASSING, &round).find(|plan| plan.seed == 135).unwrap();
     plan.clients = 1;
     for fault in plan.faults.iter_mut().filter(|fault| fault.length.is_zero()) {
-        (fault.at, fault.length) = (fault.at - Duration::from_secs(6), Duration::from_secs(6));
+        (fault.at, fault.length) =
+            (fault.at.saturating_sub(Duration::from_secs(6)), Duration::from_secs(6));
     }
     assert_no_rule_is_broken(std::iter::once(plan));
 }

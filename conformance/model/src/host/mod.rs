@@ -193,6 +193,9 @@ impl World {
                 wire.requests.push_back(Command::Accept);
                 self.wires.insert(Conn::new(c, connection), Arc::new(wire));
             }
+            Event::CredentialsWanted { .. } => {
+                unreachable!("the model has no credentials function")
+            }
             Event::StartTls { .. } => unreachable!("Redis starts no TLS on an open connection"),
             Event::Close(connection) => self.close(Conn::new(c, connection)),
             Event::Acquired { call, lease, fence, .. } => {

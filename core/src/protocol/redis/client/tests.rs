@@ -107,7 +107,7 @@ fn an_idle_node_is_disconnected() {
         assert_eq!((driver.client.group(Some("a")), driver.open.len()), (Some(group), 1));
     }
     driver.advance(90);
-    assert_eq!(driver.open, []);
+    assert_eq!(driver.open.len(), 0);
     assert!(
         driver.events.iter().any(|event| matches!(event, Event::EndLanes(of, _) if *of == group))
     );
