@@ -119,7 +119,7 @@ impl Doctor {
                 }
             }
             Err(error) if is_postgres || is_kubernetes => {
-                findings.push(error_finding(error.to_string(), ""))
+                findings.push(error_finding(error.to_string(), ""));
             }
             // Locks need no INFO, and some hosted servers lack it.
             Err(error) => findings.push(warning(
@@ -144,7 +144,12 @@ impl Doctor {
             Ok(found) => findings.extend(found),
             Err(error) => findings.push(error_finding(error.to_string(), "")),
         }
-        for Finding { level, what, remedy } in &findings {
+        self.report(&findings);
+        Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Error)))
+    }
+
+    fn report(&self, findings: &[Finding]) {
+        for Finding { level, what, remedy } in findings {
             if self.json {
                 print_json(&json!({"level": level.name(), "what": what, "remedy": remedy}));
             } else {
@@ -153,7 +158,6 @@ impl Doctor {
                 remedy.lines().for_each(|line| print(&format!("         → {line}")));
             }
         }
-        Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Error)))
     }
 }
 

@@ -75,7 +75,9 @@ impl Kubernetes {
             "restart-api-server" => {
                 extend(&mut troubles.down_until, until);
                 extend(&mut troubles.denying_until, until + START_TIME);
-                std::mem::take(&mut self.connections).into_keys().for_each(|id| io.close(id));
+                for socket in std::mem::take(&mut self.connections).into_keys() {
+                    io.close(socket);
+                }
                 lasting
             }
             "stall" => {

@@ -25,8 +25,14 @@ const REMEMBERED: usize = 256;
 #[derive(Debug)]
 pub(super) struct Locks {
     prefix: String,
-    /// The locks by name, and the count at which the unused ones are forgotten.
-    all: Mutex<(BTreeMap<Arc<str>, Arc<Lock>>, usize)>,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    all: BTreeMap<Arc<str>, Arc<Lock>>,
+    /// The count at which the unused locks are forgotten.
+    limit: usize,
 }
 
 #[derive(Debug)]
@@ -89,11 +95,11 @@ pub(super) struct Watch {
 
 impl Locks {
     pub(super) fn new(prefix: String) -> Self {
-        Self { prefix, all: Mutex::default() }
+        Self { prefix, table: Mutex::default() }
     }
 
     pub(super) fn get(&self, name: &Arc<str>) -> Arc<Lock> {
-        let (all, limit) = &mut *self.all.lock();
+        let Table { all, limit } = &mut *self.table.lock();
         if let Some(lock) = all.get(name) {
             return lock.clone();
         }
