@@ -73,8 +73,8 @@ impl Kubernetes {
         let instant = Disturbance::outage(now, Duration::ZERO);
         let disturbance = match fault.name {
             "restart-api-server" => {
-                extend(&mut troubles.down_until, until);
-                extend(&mut troubles.denying_until, until + START_TIME);
+                extend(&mut troubles.down_until, until.saturating_sub(START_TIME));
+                extend(&mut troubles.denying_until, until);
                 for socket in std::mem::take(&mut self.connections).into_keys() {
                     io.close(socket);
                 }
