@@ -6,6 +6,8 @@ use crate::base::error::{Error, LossReason, Result};
 use crate::base::options::MAX_NAME_BYTES;
 use crate::base::token::Token;
 
+const END: &str = ".end";
+
 /// The lease that an adoption takes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Predecessor {
@@ -23,8 +25,8 @@ pub(crate) struct Detached {
 }
 
 impl Detached {
-    /// Returns `TOKEN.FENCE.PREFIX.NAME`. The last two are in hex, so that the text is safe in a
-    /// URL, a shell and JSON.
+    /// Returns `TOKEN.FENCE.PREFIX.NAME.end`. Prefix and name are in hex, so that the text is safe
+    /// in a URL, a shell and JSON. Without the end, a truncated text could name another lock.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!("{}.{}", self.lease.token.reveal(), self.lease.fence);
         for part in [&self.prefix, &self.name] {
@@ -34,13 +36,14 @@ impl Detached {
                 let _ = write!(text, "{byte:02x}");
             }
         }
-        text
+        text + END
     }
 
     /// Parses a text, and ignores white space around it. The error never quotes the text.
     pub(crate) fn parse(text: &[u8]) -> Result<Self> {
         let parse = || {
-            let mut parts = std::str::from_utf8(text.trim_ascii()).ok()?.split('.');
+            let mut parts =
+                std::str::from_utf8(text.trim_ascii()).ok()?.strip_suffix(END)?.split('.');
             let token = Token::parse(parts.next()?.as_bytes())?;
             let lease = Predecessor { token, fence: parts.next()?.parse().ok()? };
             let (prefix, name) = (from_hex(parts.next()?)?, from_hex(parts.next()?)?);
@@ -123,8 +126,9 @@ mod tests {
     #[test]
     fn a_damaged_text_is_refused_and_not_shown() {
         let text = detached("p", "name").to_text();
-        let (odd, longer) = (&text[..text.len() - 1], format!("{text}.00"));
-        for damaged in ["", "fl1-", &text[..26], odd, &longer, &text.replace("6e", "+e")] {
+        let others = [format!("{text}.00"), text.replace("6e", "+e"), text.replace("6e", "6")];
+        let truncated = (0..text.len()).map(|length| &text[..length]);
+        for damaged in truncated.chain(others.iter().map(String::as_str)) {
             let error = detached_name(damaged).unwrap_err().to_string();
             assert!(error.contains("detach") && !error.contains("fl1-"), "{error}");
         }

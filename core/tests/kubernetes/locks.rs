@@ -45,6 +45,16 @@ fn a_waiter_is_shown_and_gets_the_lock_at_its_release() {
 }
 
 #[test]
+fn a_job_with_a_short_keep_is_refused() {
+    let client = fencelock::blocking::Client::lazy(
+        "kubernetes+http://127.0.0.1:1/unused",
+        fencelock::ClientOptions::new(),
+    );
+    let job = client.unwrap().lock("report").once_in(std::time::Duration::from_secs(5));
+    assert_eq!(job.check().unwrap_err().kind(), fencelock::ErrorKind::Unsupported);
+}
+
+#[test]
 fn a_job_runs_once_and_an_election_has_a_leader() {
     let namespace = namespace();
     let clients = [(); 2].map(|()| connect(&namespace.url()));

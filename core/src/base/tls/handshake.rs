@@ -91,5 +91,9 @@ pub(crate) fn silent_or_unreachable(server: &str) -> Error {
 #[cfg(feature = "tls")]
 pub(crate) fn silent(server: &dyn Display) -> Error {
     let what = format!("{server} did not complete the TLS handshake in time");
-    Error::new(ErrorKind::Unavailable, what, NO_TLS)
+    Error::new(
+        ErrorKind::Unavailable,
+        what,
+        "check that the server responds, and that this is its TLS port",
+    )
 }

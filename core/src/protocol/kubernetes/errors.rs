@@ -5,8 +5,9 @@ use serde_json::Value;
 use crate::base::error::{Error, ErrorKind};
 
 /// The Role that a client needs, as the command that creates it.
-const ROLE: &str = "bind this Role to the account: kubectl create role fencelock \
-    --resource=leases --verb=get,create,patch,watch,list,delete";
+const ROLE: &str = "check the namespace, and bind this Role to the account there: kubectl create \
+    role fencelock --resource=leases --verb=get,create,patch,watch,list,delete";
+const LOGIN: &str = "give a valid token as password_file, or a certificate as tls_cert";
 
 pub(super) fn unsupported(what: &str, advice: &'static str) -> Error {
     Error::new(ErrorKind::Unsupported, format!("{what} does not work on Kubernetes"), advice)
@@ -47,7 +48,8 @@ pub(super) fn refusal(status: u16, body: &Value, has_worked: bool) -> Error {
         if has_worked { error.retryable() } else { error }
     };
     match status {
-        401 => denied(what, "give a valid token as password_file, or a certificate as tls_cert"),
+        401 => denied(what, LOGIN),
+        403 if message.contains("system:anonymous") => denied(what, LOGIN),
         403 => denied(what, ROLE),
         408 | 409 | 500.. => Error::unavailable(what),
         _ if body["kind"] != "Status" => garbled(),

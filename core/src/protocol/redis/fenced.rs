@@ -117,7 +117,7 @@ pub fn check_status(name: &str, status: i64, failure: &str) -> Result<()> {
         _ => Error::new(
             ErrorKind::Backend,
             format!("command {} has failed: {failure}", status.unsigned_abs()),
-            "correct that command; the others have run, as in MULTI",
+            "correct that command; the others have run",
         ),
     };
     Err(error.at(name))
