@@ -10,7 +10,9 @@ NATIVE = ["session", "driver", "embedded", "process"]
 LAYERS = [*NATIVE, "portable", "decisions", "protocol", "base"]
 IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:net|time|spawn))\b")
 # A driver must not depend on a specific backend.
-BACKENDS = re.compile(r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b")
+BACKENDS = re.compile(
+    r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b"
+)
 
 
 def upward_use_pattern(layer: str) -> re.Pattern[str]:
