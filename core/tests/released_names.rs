@@ -10,6 +10,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
 use fencelock_testserver::{TestEnsemble, TestPostgres};
@@ -40,7 +41,7 @@ unsafe impl GlobalAlloc for Counting {
 static ALLOCATOR: Counting = Counting;
 
 const WARM_UP: usize = 20;
-const NAMES: usize = 120;
+const NAMES: usize = 240;
 /// Names are long, so that a map of them outweighs the buffers that grow by chance.
 const NAME_BYTES: usize = 400;
 
@@ -68,10 +69,12 @@ fn assert_memory_stays(url: &str) {
     // The limit is half of what the names of one kind would take.
     let limit = LIVE_BYTES.load(Ordering::Relaxed) + NAMES / 4 * NAME_BYTES / 2;
     lock_each(&client, WARM_UP..WARM_UP + NAMES);
-    // Some clean-up follows a release in the background.
-    eventually(&format!("{url} has freed its memory"), || {
-        LIVE_BYTES.load(Ordering::Relaxed) < limit
-    });
+    // Some clean-up follows a release in the background, up to a TTL of 10 s later.
+    let give_up = Instant::now() + Duration::from_secs(60);
+    while let Some(excess) = LIVE_BYTES.load(Ordering::Relaxed).checked_sub(limit) {
+        assert!(Instant::now() < give_up, "[timing] {url} keeps {excess} bytes above the limit");
+        std::thread::sleep(Duration::from_millis(10));
+    }
     client.close();
 }
 
