@@ -23,8 +23,10 @@ const MAX_FENCE_RECORD_TTL: i64 = 8 * 24 * 3600 * 1000;
 pub(crate) fn settle(stage: &Stage, seats: &[Seat], locks: &[String], log: &Log) {
     // Wait for the last leases to expire.
     thread::sleep(Duration::from_millis(LONGEST_TTL));
-    for (lock, seat) in locks.iter().zip(seats.iter().cycle()) {
-        acquire_and_release(lock, seat, log);
+    // On a busy machine, the replacement of a killed driver may still be starting.
+    let mut running = seats.iter().filter(|seat| seat.current_driver().is_some()).cycle();
+    for lock in locks {
+        acquire_and_release(lock, running.next(), log);
     }
     let give_up = Instant::now() + CLEANUP_LIMIT;
     let mut left = leftovers(stage);
@@ -48,8 +50,8 @@ pub(crate) fn measure(seats: &[Seat], end: bool, log: &Log) {
     }
 }
 
-fn acquire_and_release(lock: &str, seat: &Seat, log: &Log) {
-    let Some(driver) = seat.current_driver() else {
+fn acquire_and_release(lock: &str, seat: Option<&Seat>, log: &Log) {
+    let Some(driver) = seat.and_then(Seat::current_driver) else {
         return log
             .record(EventKind::Leftover { what: format!("no running driver to acquire {lock}") });
     };
