@@ -34,6 +34,8 @@ node_breaks() {
     # Code for redlock makes objects without these members, so they are optional. Reading one compiles as before.
     sed -Ei 's/^( *(start|fence|fences|attemptsRemaining))\?:/\1:/; s/Pick<Settings, "db">/Required<&>/' \
         node/build/released/drop-ins/redlock{,4}.d.ts
+    # A program passes today's Client to a drop-in, so new members break nothing. The class itself is compared separately.
+    sed -i 's|"\.\./client\.js"|"../../../../conformance/released/node/client.js"|' node/build/released/drop-ins/clients.d.ts
     node/node_modules/.bin/tsc -p scripts/lint/api/tsconfig.json
 }
 

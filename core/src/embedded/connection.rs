@@ -305,8 +305,9 @@ mod tests {
             let create = || {
                 start.wait();
                 let deadline = Moment::now() + std::time::Duration::from_secs(60);
-                let open = StoreConnection::open_file(&path, "x", &BootClock::read(), deadline);
-                let open = open.unwrap();
+                // Opening can fail at once beside another creator, so the store retries it, too.
+                let open = || StoreConnection::open_file(&path, "x", &BootClock::read(), deadline);
+                let open = retry_while_busy(deadline, open).unwrap();
                 let read = |sql| {
                     let work = |it: &Connection| Ok(it.query_row(sql, [], |row| row.get(0))?);
                     open.transact::<i64>(deadline, work).unwrap()
