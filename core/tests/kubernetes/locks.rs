@@ -50,8 +50,8 @@ fn a_job_with_a_short_keep_is_refused() {
         "kubernetes+http://127.0.0.1:1/unused",
         fencelock::ClientOptions::new(),
     );
-    let job = client.unwrap().lock("report").once_in(std::time::Duration::from_secs(5));
-    assert_eq!(job.check().unwrap_err().kind(), fencelock::ErrorKind::Unsupported);
+    let job = client.unwrap().lock("report").once_in(Duration::from_secs(5));
+    assert_eq!(job.check().unwrap_err().kind(), ErrorKind::Unsupported);
 }
 
 #[test]

@@ -248,5 +248,5 @@ fn text_of(lease: u32, lock: &str, process: &Process) -> String {
         text.push('.');
         part.bytes().for_each(|byte| _ = write!(text, "{byte:02x}"));
     }
-    text
+    text + ".end"
 }
