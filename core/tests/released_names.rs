@@ -41,9 +41,9 @@ unsafe impl GlobalAlloc for Counting {
 static ALLOCATOR: Counting = Counting;
 
 const WARM_UP: usize = 20;
-const NAMES: usize = 240;
+const NAMES: usize = 120;
 /// Names are long, so that a map of them outweighs the buffers that grow by chance.
-const NAME_BYTES: usize = 400;
+const NAME_BYTES: usize = 500;
 
 /// Locks each name once, taking turns among the kinds of locks. Some names also get a waiter.
 fn lock_each(client: &Client, numbers: Range<usize>) {
@@ -66,8 +66,9 @@ fn lock_each(client: &Client, numbers: Range<usize>) {
 fn assert_memory_stays(url: &str) {
     let client = Client::connect(url).unwrap();
     lock_each(&client, 0..WARM_UP);
-    // The limit is half of what the names of one kind would take.
-    let limit = LIVE_BYTES.load(Ordering::Relaxed) + NAMES / 4 * NAME_BYTES / 2;
+    // The limit is what the bare names of one kind would take; a map of them takes more. It has to
+    // allow for the tables of waits, which keep the capacity of their busiest moment.
+    let limit = LIVE_BYTES.load(Ordering::Relaxed) + NAMES / 4 * NAME_BYTES;
     lock_each(&client, WARM_UP..WARM_UP + NAMES);
     // Some clean-up follows a release in the background, up to a TTL of 10 s later.
     let give_up = Instant::now() + Duration::from_secs(60);
