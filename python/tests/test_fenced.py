@@ -191,7 +191,9 @@ def test_a_cluster_client_follows_a_moved_slot(library: str, cluster: Server, na
 @pytest.mark.parametrize("library", ["redis.asyncio", "valkey.asyncio"])
 def test_a_cancelled_call_leaves_no_reply_behind(library: str, own_server: Server) -> None:
     async def main(admin: Any) -> None:
-        async with opened(library, own_server.port) as (theirs, fenced):
+        # With a timeout, the clients send by `asyncio.wait_for`. Before Python 3.12, that ignores a
+        # cancellation that arrives just as the write ends.
+        async with opened(library, own_server.port, socket_timeout=None) as (theirs, fenced):
             data = fenced(theirs, name="a", fence=1, mark="mark")
             await data.run(("MSET", "first", 1, "second", 2))
             admin.client_pause(int(LIMIT * 1000), all=False)
