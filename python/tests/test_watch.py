@@ -72,6 +72,45 @@ def test_ctrl_c_ends_a_watch(program: Callable[[str], Program]) -> None:
     assert follower.end() == (0, "interrupted\n")
 
 
+DAEMON = """
+import asyncio, atexit, sys, threading
+import fencelock, fencelock.aio
+
+watches = threading.Event()
+
+def follow():
+    for _ in fencelock.connect().election(sys.argv[1]).watch():
+        watches.set()
+
+async def follow_async():
+    client = await fencelock.aio.connect()
+    async for _ in client.election(sys.argv[1]).watch():
+        watches.set()
+
+thread = threading.Thread(target=lambda: {call}, daemon=True)
+thread.start()
+watches.wait()
+
+class AfterTheExit:
+    # atexit drops this handler after fencelock's own, whose end closes the clients.
+    def __call__(self):
+        pass
+
+    def __del__(self):
+        thread.join(0.5)
+        print(fencelock._exit.has_shut_down, thread.is_alive())
+
+atexit.register(AfterTheExit())
+"""
+
+
+@pytest.mark.parametrize("call", ["follow()", "asyncio.run(follow_async())"])
+def test_the_exit_raises_nothing_in_a_daemons_watch(
+    program: Callable[[str], Program], call: str
+) -> None:
+    assert program(DAEMON.format(call=call)).end() == (0, "True True\n")
+
+
 GREEN = """
 client = fencelock.connect()
 election = client.election(name, ttl=600)

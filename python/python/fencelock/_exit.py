@@ -6,9 +6,18 @@ import atexit
 import threading
 
 from fencelock import _ending, _events, _workers, client
+from fencelock.errors import FencelockError
 
 has_shut_down = False
 """Whether the exit has closed the clients, or is closing them. All exit handlers have run then."""
+
+
+def has_cut_off(error: FencelockError) -> bool:
+    """Whether the interpreter's exit has ended a daemon thread's call with this error.
+
+    Such a call should never return, as the error would only print a traceback.
+    """
+    return error.kind == "closed" and has_shut_down and threading.current_thread().daemon
 
 
 def _shut_down() -> None:

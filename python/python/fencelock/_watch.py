@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import threading
 from typing import TYPE_CHECKING, Self
 
 from fencelock import _greenlets, _native
+from fencelock.errors import ClosedError
 
 if TYPE_CHECKING:
     from fencelock._base import ClientBase
@@ -40,6 +42,14 @@ class Watch(WatchBase):
 
     def __next__(self) -> Holder | None:
         native, hub = self._client._native, _greenlets.current_hub()
-        if hub is None:
-            return self._record(native.await_change(self._name, self._known))
-        return self._record(hub.run(native.begin_await_change, self._name, self._known))
+        try:
+            if hub is None:
+                return self._record(native.await_change(self._name, self._known))
+            return self._record(hub.run(native.begin_await_change, self._name, self._known))
+        except ClosedError as error:
+            # `_exit` imports this module.
+            from fencelock import _exit
+
+            if _exit.has_cut_off(error):
+                threading.Event().wait()
+            raise

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Literal, Self
 
+from fencelock import _exit
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
 from fencelock.aio._port import run_operation
@@ -124,7 +125,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
-        if base.is_cut_off_by_exit(error):
+        if _exit.has_cut_off(error):
             await asyncio.Event().wait()
         return self._translate_error(error)
 

@@ -6,10 +6,9 @@ import functools
 import itertools
 import math
 import sys
-import threading
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
-from fencelock import _exit, _servers
+from fencelock import _servers
 from fencelock._base import ClientBase, LeaseBase, LockBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
@@ -51,14 +50,6 @@ _REPLACED_METHODS: Final = ("acquire", "do_release", "do_extend", "do_reacquire"
 _fake_fences: Final = itertools.count(1)
 """Fencing tokens for locks on fakeredis. They aren't stored there, as tests may compare its keys.
 """
-
-
-def is_cut_off_by_exit(error: FencelockError) -> bool:
-    """Whether the interpreter's exit has ended a daemon thread's call.
-
-    Such a call never returns, as in the library: the error would only print a traceback.
-    """
-    return error.kind == "closed" and _exit.has_shut_down and threading.current_thread().daemon
 
 
 @functools.lru_cache(maxsize=64)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock import _greenlets
+from fencelock import _exit, _greenlets
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
 from fencelock.client import Client, Inspection
@@ -135,7 +135,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
-        if base.is_cut_off_by_exit(error):
+        if _exit.has_cut_off(error):
             threading.Event().wait()
         return self._translate_error(error)
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import threading
 from typing import Self
 
+from fencelock import _exit
 from fencelock._watch import WatchBase
 from fencelock.aio._port import run_operation
 from fencelock.client import Holder
+from fencelock.errors import ClosedError
 
 
 class Watch(WatchBase):
@@ -19,4 +22,9 @@ class Watch(WatchBase):
 
     async def __anext__(self) -> Holder | None:
         begin = self._client._native.begin_await_change
-        return self._record(await run_operation(begin, self._name, self._known))
+        try:
+            return self._record(await run_operation(begin, self._name, self._known))
+        except ClosedError as error:
+            if _exit.has_cut_off(error):
+                threading.Event().wait()
+            raise
