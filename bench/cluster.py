@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import statistics
 import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
@@ -15,7 +14,7 @@ from cluster_messages import form_cluster, start
 from harness.connection import Connection
 from harness.contenders import CONTENDERS, build
 from harness.figures import row, table_header
-from harness.participant import Participant, new_prefix, start_participant
+from harness.participant import Participant, new_prefix, start_participant, time_hand_offs
 from harness.server import Server
 
 SERVER_CORE, CLIENT_CORE = 0, 1
@@ -43,20 +42,10 @@ def pair(participant: Participant) -> float:
 
 def hand_off(participant: Participant) -> float:
     """Returns the median time from a release to the acquire in another process, in µs."""
-    took = []
-    holder, waiter = participant.first, participant.second
-    holder.request(f"hold {participant.lock}")
-    period_s = int(waiter.features["poll_ms"]) / 1000
-    for turn in range(HANDOFFS):
-        waiter.send(f"wait {participant.lock}")
-        waiter.read_reply("waiting")
-        # Spread the releases evenly over a polling waiter's period.
-        time.sleep(0.01 + period_s * turn / HANDOFFS)
-        released = int(holder.request(f"free {participant.lock}")[0])
-        took.append((int(waiter.read_reply()[0]) - released) / 1e3)
-        holder, waiter = waiter, holder
-    holder.request(f"free {participant.lock}")
-    return statistics.median(took)
+    period_s = int(participant.second.features["poll_ms"]) / 1000
+    # Spread the releases evenly over a polling waiter's period.
+    pauses_s = [0.01 + period_s * turn / HANDOFFS for turn in range(HANDOFFS)]
+    return statistics.median(time_hand_offs(participant, pauses_s)) / 1e3
 
 
 def flight(participant: Participant) -> float:

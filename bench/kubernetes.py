@@ -22,7 +22,7 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from harness.contenders import BENCH, CARGO_TARGET, OUT, rust
-from harness.participant import Participant, start_participant
+from harness.participant import Participant, start_participant, time_hand_offs
 
 sys.path.append(str(BENCH.parent / "scripts"))
 from private_server import cargo_build, private_server
@@ -69,17 +69,7 @@ def pairs(ours: Participant) -> list[float]:
 
 def hand_overs(ours: Participant) -> list[float]:
     """Returns the times from a release to the acquire in another process, in ms."""
-    took, holder, waiter = [], ours.first, ours.second
-    holder.request(f"hold {ours.lock}")
-    for _ in range(HAND_OVERS):
-        waiter.send(f"wait {ours.lock}")
-        waiter.read_reply("waiting")
-        time.sleep(0.3)
-        released = int(holder.request(f"free {ours.lock}")[0])
-        took.append((int(waiter.read_reply()[0]) - released) / 1e6)
-        holder, waiter = waiter, holder
-    holder.request(f"free {ours.lock}")
-    return took
+    return [nanos / 1e6 for nanos in time_hand_offs(ours, [0.3] * HAND_OVERS)]
 
 
 def count_lines() -> tuple[int, int]:

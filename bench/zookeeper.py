@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness import pinned
 from harness.contenders import BENCH, build, java, python, rust
-from harness.participant import Participant, start_participant
+from harness.participant import Participant, start_participant, time_hand_offs
 
 SERVER_CORE, CLIENT_CORE = 0, 1
 CLASS_PATH = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar"
@@ -40,18 +40,7 @@ def pair(participant: Participant) -> float:
 
 def hand_off(participant: Participant) -> float:
     """Returns the median time from a release to the acquire in another process, in ms."""
-    took = []
-    holder, waiter = participant.first, participant.second
-    holder.request(f"hold {participant.lock}")
-    for _ in range(HANDOFFS):
-        waiter.send(f"wait {participant.lock}")
-        waiter.read_reply("waiting")
-        time.sleep(0.02)
-        released = int(holder.request(f"free {participant.lock}")[0])
-        took.append((int(waiter.read_reply()[0]) - released) / 1e6)
-        holder, waiter = waiter, holder
-    holder.request(f"free {participant.lock}")
-    return statistics.median(took)
+    return statistics.median(time_hand_offs(participant, [0.02] * HANDOFFS)) / 1e6
 
 
 def crowd(participant: Participant) -> float:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+import time
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from harness.adapter_process import AdapterProcess, ContenderError
@@ -105,3 +106,30 @@ def start_participant(contender: Contender, url: str, core: int) -> Participant:
         participant.shrink(0)
         raise
     return participant
+
+
+def time_hand_offs(participant: Participant, pauses_s: Iterable[float]) -> list[int]:
+    """Returns the ns from each release to the return of acquire in the other process.
+
+    Each pause lasts from the beginning of a wait to the release.
+    """
+    took = []
+    lock, holder, waiter = participant.lock, participant.first, participant.second
+    holder.request(f"hold {lock}")
+    for pause_s in pauses_s:
+        took.append(time_hand_off(lock, holder, waiter, pause_s))
+        holder, waiter = waiter, holder
+    holder.request(f"free {lock}")
+    return took
+
+
+def time_hand_off(lock: str, holder: AdapterProcess, waiter: AdapterProcess, pause_s: float) -> int:
+    """Returns the ns from the release in one process to the return of acquire in the other."""
+    waiter.send(f"wait {lock}")
+    waiter.read_reply("waiting")
+    time.sleep(pause_s)
+    released = int(holder.request(f"free {lock}")[0])
+    acquired = int(waiter.read_reply()[0])
+    if acquired < released:
+        raise ContenderError("acquire returned before the holder began to release")
+    return acquired - released

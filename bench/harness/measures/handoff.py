@@ -8,11 +8,11 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from harness.adapter_process import AdapterProcess, ContenderError
+from harness.adapter_process import AdapterProcess
 from harness.contenders import PUSH, TRIP
 from harness.figures import ratio_cell, row, summary, table_header, time_cells
 from harness.measure import Measure, Results
-from harness.participant import Participant
+from harness.participant import Participant, time_hand_off
 from harness.server import Counts, Server
 
 # A contender that polls this slowly spends its turn asleep, so it gets fewer hand-offs per turn.
@@ -28,12 +28,12 @@ class Pause:
     low_ms: float
     high_ms: float
 
-    def sleep_for(self, waiter: AdapterProcess) -> None:
+    def seconds_for(self, waiter: AdapterProcess) -> float:
         # The extra delay spreads releases evenly over a polling waiter's period. Without it, the
         # fixed part of the pause would decide how much longer that waiter sleeps.
         period_ms = int(waiter.features["poll_ms"])
         pause_ms = self.rng.uniform(self.low_ms, self.high_ms) + self.rng.uniform(0, period_ms)
-        time.sleep(pause_ms / 1000)
+        return pause_ms / 1000
 
 
 @dataclass(frozen=True)
@@ -76,21 +76,13 @@ class HandOff(Measure[HandOffs]):
         return HandOffs(nanos, counts)
 
     def _hand_over(self, lock: str, holder: AdapterProcess, waiter: AdapterProcess) -> int:
-        """Returns the ns from the release in one process to the return of acquire in the other."""
-        waiter.send(f"wait {lock}")
-        waiter.read_reply("waiting")
-        self._pause.sleep_for(waiter)
-        released = int(holder.request(f"free {lock}")[0])
-        acquired = int(waiter.read_reply()[0])
-        if acquired < released:
-            raise ContenderError("acquire returned before the holder began to release")
-        return acquired - released
+        return time_hand_off(lock, holder, waiter, self._pause.seconds_for(waiter))
 
     def _time_round_trips(self, participant: Participant) -> HandOffs:
         """Times bare round trips, each after the same pause as a hand-off."""
         before, nanos = self._server.counts(), []
         for _ in range(self._handoffs):
-            self._pause.sleep_for(participant.first)
+            time.sleep(self._pause.seconds_for(participant.first))
             nanos.append(int(participant.first.request(f"pair {participant.lock} 1")[0]))
         return HandOffs(nanos, self._server.counts().since(before))
 

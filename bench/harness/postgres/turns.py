@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from harness import sections
 from harness.adapter_process import AdapterProcess, ContenderError
-from harness.participant import Participant
+from harness.participant import Participant, time_hand_offs
 from harness.postgres.server import Postgres
 
 PAIRS, WAITERS, PROCESSES = 50, 200, 20
@@ -27,21 +27,10 @@ def pairs(participant: Participant) -> list[int]:
 def hand_offs(participant: Participant) -> list[int]:
     """Returns the times from a release to the return of acquire in another process."""
     poll_s = int(participant.first.features["poll_ms"]) / 1000
-    took = []
-    holder, waiter = participant.first, participant.second
-    holder.request(f"hold {participant.lock}")
-    for _ in range(4 if poll_s else 10):
-        waiter.send(f"wait {participant.lock}")
-        waiter.read_reply("waiting")
-        # Spread the releases evenly over a polling waiter's period.
-        time.sleep(random.uniform(0.005, 0.03) + random.uniform(0, poll_s))
-        released = int(holder.request(f"free {participant.lock}")[0])
-        took.append(int(waiter.read_reply()[0]) - released)
-        holder, waiter = waiter, holder
-    holder.request(f"free {participant.lock}")
-    if min(took) < 0:
-        raise ContenderError("an acquire returned before the release began")
-    return took
+    # Spread the releases evenly over a polling waiter's period.
+    turns = range(4 if poll_s else 10)
+    pauses_s = [random.uniform(0.005, 0.03) + random.uniform(0, poll_s) for _ in turns]
+    return time_hand_offs(participant, pauses_s)
 
 
 @dataclass(frozen=True)
