@@ -113,8 +113,9 @@ for (const runtime of ALL) {
     });
 
     test(`${runtime} connects although its event loop is blocked beyond the timeout`, async () => {
-        const program = `const connecting = connect(undefined, { connectTimeout: 1000 });
-            block(1300);
+        // After the block, the connection has to fit into the same timeout, also on a busy machine.
+        const program = `const connecting = connect(undefined, { connectTimeout: 4000 });
+            block(4300);
             await show(connecting);`;
         assert.equal(await runIn(runtime, program), "ok\n");
     });

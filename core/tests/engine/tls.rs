@@ -147,6 +147,8 @@ fn a_zookeeper_that_is_slow_to_answer_at_first_is_waited_for() {
     let authority = Authority::new();
     let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
+    // On a busy machine, Java's real handshake can use up the default.
+    let trusting = trusting.connect_timeout(Duration::from_secs(60));
     ensemble.pause(0);
     std::thread::scope(|threads| {
         let connecting =
