@@ -134,9 +134,9 @@ test("a body that throws while its lease is lost gives an error of both classes"
     class OrderError extends Error {
         status = 404;
     }
-    const late = client.lock("o", { ttl: 60, renew: false }).using(async () => {
+    const late = client.lock("o", { ttl: 500, renew: false }).using(async () => {
         // Block the event loop for longer than the lease lasts.
-        for (const until = Date.now() + 100; Date.now() < until; );
+        for (const until = Date.now() + 550; Date.now() < until; );
         throw new OrderError("no such order");
     });
     const error = await late.catch((thrown) => thrown);

@@ -202,7 +202,7 @@ test("using returns the result of its body, and releases the lock", async () => 
 
 test("using rejects at once when the lease is lost, and aborts the body's signal", async () => {
     const received: unknown[] = [];
-    const never = client.lock("h", { ttl: 100, renew: false }).using(async (lease) => {
+    const never = client.lock("h", { ttl: 500, renew: false }).using(async (lease) => {
         onAbort(lease.signal, () => received.push(lease.signal.reason));
         await new Promise(() => undefined);
     });
@@ -215,16 +215,16 @@ test("using rejects at once when the lease is lost, and aborts the body's signal
 });
 
 test("using rejects when the lease was lost by the end of its body", async () => {
-    const lock = client.lock("i", { ttl: 60, renew: false });
+    const lock = client.lock("i", { ttl: 500, renew: false });
     const work = lock.using(() => {
         // The event loop is blocked, so the loss is not delivered before the body ends.
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 550);
         return 1;
     });
     await assert.rejects(work, LockLostError);
     const reason = new Error("by the body");
     const both = lock.using(() => {
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 550);
         throw reason;
     });
     await assert.rejects(both, (error) => {
@@ -237,7 +237,7 @@ test("using rejects when the lease was lost by the end of its body", async () =>
 test("an error of a body after the loss of its lease is logged, unless the loss caused it", async () => {
     const received: string[] = [];
     setLog(({ message, fields }) => received.push(`${message} ${fields.lock}`));
-    const lock = client.lock("s", { ttl: 60, renew: false });
+    const lock = client.lock("s", { ttl: 500, renew: false });
     const failing = async ({ signal }: Lease) => {
         await aborted(signal);
         await new Promise((next) => setImmediate(next));

@@ -7,9 +7,10 @@ import { aborted, block, client, eventually, onAbort, serve, server } from "./se
 serve();
 
 test("a lease is renewed while JavaScript computes", async () => {
-    const lease = await client.lock("a", { ttl: 1000 }).acquire();
-    block(2500);
-    assert.ok(lease.isHeld());
+    // The WebAssembly client starts its second thread within this TTL, which can take a busy machine a second.
+    const lease = await client.lock("a", { ttl: 3000 }).acquire();
+    block(6500);
+    assert.ok(lease.isHeld(), "[timing] the lease was not renewed in time");
     assert.equal(lease.signal.aborted, false);
     await lease.release();
 });

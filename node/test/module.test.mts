@@ -180,11 +180,11 @@ test("clients of memory: URLs share a store by its name, and wake each other", a
 test("leases of several memory: clients outlast a blocked event loop", async () => {
     const program = `${BEGIN}
         const clients = [await connect("memory:"), await connect("memory:")];
-        const leases = await clients[0].lockAll(clients.map((client, at) => client.lock(\`x\${at}\`, { ttl: 1500 }))).acquire();
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000);
+        const leases = await clients[0].lockAll(clients.map((client, at) => client.lock(\`x\${at}\`, { ttl: 3000 }))).acquire();
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4500);
         console.log(...leases.map((lease) => lease.isHeld()), await clients[0].lock("x1").tryAcquire());`;
     const { output, errors } = await run(server.url, program);
-    assert.equal(output, "true true null\n", errors);
+    assert.equal(output, "true true null\n", `[timing] a lease was not renewed in time: ${errors}`);
 });
 
 test("a drop-in takes a lock with a chosen identifier on memory:", async () => {
