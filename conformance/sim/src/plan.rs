@@ -24,8 +24,7 @@ pub struct Backend {
     pub create: fn(&mut Rng) -> Box<dyn Deployment>,
 }
 
-/// All backends. A seed chooses one of them, unless the caller does. It never chooses the last one:
-/// on Kubernetes, a waiter can be passed after a lease has run out, which `Rule::Order` reports.
+/// All backends. A seed chooses one of them, unless the caller does.
 pub const BACKENDS: &[Backend] = &[
     Backend { name: "redis", create: |rng| Box::new(Redis::new(Topology::Single, rng)) },
     Backend { name: "sentinel", create: |rng| Box::new(Redis::new(Topology::Sentinel, rng)) },
@@ -164,7 +163,7 @@ impl Plan {
     /// Makes the plan of a seed. Without a `backend`, the seed chooses one.
     pub fn new(seed: u64, backend: Option<Backend>) -> Self {
         let mut rng = Rng::new(seed, 0);
-        let chosen = rng.pick(&BACKENDS[..BACKENDS.len() - 1]);
+        let chosen = rng.pick(BACKENDS);
         let backend = backend.unwrap_or(chosen);
         let deployment = backend.deploy(seed);
         let profile = deployment.profile();

@@ -49,6 +49,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("proxy", 994_966_384, "a polling waiter whose cancel was overtaken blocked its lock for good"),
     ("cluster", 24_850_647, "two broken connections made a server pass for twemproxy"),
     ("redis", 80_689_711, "a second subscribed connection left a client without the watermark"),
+    ("kubernetes", 108, "a waiter that had watched a dead holder for longer passed an earlier one"),
 ];
 
 /// The first of the random seeds. Each commit tries new ones, and always has the same result.

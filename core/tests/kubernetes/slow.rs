@@ -57,13 +57,30 @@ fn single_attempts_of_new_clients_get_a_dead_holders_lock() {
 }
 
 #[test]
+fn a_waiter_that_has_watched_a_dead_holder_for_longer_passes_no_earlier_one() {
+    let namespace = namespace();
+    let dead = connect(&namespace.url()).lock("a").ttl(Duration::from_secs(8)).renew(false);
+    dead.acquire_timeout(LIMIT).unwrap().abandon();
+    let watcher = connect(&namespace.url());
+    assert!(lock(&watcher, "a").try_acquire().unwrap().is_none());
+    // Longer than the grace that the second waiter leaves to the first.
+    std::thread::sleep(Duration::from_secs(3));
+    let _first = enqueue(&namespace, lock(&connect(&namespace.url()), "a").label("first"), 1);
+    let _second = enqueue(&namespace, lock(&watcher, "a").label("second"), 2);
+    let label = || watcher.inspect("a").unwrap().holders.pop().map(|holder| holder.label);
+    eventually("a waiter has the lock", || matches!(label().as_deref(), Some("first" | "second")));
+    assert_eq!(label().unwrap(), "first");
+}
+
+#[test]
 fn a_queue_that_is_full_again_rejects_new_waiters() {
     let namespace = namespace();
     let client = connect(&namespace.url());
     let _lease = lock(&client, "a").acquire().unwrap();
     let wait = || {
         fill_queue(&namespace, "a");
-        lock(&client, "a").acquire_timeout(Duration::from_secs(5)).unwrap_err()
+        // A new client reads the Lease. One that watches it may not have seen the full queue yet.
+        lock(&connect(&namespace.url()), "a").acquire_timeout(Duration::from_secs(5)).unwrap_err()
     };
     assert_eq!(wait().kind(), ErrorKind::AcquireTimeout);
     let error = wait();

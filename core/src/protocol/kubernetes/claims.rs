@@ -69,7 +69,8 @@ impl Leases {
             return if is_valid { Step::Take } else { Step::GiveUp };
         }
         let rank = record.rank_of(&id);
-        let time = turn::wait(record, rank.unwrap_or(record.queue.len()), self.times(view));
+        let ahead = &record.queue[..rank.unwrap_or(record.queue.len())];
+        let time = turn::wait(record, ahead.len(), self.times_behind(view, ahead));
         match rank {
             _ if time.is_zero() => Step::Take,
             Some(rank) => Step::Wait { ticket: record.queue[rank].ticket, time },

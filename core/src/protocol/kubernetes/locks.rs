@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::Leases;
 use super::api::{Call, Reply, Verb};
 use super::names::object_name;
-use super::record::{Record, is_later};
+use super::record::{Place, Record, is_later};
 use super::turn::Times;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
@@ -67,6 +67,8 @@ pub(super) struct View {
     pub(super) version: String,
     /// When the record's `Spec` was first seen. The server had stored it before.
     since: Moment,
+    /// When each waiter of the record was first seen, by its id.
+    joined: Arc<BTreeMap<String, Moment>>,
     /// When the server last reported the record.
     pub(super) seen: Moment,
     /// False if a change may have been missed.
@@ -163,7 +165,11 @@ impl Lock {
         let since = unchanged.map_or_else(now, |old| old.since);
         let version = version.or(old.map(|old| &*old.version)).unwrap_or_default().to_owned();
         let has_changed = unchanged.is_none_or(|old| old.version != version);
-        state.view = Some(View { record, version, since, seen: now(), is_trusted: true });
+        let first_seen = |id: &str| old.and_then(|old| old.joined.get(id).copied());
+        let queue = record.iter().flat_map(|record| &record.queue);
+        let joined = queue.map(|at| (at.id.clone(), first_seen(&at.id).unwrap_or_else(now)));
+        let joined = Arc::new(joined.collect());
+        state.view = Some(View { record, version, since, joined, seen: now(), is_trusted: true });
         if has_changed && state.watch.is_some() {
             self.wake();
         }
@@ -184,6 +190,13 @@ pub(super) enum Outcome {
 impl Leases {
     pub(super) fn times(&self, view: &View) -> Times {
         Times { unchanged: now().since(view.since), server: self.api.time() }
+    }
+
+    /// The times for a claim behind the waiters `ahead`. Each of them may have seen the `Spec` only
+    /// when it joined. If the claim counted from an earlier moment, it would pass that waiter.
+    pub(super) fn times_behind(&self, view: &View, ahead: &[Place]) -> Times {
+        let joined = ahead.iter().filter_map(|place| view.joined.get(&place.id).copied());
+        Times { unchanged: now().since(joined.fold(view.since, Moment::max)), ..self.times(view) }
     }
 
     pub(super) fn path_of(&self, object: &str) -> String {
