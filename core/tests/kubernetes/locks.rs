@@ -144,10 +144,14 @@ fn a_newcomer_takes_a_dead_holders_lock_by_the_servers_stamp() {
 }
 
 #[test]
-fn an_empty_lease_from_a_chart_is_taken() {
+fn an_empty_lease_from_a_chart_is_taken_and_gets_stamps() {
     let namespace = namespace();
     namespace.patch("a", &json!({}));
-    assert!(lock(&connect(&namespace.url()), "a").try_acquire().unwrap().is_some());
+    let attempt = || lock(&connect(&namespace.url()), "a").try_acquire().unwrap();
+    let dead = attempt().unwrap();
+    assert!(attempt().is_none());
+    backdate(&namespace, "a");
+    assert!(attempt().unwrap().fence() > dead.fence());
 }
 
 #[test]

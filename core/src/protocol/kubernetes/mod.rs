@@ -115,8 +115,8 @@ fn check_options(options: &LockOptions) -> Result<()> {
     } else if options.min_replicas > 0 {
         no_replicas()
     } else if options.once.is_some_and(|keep| keep.as_secs() < 60) {
-        let advice = "give a minute or more, as a finished job is remembered for 10 s longer";
-        unsupported("a job's keep below a minute", advice)
+        let advice = "give a longer time, as a finished job is remembered for 10 s longer";
+        unsupported("a job's keep below a minute (--once-every below two)", advice)
     } else if options.expiry.is_some() {
         unsupported("a fixed expiry", "use a lease with a TTL: the API server ends no lock itself")
     } else {

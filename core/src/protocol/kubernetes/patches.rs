@@ -79,6 +79,18 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
     if !record.has_annotations {
         steps.push(step("add", "/metadata/annotations", Map::new()));
     }
+    if record.touched.is_none() {
+        // The server begins no stamps for a Lease that was created without a field, but it continues
+        // those that a client has begun.
+        let entry = json!({
+            "manager": "fencelock",
+            "operation": "Update",
+            "apiVersion": "coordination.k8s.io/v1",
+            "fieldsType": "FieldsV1",
+            "fieldsV1": {"f:spec": {"f:renewTime": {}}},
+        });
+        steps.push(step("add", "/metadata/managedFields", vec![entry]));
+    }
     // The field is an int32.
     let transitions = record.spec.transitions.unwrap_or_default().wrapping_add(1) % (1 << 31);
     steps.extend([
