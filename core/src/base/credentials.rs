@@ -18,8 +18,11 @@ use crate::base::sync::Mutex;
 const FRESH_FOR: Duration = Duration::from_millis(250);
 /// How long a connection waits for the function if earlier credentials may still work.
 const WAIT_FOR_NEWER: Duration = Duration::from_millis(500);
-/// After this time, a call that has not returned no longer prevents another one.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time, a call that has not returned no longer prevents another one. It is short enough
+/// for a lease to survive one call that hangs.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout grows with each call that hangs, as each keeps a thread, up to this time.
+const MAX_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A user and a password, as the function of [`ClientOptions::credentials`] returns them. `Debug`
 /// hides the password.
@@ -102,7 +105,8 @@ impl ClientOptions {
             return Ok(());
         }
         let what = format!("the option credentials does not work on {backend}");
-        Err(Error::new(ErrorKind::Unsupported, what, "leave it out, or use Redis or PostgreSQL"))
+        let advice = "leave it out, or use Redis, PostgreSQL or Kubernetes";
+        Err(Error::new(ErrorKind::Unsupported, what, advice))
     }
 }
 
@@ -139,7 +143,8 @@ impl CredentialCache {
         if state.stored_at.is_some_and(|at| now.since(at) < FRESH_FOR) {
             return None;
         }
-        let is_running = state.running_since.is_some_and(|since| now.since(since) < CALL_TIMEOUT);
+        let timeout = (CALL_TIMEOUT * (state.last_call - state.stored_call)).min(MAX_CALL_TIMEOUT);
+        let is_running = state.running_since.is_some_and(|since| now.since(since) < timeout);
         if !is_running {
             (state.last_call, state.running_since) = (state.last_call + 1, Some(now));
         }
@@ -253,6 +258,15 @@ mod tests {
         cache.store(2, Ok(Credentials::new("", "new")), at(10_000));
         cache.store(1, Ok(Credentials::new("", "old")), at(11_000));
         assert_eq!(password(&cache), "new");
+    }
+
+    #[test]
+    fn calls_that_hang_are_replaced_soon_at_first_and_then_every_ten_seconds() {
+        let cache = CredentialCache::default();
+        let is_called = |second: &u64| {
+            cache.prepare(at(second * 1000 + 5000), at(second * 1000)).unwrap().call.is_some()
+        };
+        assert_eq!((0..50).filter(is_called).collect::<Vec<_>>(), [0, 2, 6, 12, 20, 30, 40]);
     }
 
     #[test]
