@@ -19,6 +19,7 @@
 //! [`with_planted_bug`] runs a closure with a [`PlantedBug`] in the client's logic.
 
 pub use crate::base::clock::{Moment, valid_until};
+use crate::base::detached::{Detached, Predecessor};
 pub use crate::base::planted_bug::{PlantedBug, with_planted_bug};
 pub use crate::base::token::Token;
 pub use crate::decisions::attempt::WaitLimit;
@@ -38,6 +39,12 @@ pub use crate::protocol::redis::connection::{
     ConnectionState, Event as WireEvent, RequestId, Times, Undo, UnusableReason,
 };
 pub use crate::protocol::redis::resp::{Decoder, Garbled, Received, Reply, ServerError, decode};
+
+/// Returns a well-formed text to adopt, for a lease of this lock that has never existed.
+pub fn detached_text(prefix: &str, name: &str) -> String {
+    let lease = Predecessor { token: Token::from_bits(0), fence: 1 };
+    Detached { lease, prefix: prefix.to_owned(), name: name.to_owned() }.to_text()
+}
 
 /// Returns the slot of a key in a Redis cluster.
 pub fn slot_of(key: &str) -> usize {

@@ -58,7 +58,7 @@ static union {
 } out, out2;
 static fencelock_error **where;
 static const char TOKEN[] = "fl1-0000000000000000000000";
-static const char DETACHED[] = "fl1-0000000000000000000000.1..78.end";
+static const char DETACHED[] = "fl1-0000000000000000000000.1..78.fbca42dc";
 static void *handles[KINDS];
 
 static void on_lost(void *userdata, int32_t reason) { (void)userdata, (void)reason; }

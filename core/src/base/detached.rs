@@ -6,8 +6,6 @@ use crate::base::error::{Error, LossReason, Result};
 use crate::base::options::MAX_NAME_BYTES;
 use crate::base::token::Token;
 
-const END: &str = ".end";
-
 /// The lease that an adoption takes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Predecessor {
@@ -25,8 +23,8 @@ pub(crate) struct Detached {
 }
 
 impl Detached {
-    /// Returns `TOKEN.FENCE.PREFIX.NAME.end`. Prefix and name are in hex, so that the text is safe
-    /// in a URL, a shell and JSON. Without the end, a truncated text could name another lock.
+    /// Returns `TOKEN.FENCE.PREFIX.NAME.CHECKSUM`. Prefix and name are in hex, so that the text is
+    /// safe in a URL, a shell and JSON.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!("{}.{}", self.lease.token.reveal(), self.lease.fence);
         for part in [&self.prefix, &self.name] {
@@ -36,14 +34,14 @@ impl Detached {
                 let _ = write!(text, "{byte:02x}");
             }
         }
-        text + END
+        format!("{text}.{}", checksum(&text))
     }
 
     /// Parses a text, and ignores white space around it. The error never quotes the text.
     pub(crate) fn parse(text: &[u8]) -> Result<Self> {
         let parse = || {
-            let mut parts =
-                std::str::from_utf8(text.trim_ascii()).ok()?.strip_suffix(END)?.split('.');
+            let (body, sum) = std::str::from_utf8(text.trim_ascii()).ok()?.rsplit_once('.')?;
+            let mut parts = (sum == checksum(body)).then(|| body.split('.'))?;
             let token = Token::parse(parts.next()?.as_bytes())?;
             let lease = Predecessor { token, fence: parts.next()?.parse().ok()? };
             let (prefix, name) = (from_hex(parts.next()?)?, from_hex(parts.next()?)?);
@@ -73,6 +71,14 @@ impl Detached {
         }
         Ok(())
     }
+}
+
+/// Without a checksum, a damaged text would look like one that was adopted before, and its job would
+/// be skipped.
+fn checksum(body: &str) -> String {
+    let mut digits = sha1_smol::Sha1::from(body).digest().to_string();
+    digits.truncate(8);
+    digits
 }
 
 fn from_hex(hex: &str) -> Option<String> {
@@ -126,7 +132,12 @@ mod tests {
     #[test]
     fn a_damaged_text_is_refused_and_not_shown() {
         let text = detached("p", "name").to_text();
-        let others = [format!("{text}.00"), text.replace("6e", "+e"), text.replace("6e", "6")];
+        let mut others = vec![format!("{text}.00")];
+        for (at, digit) in text.char_indices() {
+            let (before, after) = (&text[..at], &text[at + 1..]);
+            let other = if digit == '1' { '2' } else { '1' };
+            others.extend([format!("{before}{after}"), format!("{before}{other}{after}")]);
+        }
         let truncated = (0..text.len()).map(|length| &text[..length]);
         for damaged in truncated.chain(others.iter().map(String::as_str)) {
             let error = detached_name(damaged).unwrap_err().to_string();

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use fencelock::blocking::Client;
-use fencelock::{ErrorKind, LossReason};
+use fencelock::{ClientOptions, ErrorKind, LossReason};
 
 use crate::common::{Stage, eventually};
 
@@ -48,6 +48,19 @@ fn a_failed_detach_releases_the_lock() {
     stage.query::<()>("ACL SETUSER app -pexpire");
     let error = lease.detach(KEEP).unwrap_err();
     assert!(!error.is_retryable() && error.lock() == Some("a"), "{error}");
+    eventually("the lock is free", || !stage.query::<bool>("EXISTS a"));
+}
+
+#[test]
+fn a_detach_without_a_response_says_that_the_lock_may_stay_taken() {
+    let stage = Stage::new();
+    let options = ClientOptions::new().response_timeout(Duration::from_secs(2));
+    let client = Client::connect_with(&stage.url(), options).unwrap();
+    let lease = client.lock("a").ttl(Duration::from_secs(300)).acquire().unwrap();
+    stage.query::<()>("CLIENT PAUSE 300000 WRITE");
+    let error = lease.detach(KEEP).unwrap_err();
+    assert!(error.to_string().contains("keep the client open"), "{error}");
+    stage.query::<()>("CLIENT UNPAUSE");
     eventually("the lock is free", || !stage.query::<bool>("EXISTS a"));
 }
 

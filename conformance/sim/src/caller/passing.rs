@@ -1,9 +1,9 @@
 //! Callers that detach leases and adopt them, and the checks of both. A text reaches any clients,
 //! late, several times or never.
 
-use std::fmt::Write;
 use std::time::Duration;
 
+use fencelock::model::detached_text;
 use fencelock::portable::{Event, LockSettings};
 use fencelock::{Error, ErrorKind};
 
@@ -133,7 +133,7 @@ impl Caller {
             _ if !was_held => true,
             ErrorKind::Unsupported if cx.deployment.can_pass() => cx.plan.has(Feature::Linger),
             ErrorKind::Unsupported => {
-                let text = text_of(lease, &lock, process).as_bytes().into();
+                let text = detached_text(process.client.prefix(), &lock).as_bytes().into();
                 let settings = LockSettings { adopt: Some(text), ..LockSettings::default() };
                 let adoption = process.client.lock(&lock, &settings);
                 adoption.is_err_and(|error| error.kind() == ErrorKind::Unsupported)
@@ -238,15 +238,4 @@ impl Caller {
             }
         }
     }
-}
-
-/// Builds the text that a detach of this lease would return.
-fn text_of(lease: u32, lock: &str, process: &Process) -> String {
-    let client = &process.client;
-    let mut text = format!("{}.{}", client.owner_token(lease), client.fence(lease));
-    for part in [client.prefix(), lock] {
-        text.push('.');
-        part.bytes().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    }
-    text + ".end"
 }
