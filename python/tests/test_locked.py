@@ -15,6 +15,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
+from conftest import LIMIT
 
 
 def test_the_arguments_name_the_lock(client: fencelock.Client) -> None:
@@ -123,6 +124,37 @@ def test_an_async_def_behind_a_plain_decorator_never_runs_unlocked(
             return await locks.locked(name)(wrapped)()
 
     assert asyncio.run(main()) == name
+
+
+@pytest.mark.parametrize(
+    "schedule",
+    [
+        asyncio.create_task,
+        lambda body: asyncio.run_coroutine_threadsafe(body, asyncio.get_running_loop()),
+    ],
+    ids=["task", "future"],
+)
+def test_a_scheduled_coroutine_is_refused_and_cancelled(
+    client: fencelock.Client, name: str, schedule: Any
+) -> None:
+    scheduled = []
+
+    async def pay() -> None:
+        await asyncio.Event().wait()
+
+    @client.locked(name)
+    @functools.wraps(pay)
+    def start() -> Any:
+        scheduled.append(schedule(pay()))
+        return scheduled[0]
+
+    async def main() -> None:
+        with pytest.raises(TypeError, match="would run without the lock"):
+            start()
+        with pytest.raises(asyncio.CancelledError):
+            await asyncio.wait_for(asyncio.wrap_future(scheduled[0]), LIMIT)
+
+    asyncio.run(main())
 
 
 def test_a_hidden_generator_is_refused(client: fencelock.Client, name: str) -> None:

@@ -10,11 +10,20 @@ import opcode
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Final
+from typing import Any, Final, Protocol, TypeGuard, runtime_checkable
 
 from fencelock._options import deferred_kind
 
 _BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
+
+
+@runtime_checkable
+class _Future(Protocol):
+    """A future of `asyncio` or `concurrent.futures`, which a program need not have imported."""
+
+    def add_done_callback(self, callback: Callable[..., object], /) -> object: ...
+
+    def cancel(self) -> object: ...
 
 
 def has_kind(function: Callable[..., object], *kinds: str) -> bool:
@@ -47,10 +56,16 @@ def _is_own_body(function: Callable[..., object], result: object) -> bool:
     )
 
 
+def _is_scheduled_body(function: Callable[..., object], result: object) -> TypeGuard[_Future]:
+    """Whether `result` is a future in which a decorator has scheduled a hidden `async def`."""
+    return has_kind(function, "a coroutine function") and isinstance(result, _Future)
+
+
 def _may_run_later(function: Callable[..., object], result: object) -> bool:
     return (
         isinstance(result, _BODY_TYPES)
         or inspect.isawaitable(result)
+        or _is_scheduled_body(function, result)
         or (
             isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
             and deferred_kind(inspect.unwrap(function)) is not None
@@ -72,6 +87,8 @@ def refuse_deferred_work(
         return
     if isinstance(result, CoroutineType):
         result.close()
+    elif _is_scheduled_body(function, result):
+        result.cancel()
     raise TypeError(
         f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
         "decorate the `async def` itself by a client of fencelock.aio, or take the lock in the body"
