@@ -134,6 +134,8 @@ impl Server {
         use tracing_subscriber::filter::Targets;
         use tracing_subscriber::prelude::*;
         let log = tracing_subscriber::fmt().with_writer(|| output::Log).log_internal_errors(false);
+        // Another crate of the same build may enable colours, which would end up in log files.
+        let log = log.with_ansi(false);
         // A fallback to plain text must not pass unnoticed.
         let trust = Targets::new().with_target("fencelock::trust", Level::WARN);
         let shown = if self.verbose { Targets::new().with_default(Level::DEBUG) } else { trust };

@@ -13,7 +13,7 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let create = format!("kubectl -n {namespace} create");
     let remedy = format!(
         "{create} role fencelock --resource=leases --verb=get,create,patch,watch,list,delete\n\
-         {create} rolebinding fencelock --role=fencelock --serviceaccount={namespace}:ACCOUNT"
+         {create} rolebinding fencelock --role=fencelock --serviceaccount=ITS_NAMESPACE:ACCOUNT"
     );
     let what = format!("the account lacks these verbs on the namespace's Leases: {denied}");
     let permissions = if denied.is_empty() {

@@ -187,7 +187,9 @@ impl Supervisor<'_> {
         let name = self.lease.name();
         let what = match self.lease.loss() {
             None if is_max_hold => format!("{name:?} was held for --max-hold"),
-            None | Some(LossReason::Expired) => format!("{name:?} could not be renewed"),
+            None | Some(LossReason::Expired) => {
+                format!("{name:?} could not be renewed (-v shows why)")
+            }
             Some(LossReason::FailedOver) => {
                 format!("another server took over, and does not know of {name:?}")
             }
