@@ -117,8 +117,8 @@ impl ClientOptions {
     }
 
     /// The CA certificates to trust instead of the system's. Options that begin with `tls_` need a
-    /// `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are refused with others. The URL's
-    /// parameter of the same name means the same.
+    /// `rediss://`, `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with
+    /// others. The URL's parameter of the same name means the same.
     pub fn tls_ca(mut self, ca: Pem) -> Self {
         self.tls.ca = Some(ca);
         self
@@ -335,14 +335,17 @@ impl LockOptions {
         self.adopt = adopt.clone().or(self.adopt.take());
     }
 
-    /// Whether a lease with these options can pass to another process.
-    pub(crate) fn check_passable(&self, support: ExpirySupport) -> Result<()> {
+    /// Whether a lease with these options can pass to another process. A lock also `lingers` if
+    /// only the client's other callers ask for that.
+    pub(crate) fn check_passable(&self, support: ExpirySupport, lingers: bool) -> Result<()> {
         let is_plain = self.mode() == Mode::Exclusive
-            && (self.linger.is_none() && self.once.is_none() && !self.tries_first());
+            && !lingers
+            && self.once.is_none()
+            && !self.tries_first();
         let (what, advice) = if support == ExpirySupport::Session {
             (
                 "a lease on ZooKeeper belongs to its session, and can't pass to another process",
-                "use Redis, PostgreSQL or a file for detach and adopt",
+                "use another backend for detach and adopt",
             )
         } else if is_plain {
             return Ok(());
@@ -382,7 +385,7 @@ impl LockOptions {
     /// Rejects a fixed expiry, a chosen token or a replacement that the backend does not support.
     pub(crate) fn check_support(&self, support: ExpirySupport) -> Result<()> {
         if self.adopt.is_some() {
-            self.check_passable(support)?;
+            self.check_passable(support, self.linger.is_some())?;
         }
         if self.replaces.is_some() && support == ExpirySupport::Session {
             let advice = "use Redis, PostgreSQL or a file";

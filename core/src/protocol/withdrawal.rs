@@ -67,11 +67,7 @@ impl Withdrawal {
 
     /// Starts the withdrawal of a lease that the server may have extended to `keep`.
     pub(crate) fn of_kept(ttl: Duration, keep: Duration, now: Moment) -> Self {
-        let lapses_at = now + ttl.max(keep) + PAUSE;
-        Self {
-            ttl,
-            step: Step::First { at: now, lapses_at, straggling: false, allows_stall: false },
-        }
+        Self { ttl, ..Self::new(ttl.max(keep), false, now) }
     }
 
     /// Starts a withdrawal whose first cancel was already answered, but perhaps before the claim's

@@ -645,7 +645,8 @@ impl Lease {
     ///
     /// `Lost` and `NotHeld` as [`check`](Self::check). `InvalidArgument` for `keep`, and
     /// `Unsupported` on `ZooKeeper` and with `shared`, `slots`, `linger` or `once`: the lease is
-    /// still held then. After `Unavailable`, the lock is released in the background.
+    /// still held then. After `Unavailable`, the lock is released in the background, unless the
+    /// client is closed before the server is back.
     ///
     /// # Cancel safety
     ///
@@ -658,8 +659,7 @@ impl Lease {
         &self,
         keep: Option<Duration>,
     ) -> Result<impl Future<Output = Result<String>> + Send + 'static + use<>> {
-        self.check()?;
-        let (session, (sender, receiver)) = (self.session()?, oneshot::channel());
+        let (session, (sender, receiver)) = (self.active_session()?, oneshot::channel());
         let mut state = session.state();
         let call = state.next_call();
         let text = state.machine.detach(self.id, call, keep, Moment::now());
@@ -677,8 +677,7 @@ impl Lease {
 
     /// Checks the lease for a fenced write, and returns the lock's name with the client's prefix.
     pub(crate) fn fenced_name(&self, has_mark: bool) -> Result<String> {
-        self.check()?;
-        let session = self.session()?;
+        let session = self.active_session()?;
         let mut state = session.state();
         let name = state.machine.fenced_name(self.id, has_mark, Moment::now());
         session.process_output_if_needed(state);
@@ -692,6 +691,12 @@ impl Lease {
             state.machine.confirm(self.id, Moment::now());
             session.process_output(state, CallerKind::Engine);
         }
+    }
+
+    /// Returns the session, if the lease's id is still valid there.
+    fn active_session(&self) -> Result<&Arc<Session>> {
+        let session = self.session()?;
+        if self.is_over() { Err(machine::released(self.name())) } else { Ok(session) }
     }
 
     fn session(&self) -> Result<&Arc<Session>> {

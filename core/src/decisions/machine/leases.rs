@@ -31,6 +31,8 @@ use crate::protocol::{Claim, Granted, Released};
 
 /// How many leases are remembered that the server ended before the client learned of their grant.
 const MAX_EARLY_ENDS: usize = 64;
+/// The message for a lease that is gone, and so can't tell how it has ended.
+const RELEASED: &str = "the lease was released or detached before";
 
 /// One holding of a lock.
 #[derive(Clone, Debug)]
@@ -366,6 +368,12 @@ impl Lease {
         self.state.phase == LeasePhase::Held
     }
 
+    /// Whether the lock lingers. A caller without `linger` shares the outer lease, too, if the lock
+    /// lingers for others.
+    fn lingers(&self) -> bool {
+        self.sublease.is_some() || self.lock.options.linger.is_some()
+    }
+
     /// Ends a held lease with this event, and measures it. Returns false if it had already ended.
     fn end(&mut self, event: LeaseEvent, meter: &mut Meter, now: Moment) -> bool {
         let has_ended = self.state.step(event);
@@ -404,7 +412,7 @@ fn deadline_key(call: u32, lease: u32) -> u64 {
 
 /// The error of a call on a lease that was already released.
 pub(crate) fn released(name: &str) -> Error {
-    Error::not_held("the lease was released before").at(name)
+    Error::not_held(RELEASED).at(name)
 }
 
 /// Queries about a lease, which need no request.
@@ -480,18 +488,14 @@ impl Machine {
     /// `Lost` with the reason, or `NotHeld` after a release.
     pub(crate) fn check(&mut self, lease: u32, now: Moment) -> Result<()> {
         self.now = self.now.max(now);
-        let Some(found) = self.leases.all.get(&lease) else {
-            return Err(Error::not_held("the lease was released before"));
-        };
+        let found = self.leases.all.get(&lease).ok_or_else(|| Error::not_held(RELEASED))?;
         // A loss is final, so the first check that finds the lease expired records it.
         match self.leases.state(found).overdue(now) {
             None if found.is_held() => return Ok(()),
             None => {}
             Some(reason) => self.mark_lost(lease, found.loss_reason(reason)),
         }
-        let Some(found) = self.leases.all.get(&lease) else {
-            return Err(Error::not_held("the lease was released before"));
-        };
+        let found = self.leases.all.get(&lease).ok_or_else(|| Error::not_held(RELEASED))?;
         match found.state.phase {
             LeasePhase::Held => Ok(()),
             LeasePhase::Lost(reason) => Err(Error::lost(reason).at(&found.claim.name)),
@@ -512,17 +516,15 @@ impl Machine {
     ) -> Result<String> {
         self.check(lease, now)?;
         let found = self.leases.all.get(&lease).ok_or_else(|| released(""))?;
-        let lingers = found.sublease.is_some() || found.lock.options.linger.is_some();
-        let what = match self.expiries {
-            ExpirySupport::Stored if lingers => {
-                "Redis does not know the fences of a lock that lingers"
-            }
-            ExpirySupport::Stored => "",
-            _ => "the lock is not on Redis, so Redis can't see whether the lease holds",
-        };
-        if has_mark || what.is_empty() {
+        let is_on_redis = self.expiries == ExpirySupport::Stored;
+        if has_mark || is_on_redis && !found.lingers() {
             return Ok([&*self.prefix, &found.claim.name].concat());
         }
+        let what = if is_on_redis {
+            "Redis does not know the fences of a lock that lingers"
+        } else {
+            "the lock is not on Redis, so Redis can't see whether the lease holds"
+        };
         let advice = "give a mark: a key beside the data, which keeps the greatest fencing token";
         Err(Error::new(ErrorKind::Unsupported, what, advice).at(&found.claim.name))
     }

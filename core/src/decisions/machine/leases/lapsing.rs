@@ -8,9 +8,14 @@ use super::{
     Response, Result, released,
 };
 use crate::base::detached::{Detached, Predecessor};
+use crate::base::error::ErrorKind;
 use crate::base::options::{MAX_TTL, MIN_TTL, whole_ms};
 use crate::protocol::why;
 use crate::protocol::withdrawal::Withdrawal;
+
+/// The advice after a detach that a stalled server may still carry out.
+const FAILED_DETACH: &str = "keep the client open, which releases the lock when the server is back; \
+    otherwise it may stay taken for keep, so release it by force";
 
 /// How long a lock stays taken after its lease has ended for the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,10 +71,8 @@ impl Machine {
             let advice = "give 50 ms to 24 h, in which another process has to adopt the lease";
             return Err(Error::invalid(format!("keep is {keep:?}"), advice).at(name));
         }
-        // A caller without `linger` shares the outer lease, too, if the lock lingers for others.
-        let mut options = (*found.lock.options).clone();
-        options.linger = options.linger.or(found.sublease.map(|_| Duration::ZERO));
-        options.check_passable(self.expiries).map_err(|error| error.at(name))?;
+        let passable = found.lock.options.check_passable(self.expiries, found.lingers());
+        passable.map_err(|error| error.at(name))?;
         let detached = Detached {
             lease: Predecessor { token: found.claim.token, fence: found.grant.fence },
             prefix: self.prefix.to_string(),
@@ -157,6 +160,8 @@ impl Machine {
             (Some(call), Ok(())) => self.done(call),
             (Some(call), Err(error)) => match release {
                 Some((claim, keep)) => {
+                    let is_outage = error.kind() == ErrorKind::Unavailable;
+                    let error = if is_outage { error.advise(FAILED_DETACH) } else { error };
                     self.fail(call, error.permanent().at(&claim.name));
                     let withdrawal = Withdrawal::of_kept(claim.ttl(), keep, self.now);
                     self.schedule_withdrawal(claim, withdrawal);
