@@ -194,6 +194,10 @@ fn requests_started_while_a_reply_is_outstanding_are_sent_together() {
 
 #[test]
 fn requests_beyond_the_socket_buffer_are_all_sent() {
+    // On a busy machine, these requests keep the process's one engine from serving other tests.
+    if !is_alone("event_loop::requests_beyond_the_socket_buffer_are_all_sent") {
+        return;
+    }
     let stage = Stage::new();
     let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();

@@ -314,6 +314,12 @@ fn connect_needs_no_particular_server_of_a_cluster(kind: Kind) {
     let cluster = TestCluster::start(3, 0);
     let (silent, other) = (cluster.owner_of(0), cluster.another_than(0));
     let name = locks_on_other_servers(&cluster, silent).remove(0);
+    // Otherwise the whole cluster is down half a second after one server has gone silent.
+    for server in cluster.servers() {
+        let mut set = redis::cmd("CONFIG");
+        set.arg(&["SET", "cluster-require-full-coverage", "no"]);
+        set.exec(&mut server.connection()).unwrap();
+    }
     silent.pause();
     let client = kind.connect(&other.url()).unwrap();
     client.acquire(&name, TTL).unwrap().release().unwrap();
