@@ -1,4 +1,5 @@
-// fencelock: distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file. Link with -lfencelock; docs/c.md shows how.
+// fencelock: distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file.
+// Link with -lfencelock; docs/c.md shows how.
 // Generated from bindings/c/src (make fmt); do not edit.
 //
 // While fencelock_lease_is_held returns 1, no other client holds the lock, if the server's stated
@@ -775,7 +776,8 @@ int32_t fencelock_client_options_set_response_timeout_ms(fencelock_client_option
 /**
  * Sets the CA certificates to trust instead of the system's. `path` ends in NUL, and names a PEM
  * file that is read when connecting. Options that begin with `set_tls_` need a `rediss://`,
- * `postgres://` or `zookeeper+tls://` URL, and are refused with others. Any thread.
+ * `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with others.
+ * Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */

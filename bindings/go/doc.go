@@ -1,5 +1,5 @@
-// Package fencelock provides distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file. Processes on all hosts
-// and in all languages can share a lock.
+// Package fencelock provides distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file. Processes
+// on all hosts and in all languages can share a lock.
 //
 //	client, err := fencelock.Connect(ctx, "redis://localhost:6379/0")
 //	if err != nil { … }

@@ -118,7 +118,7 @@ func Lazy() ClientOption {
 }
 
 // TLSCA sets the CA certificates to trust instead of the system's, as PEM text. TLS options need a rediss://,
-// postgres:// or zookeeper+tls:// URL.
+// postgres://, kubernetes:// or zookeeper+tls:// URL.
 func TLSCA(pem string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSCA = &pem }}
 }

@@ -8,7 +8,7 @@
   <version>0.1.0</version>
   <packaging>pom</packaging>
   <name>fencelock for the JVM</name>
-  <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens and renewal</description>
+  <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens and renewal</description>
   <url>https://github.com/fencelock/fencelock</url>
   <licenses>
     <license>

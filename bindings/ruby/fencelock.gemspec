@@ -5,7 +5,7 @@ require_relative "lib/fencelock/version"
 Gem::Specification.new do |spec|
   spec.name = "fencelock"
   spec.version = Fencelock::VERSION
-  spec.summary = "Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens and renewal"
+  spec.summary = "Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens"
   spec.description = "One holder at a time over all processes and hosts, whatever language they are written in."
   spec.authors = ["the fencelock maintainers"]
   spec.licenses = ["MIT", "Apache-2.0", "MPL-2.0"]

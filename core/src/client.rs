@@ -62,8 +62,8 @@ impl fmt::Debug for Client {
 
 impl Client {
     /// Connects to the server that a URL names, or opens the store, with default options. URLs
-    /// begin with `redis://`, `rediss://`, `redis+unix://`, `postgres://`, `zookeeper://`, `file:`
-    /// or `memory:`.
+    /// begin with `redis://`, `rediss://`, `redis+unix://`, `postgres://`, `zookeeper://`,
+    /// `kubernetes:`, `file:` or `memory:`.
     ///
     /// ```no_run
     /// # async fn example() -> fencelock::Result<()> {

@@ -1,5 +1,5 @@
-//! Distributed locks on Redis, Valkey, PostgreSQL and `ZooKeeper`, or on one machine without a
-//! server.
+//! Distributed locks on Redis, Valkey, PostgreSQL, `ZooKeeper` and Kubernetes, or on one machine
+//! without a server.
 //!
 //! Each lock comes with a **fencing token**, a number that only grows, so that a database can
 //! reject a late write. Waiters are served first come, first served. A lease is renewed in the

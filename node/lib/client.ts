@@ -80,8 +80,9 @@ export interface Inspection {
  * Connects to a server.
  *
  * @param url A URL such as `redis://user:password@host:6379/0`, `rediss://…` for TLS, `redis+unix:///path?db=0`,
- *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable
- *   `FENCELOCK_URL`. A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
+ *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path`, `kubernetes:` or `file:PATH`. Default: the environment
+ *   variable `FENCELOCK_URL`.
+ *   A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
  *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over; its connections are not used.
  * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.

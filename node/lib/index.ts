@@ -1,6 +1,6 @@
 /**
- * Distributed locks that a service can trust: on Redis, Valkey, PostgreSQL, ZooKeeper or in a file, with a fencing token on
- * every lock, waiters served first come, first served, and a holder that is notified when its lock is lost.
+ * Distributed locks that a service can trust: on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with a
+ * fencing token on every lock, waiters served first come, first served, and a holder that is notified when its lock is lost.
  *
  * Start with {@link connect}, or with {@link DistributedLock} for a plain `acquire` and `release`. All durations are in ms.
  *

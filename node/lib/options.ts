@@ -19,8 +19,8 @@ export interface ConnectOptions {
     responseTimeout?: number | undefined;
     /**
      * The CA certificates to trust instead of the system's: a file's path, or PEM. TLS options need a `rediss://`,
-     * `postgres://` or `zookeeper+tls://` URL, and are refused with others. The URL can also have each of them
-     * (as `tls_ca` and so on).
+     * `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with others. The URL can also have
+     * each of them (as `tls_ca` and so on).
      */
     tlsCa?: Pem | undefined;
     /** The client certificate with its chain. It needs `tlsKey`. */

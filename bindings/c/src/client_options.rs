@@ -128,7 +128,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_response_timeout_ms(
 
 /// Sets the CA certificates to trust instead of the system's. `path` ends in NUL, and names a PEM
 /// file that is read when connecting. Options that begin with `set_tls_` need a `rediss://`,
-/// `postgres://` or `zookeeper+tls://` URL, and are refused with others. Any thread.
+/// `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with others.
+/// Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]

@@ -8,7 +8,7 @@
   </parent>
   <artifactId>fencelock</artifactId>
   <name>fencelock</name>
-  <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens and renewal</description>
+  <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens and renewal</description>
 
   <properties>
     <micrometer.version>1.15.12</micrometer.version>

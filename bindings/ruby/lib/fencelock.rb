@@ -8,8 +8,8 @@ end
 # uniffi's generated code calls IO#wait_readable.
 require "io/wait"
 
-# Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens. All processes and hosts
-# share them, in any language.
+# Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens. All
+# processes and hosts share them, in any language.
 #
 #   client = Fencelock.connect("redis://localhost:6379/0")
 #   client.lock("invoice-17", ttl: 10).synchronize(timeout: 5) { |lease| write(lease.fence) }

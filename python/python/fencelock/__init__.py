@@ -1,4 +1,4 @@
-"""Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or in a file, with fencing tokens.
+"""Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file.
 
     >>> import fencelock
     >>> client = fencelock.connect()  # the URL from FENCELOCK_URL

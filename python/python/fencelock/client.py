@@ -130,9 +130,9 @@ def connect(
         connect_timeout: How many seconds connecting may take. Default 5.
         response_timeout: How many seconds a response may take. Default 5.
         tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
-            bytes. TLS options need a `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are
-            refused with others. The URL can also have each of them, under the same name and with
-            file paths.
+            bytes. TLS options need a `rediss://`, `postgres://`, `kubernetes://` or
+            `zookeeper+tls://` URL, and are refused with others. The URL can also have each of them,
+            under the same name and with file paths.
         tls_cert: The client certificate with its chain. It needs `tls_key`.
         tls_key: The certificate's private key, not encrypted.
         tls_server_name: The name that the server's certificate must be for. Default: the URL's

@@ -284,6 +284,7 @@ class Election:
         Raises:
             ClosedError: From the iterator, when the client is closed.
             FencelockError: From the iterator, a `DeniedError` or `BackendError` of the server.
+                With `credentials`, a refused login counts as an outage.
         """
         return Watch(self._client, self._lock.name)
 

@@ -16,7 +16,7 @@ module Fencelock
   # - `credentials`: a proc that returns `[user, password]` for Redis or PostgreSQL; a nil user is the URL's. It runs on
   #   a thread of its own before new connections are opened. If it raises, its last result is used.
   # - `tls_ca`, `tls_cert`, `tls_key` (texts in PEM), `tls_server_name`, `tls_min_version` ("1.2" or "1.3") and
-  #   `danger_accept_invalid_certs`: options for rediss://, postgres:// and zookeeper+tls:// URLs.
+  #   `danger_accept_invalid_certs`: options for rediss://, postgres://, kubernetes:// and zookeeper+tls:// URLs.
   # - `tls_cert_file`, `tls_key_file`: paths in place of `tls_cert` and `tls_key`, read again for each connection.
   #
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be

@@ -65,7 +65,8 @@ const PRIMARY: &[&str] = &[
 const NO_GSS: &str = "fencelock has no GSSAPI: write gssencmode=disable and use TLS";
 const NO_KEYS: &str = "give the password itself";
 const NO_JAVA: &str = "fencelock runs no Java classes: give it a URL without this parameter";
-const NO_PLUGIN: &str = "give fencelock a URL without this plugin, or keep a password_file fresh";
+const NO_PLUGIN: &str =
+    "give fencelock a URL without this plugin, and its tokens by credentials or a password_file";
 
 /// All parameters of libpq 18. Rows are applied from the top, whatever order the user wrote.
 pub(super) const LIBPQ: &[Row] = &[

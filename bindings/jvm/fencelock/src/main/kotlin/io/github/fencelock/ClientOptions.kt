@@ -57,7 +57,7 @@ public class ClientOptions private constructor(
 
     /**
      * The CA certificates to trust instead of the system's, as PEM text. TLS options need a `rediss://`,
-     * `postgres://` or `zookeeper+tls://` URL.
+     * `postgres://`, `kubernetes://` or `zookeeper+tls://` URL.
      */
     public fun tlsCa(pem: String): ClientOptions = with { copy(tlsCa = pem, tlsCaFile = null) }
 
