@@ -126,7 +126,10 @@ fn a_blocked_program_keeps_its_lease(stage: &Stage) {
     let lease = a.acquire("x").ttl(ttl).lease();
     let blocked = a.driver().send("block", &Fields::default().with("ms", ttl + 2_000));
     while !a.driver().has_response(blocked) {
-        assert!(b.acquire("x").attempt().is_none());
+        if b.acquire("x").attempt().is_some() {
+            assert!(lease.check().is_err(), "[broken promise] two clients hold the lock");
+            panic!("[timing] the lease was not renewed in time");
+        }
     }
     lease.check().unwrap();
     assert_eq!(lease.loss_within(Duration::ZERO), None);
