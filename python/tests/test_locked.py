@@ -157,6 +157,11 @@ def test_a_scheduled_coroutine_is_refused_and_cancelled(
     asyncio.run(main())
 
 
+def test_a_future_of_a_pool_is_refused(client: fencelock.Client, name: str) -> None:
+    with ThreadPoolExecutor() as pool, pytest.raises(TypeError, match="would run without the lock"):
+        client.locked(name)(lambda: pool.submit(int))()
+
+
 def test_a_hidden_generator_is_refused(client: fencelock.Client, name: str) -> None:
     def rows() -> Iterator[int]:
         yield 1

@@ -7,23 +7,19 @@ from __future__ import annotations
 
 import inspect
 import opcode
+import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Final, Protocol, TypeGuard, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from fencelock._options import deferred_kind
 
+if TYPE_CHECKING:
+    import asyncio
+    from concurrent.futures import Future
+
 _BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
-
-
-@runtime_checkable
-class _Future(Protocol):
-    """A future of `asyncio` or `concurrent.futures`, which a program need not have imported."""
-
-    def add_done_callback(self, callback: Callable[..., object], /) -> object: ...
-
-    def cancel(self) -> object: ...
 
 
 def has_kind(function: Callable[..., object], *kinds: str) -> bool:
@@ -56,16 +52,17 @@ def _is_own_body(function: Callable[..., object], result: object) -> bool:
     )
 
 
-def _is_scheduled_body(function: Callable[..., object], result: object) -> TypeGuard[_Future]:
-    """Whether `result` is a future in which a decorator has scheduled a hidden `async def`."""
-    return has_kind(function, "a coroutine function") and isinstance(result, _Future)
+def _is_future(result: object) -> TypeGuard[Future[object] | asyncio.Future[object]]:
+    # A program that has no futures need not import their modules.
+    modules = (sys.modules.get(name) for name in ("concurrent.futures", "asyncio"))
+    return any(isinstance(result, getattr(module, "Future", ())) for module in modules)
 
 
 def _may_run_later(function: Callable[..., object], result: object) -> bool:
     return (
         isinstance(result, _BODY_TYPES)
         or inspect.isawaitable(result)
-        or _is_scheduled_body(function, result)
+        or _is_future(result)
         or (
             isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
             and deferred_kind(inspect.unwrap(function)) is not None
@@ -87,7 +84,8 @@ def refuse_deferred_work(
         return
     if isinstance(result, CoroutineType):
         result.close()
-    elif _is_scheduled_body(function, result):
+    elif _is_future(result) and has_kind(function, "a coroutine function"):
+        # Any other future may be shared, and is not ours to cancel.
         result.cancel()
     raise TypeError(
         f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
