@@ -73,6 +73,9 @@ impl Factory {
         let _ = resources;
         Ok(match url {
             Url::Redis(url) => {
+                if options.credentials.is_none() {
+                    url.require_password()?;
+                }
                 let tls = url.tls_options(&options.tls)?.map(|(tls, _)| tls);
                 Self::Redis(Arc::new((url, tls)))
             }

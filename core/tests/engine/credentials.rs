@@ -44,3 +44,15 @@ fn a_function_that_panics_fails_the_connect() {
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("the credentials function failed"), "{error}");
 }
+
+#[test]
+fn the_url_needs_no_password_beside_a_function() {
+    let stage = Stage::new();
+    stage.query::<()>("ACL SETUSER app on >secret ~* &* +@all");
+    let url = stage.url().replace("//", "//app@");
+    assert_eq!(Client::connect(&url).unwrap_err().kind(), ErrorKind::InvalidArgument);
+    let function = || Ok::<_, String>(Credentials::new("", "secret"));
+    let client = Client::connect_with(&url, ClientOptions::new().credentials(function)).unwrap();
+    client.lock("a").acquire().unwrap().release().unwrap();
+    assert!(stage.query::<String>("CLIENT LIST").contains("user=app"));
+}

@@ -52,6 +52,11 @@ pub(crate) struct RedisUrl {
 }
 
 impl RedisUrl {
+    /// Fails for a user without a password, which is right only beside a credentials function.
+    pub(crate) fn require_password(&self) -> Result<()> {
+        require_password(&self.login)
+    }
+
     /// The TLS options of the URL and the client together, and the host that the certificate must
     /// be for; `None` without TLS.
     pub(crate) fn tls_options(&self, given: &TlsOptions) -> Result<Option<(TlsOptions, &str)>> {
@@ -266,6 +271,17 @@ fn unknown_scheme_part_error(part: &str, scheme: Scheme) -> Error {
     Error::invalid("the URL has a # part", ESCAPE_ADVICE)
 }
 
+fn require_password(login: &Login) -> Result<()> {
+    if login.username.is_some() && login.password.is_none() && login.password_file.is_none() {
+        return Err(Error::invalid(
+            "the URL has a user, but no password",
+            "write user:password@, :password@ for the default user, or user:@ for a user without a \
+             password",
+        ));
+    }
+    Ok(())
+}
+
 fn check(parsed: &RedisUrl) -> Result<()> {
     let sentinels = parsed.sentinel.as_ref().map(|sentinel| &sentinel.login);
     for login in std::iter::once(&parsed.login).chain(sentinels) {
@@ -275,14 +291,8 @@ fn check(parsed: &RedisUrl) -> Result<()> {
                 "give only one of them",
             ));
         }
-        if login.username.is_some() && login.password.is_none() && login.password_file.is_none() {
-            return Err(Error::invalid(
-                "the URL has a user, but no password",
-                "write user:password@, :password@ for the default user, or user:@ for a user \
-                 without a password",
-            ));
-        }
     }
+    sentinels.map_or(Ok(()), require_password)?;
     if parsed.sentinel.is_some() && matches!(parsed.address, Address::Unix(_)) {
         return Err(Error::invalid(
             "the URL of a Unix socket has parameters for Sentinels",

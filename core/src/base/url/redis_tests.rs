@@ -152,7 +152,6 @@ fn invalid_urls_are_rejected() {
         "redis://[::1]7000",
         "redis://h/#0",
         "redis://h /0",
-        "redis://user@h",
         "redis://u:p@h?password=q",
         "redis://h?protocol=4",
         "rediss://h?tls_min_version=1.1",
