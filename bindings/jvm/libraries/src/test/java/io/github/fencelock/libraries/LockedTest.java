@@ -116,6 +116,18 @@ class LockedTest {
     }
   }
 
+  static class WithCacheSyntax {
+    @Locked("'invoice-' + #id")
+    public void pay(int id) {}
+  }
+
+  static class WithProperty {
+    @Locked("length-#{#text.length()}#{'#'}")
+    public String name(String text) {
+      return CurrentLease.get().getName();
+    }
+  }
+
   @TempDir Path folder;
   private Redis redis;
   private ApplicationContextRunner starter;
@@ -204,6 +216,17 @@ class LockedTest {
       assertThatThrownBy(CurrentLease::get).hasMessageContaining("no @Locked method");
       assertThatThrownBy(() -> invoices.with(null, () -> 0)).hasMessageContaining("#key is null");
       assertThatThrownBy(() -> invoices.with(new Object(), () -> 0)).hasMessageContaining("no toString");
+    });
+  }
+
+  @Test
+  void aWrongNameIsReportedWithItsMethod() {
+    starter.withBean(WithCacheSyntax.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("pay has a variable outside"));
+    starter.withBean(WithProperty.class).run(context -> {
+      WithProperty bean = context.getBean(WithProperty.class);
+      assertThat(bean.name("abc")).isEqualTo("length-3#");
+      assertThatThrownBy(() -> bean.name(null)).hasMessageContaining("WithProperty.name: #text.length()");
     });
   }
 

@@ -13,6 +13,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.function.UnaryOperator;
+import java.util.regex.Pattern;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
@@ -21,9 +22,11 @@ import org.springframework.core.ParameterNameDiscoverer;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.EvaluationContext;
+import org.springframework.expression.EvaluationException;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParserContext;
 import org.springframework.expression.common.CompositeStringExpression;
+import org.springframework.expression.common.LiteralExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.util.ReflectionUtils;
@@ -31,6 +34,7 @@ import org.springframework.util.ReflectionUtils;
 /** A method's {@link Locked} annotation, parsed and checked. */
 final class LockedMethod {
   private static final ParameterNameDiscoverer PARAMETER_NAMES = new DefaultParameterNameDiscoverer();
+  private static final Pattern VARIABLE = Pattern.compile("#\\p{javaJavaIdentifierStart}");
 
   private final Method method;
   private final List<Expression> nameParts;
@@ -46,6 +50,7 @@ final class LockedMethod {
         new SpelExpressionParser().parseExpression(resolve.apply(locked.value()), ParserContext.TEMPLATE_EXPRESSION);
     this.nameParts =
         name instanceof CompositeStringExpression parts ? Arrays.asList(parts.getExpressions()) : List.of(name);
+    checkHasNoBareVariable();
     this.timeout = duration(resolve.apply(locked.timeout()));
     this.ttl = duration(resolve.apply(locked.ttl()));
     this.group = resolve.apply(locked.group());
@@ -53,6 +58,16 @@ final class LockedMethod {
 
   private static Duration duration(String text) {
     return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
+  }
+
+  /** Refuses the syntax of {@code @Cacheable}, with which all calls would silently share one lock. */
+  private void checkHasNoBareVariable() {
+    for (Expression part : nameParts) {
+      if (part instanceof LiteralExpression && VARIABLE.matcher(part.getExpressionString()).find()) {
+        throw new IllegalStateException(this + " has a variable outside of #{…}: " + part.getExpressionString()
+            + "; write a template such as invoice-#{#id}, or #{'#'} for the character");
+      }
+    }
   }
 
   /** Refuses a method whose work would run without the lock. */
@@ -79,7 +94,7 @@ final class LockedMethod {
     EvaluationContext context = new MethodBasedEvaluationContext(target, method, arguments, PARAMETER_NAMES);
     StringBuilder name = new StringBuilder();
     for (Expression part : nameParts) {
-      Object value = part.getValue(context);
+      Object value = evaluate(part, context);
       if (value == null) {
         throw new IllegalArgumentException(this + ": " + part.getExpressionString()
             + " is null; check the argument and its name, and compile with -parameters");
@@ -92,6 +107,15 @@ final class LockedMethod {
       name.append(value);
     }
     return name.toString();
+  }
+
+  private Object evaluate(Expression part, EvaluationContext context) {
+    try {
+      return part.getValue(context);
+    } catch (EvaluationException failure) {
+      throw new IllegalArgumentException(this + ": " + part.getExpressionString() + " gives no name ("
+          + failure.getMessage() + "); check the argument, and write # before its name", failure);
+    }
   }
 
   Lease acquire(Client client, String name) {
