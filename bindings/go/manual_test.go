@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,7 +62,7 @@ func TestTheManualsCredentialsLogIn(t *testing.T) {
 	client, err := fencelock.Connect(ctx, url, fencelock.Credentials(
 		func(ctx context.Context) (user, password string, err error) {
 			token, err := os.ReadFile(tokenPath)
-			return "app", string(token), err
+			return "app", strings.TrimSpace(string(token)), err
 		}))
 	must(t, err)
 	defer client.Close()
