@@ -91,5 +91,6 @@ fn a_pair_makes_few_system_calls(stage: &Stage) {
         assert!(seen, "strace should have recorded one of the calls: {made:?}");
     }
     made.retain(|call, count| *count > allowed(stage.language(0), call) * PAIRS + PAIRS / 2);
-    assert!(made.is_empty(), "too many system calls in {PAIRS} pairs: {made:?}");
+    // On a busy machine, a caller stops waiting for a late response, and reads it in a later call.
+    assert!(made.is_empty(), "[timing] too many system calls in {PAIRS} pairs: {made:?}");
 }
