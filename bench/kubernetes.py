@@ -3,25 +3,24 @@
 The rival is the four requests with which client-go's leader election acquires and releases a Lease:
 it reads and replaces the Lease twice. This script sends them itself. etcd waits for the disk.
 
-FENCELOCK_PROFILE names another profile of Cargo's than `release`.
+So that both sides pay for one interpreter, fencelock runs in Python. Build it first:
+`FENCELOCK_PROFILE=release scripts/build/python.sh`.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
-import os
 import ssl
 import statistics
 import subprocess
 import sys
 import time
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from harness.contenders import BENCH, CARGO_TARGET, OUT, rust
+from harness.contenders import BENCH, OUT, python
 from harness.participant import Participant, start_participant, time_hand_offs
 
 sys.path.append(str(BENCH.parent / "scripts"))
@@ -83,12 +82,9 @@ def count_lines() -> tuple[int, int]:
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 10
-    profile = os.environ.get("FENCELOCK_PROFILE", "release")
     subprocess.run([BENCH.parent / "scripts/setup/setup.sh", "kubernetes"], check=True)
     cargo_build("--workspace", "--bin", "fencelock-testserver")
-    cargo_build("--profile", profile, "--workspace", "--bin", "fencelock-bench")
-    program = CARGO_TARGET / ("debug" if profile == "dev" else profile) / "fencelock-bench"
-    contender = replace(rust("blocking", "Rust"), command=[str(program), "--mode", "blocking"])
+    contender = python("fencelock-python", "fencelock, Python", "fencelock_py.py")
     OUT.mkdir(exist_ok=True)
     with private_server("debug", "kubernetes", *VERBS) as url:
         ours, rival = start_participant(contender, url, CLIENT_CORE), ClientGo(url)
