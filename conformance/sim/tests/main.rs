@@ -49,6 +49,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("proxy", 994_966_384, "a polling waiter whose cancel was overtaken blocked its lock for good"),
     ("cluster", 24_850_647, "two broken connections made a server pass for twemproxy"),
     ("redis", 80_689_711, "a second subscribed connection left a client without the watermark"),
+    ("cluster", 6191, "a rotation failed a client that had yet to ask its servers for their kind"),
     ("kubernetes", 108, "a waiter that had watched a dead holder for longer passed an earlier one"),
 ];
 

@@ -9,7 +9,7 @@ use super::config::Config;
 use crate::base::log::log;
 
 use crate::base::clock::Moment;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::numbered::Numbered;
 use crate::base::url::Host;
 use crate::protocol::redis::command::Command;
@@ -355,7 +355,13 @@ impl RunningQuery {
                 Ok(send_words(Awaiting::Info, &["INFO", "server"]))
             }
             Awaiting::Hello | Awaiting::Info => {
-                Ok(NextStep::Finish(QueryResult::Kind(Kind::read(&reply, &Name(&self.host))?)))
+                let may_change = config.login_may_change();
+                match Kind::read(&reply, &Name(&self.host)) {
+                    Err(error) if may_change && error.kind() == ErrorKind::Denied => {
+                        Err(error.retryable())
+                    }
+                    kind => Ok(NextStep::Finish(QueryResult::Kind(kind?))),
+                }
             }
             Awaiting::Masters => {
                 if let Reply::Error(error) = &reply {
