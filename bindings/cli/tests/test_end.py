@@ -43,11 +43,6 @@ def test_a_log_that_cannot_be_written_keeps_no_command_alive(workdir: Path, log:
     os.close(output)
 
 
-def test_the_log_has_no_colours() -> None:
-    log = fencelock("run", "-v", "x", "--", "true").stderr
-    assert "DEBUG" in log and "\x1b" not in log, log
-
-
 def test_a_child_in_its_own_process_group_is_ended_too(workdir: Path, start: Start) -> None:
     # `timeout` starts its own process group, as a shell with job control does.
     running = start(

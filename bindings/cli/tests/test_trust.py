@@ -17,3 +17,4 @@ def test_an_unchecked_certificate_is_reported_without_verbose(tmp_path: Path) ->
         done = fencelock("ls", "--url", url)
     assert "certificate is not checked" in done.stderr
     assert "DEBUG" not in done.stderr
+    assert "\x1b" not in done.stderr, "the log has colours, although it goes into a pipe"
