@@ -29,6 +29,9 @@ function nearestHeldScope(scope: Scope | undefined): Scope | undefined {
     return at;
 }
 
+/** Keeps the leases of running bodies from being garbage-collected. A body that only waits for the loss is otherwise unreachable. */
+const running = new Set<Lease>();
+
 /**
  * Runs the body of a `using` until it is done or the lease is lost, and releases the lock.
  *
@@ -46,8 +49,11 @@ export async function runBody<T>(lease: Lease, body: Body<T>, lastsUntilRelease:
         lease.check();
         const scope = { lease, outer: nearestHeldScope(scopes.getStore()) };
         work = lastsUntilRelease ? runAwaited(() => scopes.run(scope, body, lease)) : (async () => body(lease))();
+        running.add(lease);
         outcome = await Promise.race([work, lost]);
+        running.delete(lease);
     } catch (error) {
+        running.delete(lease);
         const loss = await lease.end();
         if (loss === undefined) {
             throw error;

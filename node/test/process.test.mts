@@ -155,6 +155,23 @@ test("a reachable signal keeps its lease from being garbage-collected", async ()
     assert.deepEqual([result.code, result.output, result.errors], [0, "false true\n", ""]);
 });
 
+test("a using whose body only waits for the loss keeps its lease from being garbage-collected", async () => {
+    const result = await run(
+        server.url,
+        `${CONNECT}
+        const lead = ({ signal }) => new Promise((end) => signal.addEventListener("abort", end));
+        let reason = "no loss was reported";
+        client.lock("leader").using(lead).catch((error) => { reason = error.name; });
+        while ((await client.inspect("leader")).holders.length === 0);
+        for (let i = 0; i < 10; i++) { gc(); await new Promise((later) => setTimeout(later, 10)); }
+        await client.forceRelease("leader");
+        for (let i = 0; i < 2000 && reason !== "LockLostError"; i++) await new Promise((later) => setTimeout(later, 10));
+        console.log(reason);`,
+        "--expose-gc",
+    );
+    assert.deepEqual([result.code, result.output], [0, "LockLostError\n"], result.errors);
+});
+
 test("many leases and waits leak no memory", async () => {
     const result = await run(
         server.url,

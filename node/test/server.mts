@@ -45,6 +45,9 @@ export async function eventually(condition: () => unknown, what: string): Promis
     }
 }
 
+/** Keeps leases from being garbage-collected while a test only waits for their signals. */
+const awaitedSignals = new Set<AbortSignal>();
+
 /** Blocks the event loop for `ms`. */
 export function block(ms: number): void {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
@@ -161,6 +164,7 @@ export function onAbort(signal: AbortSignal, call: () => void): void {
     if (signal.aborted) {
         call();
     } else {
+        awaitedSignals.add(signal);
         signal.addEventListener("abort", call);
     }
 }
