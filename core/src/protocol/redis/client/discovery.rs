@@ -354,15 +354,7 @@ impl RunningQuery {
             Awaiting::Hello if ServerInfo::read(&reply).mode.is_none() => {
                 Ok(send_words(Awaiting::Info, &["INFO", "server"]))
             }
-            Awaiting::Hello | Awaiting::Info => {
-                let may_change = config.login_may_change();
-                match Kind::read(&reply, &Name(&self.host)) {
-                    Err(error) if may_change && error.kind() == ErrorKind::Denied => {
-                        Err(error.retryable())
-                    }
-                    kind => Ok(NextStep::Finish(QueryResult::Kind(kind?))),
-                }
-            }
+            Awaiting::Hello | Awaiting::Info => self.handle_kind(&reply, config),
             Awaiting::Masters => {
                 if let Reply::Error(error) = &reply {
                     return Err(errors::from_sentinel(&sentinel::Name(&self.host), error));
@@ -403,6 +395,16 @@ impl RunningQuery {
                 let reached = |(slots, host)| (slots, config.url.map_address(host));
                 Ok(NextStep::Finish(QueryResult::Slots(owners.into_iter().map(reached).collect())))
             }
+        }
+    }
+
+    /// Handles the reply to `HELLO` or `INFO`, which says what kind of server the host is.
+    fn handle_kind(&self, reply: &Reply, config: &Config) -> Result<NextStep> {
+        match Kind::read(reply, &Name(&self.host)) {
+            Err(error) if config.login_may_change() && error.kind() == ErrorKind::Denied => {
+                Err(error.retryable())
+            }
+            kind => Ok(NextStep::Finish(QueryResult::Kind(kind?))),
         }
     }
 
