@@ -8,6 +8,9 @@
 #[cfg_attr(windows, path = "windows/blocking_process.rs")]
 mod blocking_process;
 mod boot_clock;
+#[cfg(test)]
+#[cfg(unix)]
+mod closing_tests;
 mod connection;
 mod conversion;
 mod fault;
@@ -223,8 +226,20 @@ impl StoreClient {
                 Err(fault) => return Err(fault.into_error(&self.location.to_string())),
             }
         };
-        store.add_client(&self.client, &self.sink);
-        let before = self.store().replace(store.clone());
+        self.attach(store)
+    }
+
+    /// Makes a store that was just opened this client's, unless the client has been closed since.
+    fn attach(&self, store: Arc<OpenStore>) -> Result<Arc<OpenStore>> {
+        let before = {
+            // `close` sets its flag before it takes this mutex, so it can't miss the store.
+            let mut current = self.store();
+            if self.closed.load(Ordering::Acquire) {
+                return Err(Error::closed());
+            }
+            store.add_client(&self.client, &self.sink);
+            current.replace(store.clone())
+        };
         if let Some(before) = before.filter(|before| !Arc::ptr_eq(before, &store)) {
             before.remove_client(&self.client);
         }
@@ -303,7 +318,13 @@ impl StoreClient {
         }
         let (send, opened) = tokio::sync::oneshot::channel();
         let core = self.clone();
-        let open = move || drop(send.send(core.open(deadline).map(drop)));
+        let open = move || {
+            let result = core.open(deadline).map(drop);
+            // Once it has the result, the program may drop its client and exit. This thread's
+            // reference would then keep the process's files from being removed.
+            drop(core);
+            drop(send.send(result));
+        };
         if !try_spawn_thread(open) {
             return self.open(deadline).map(drop);
         }
