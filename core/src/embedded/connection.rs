@@ -41,6 +41,10 @@ struct OpenConnectionGuard;
 
 impl OpenConnectionGuard {
     fn new() -> Self {
+        // Unit tests open connections directly. A registry that was made later would take those
+        // for a parent process's.
+        #[cfg(test)]
+        super::registry::Registry::current();
         OPEN_CONNECTIONS.fetch_add(1, Ordering::AcqRel);
         Self
     }
@@ -278,6 +282,9 @@ fn warn_of_old_sqlite() {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     #[test]
@@ -295,30 +302,50 @@ mod tests {
         );
     }
 
+    /// The variable that makes a test process one of the creators of the file that it names.
+    const FILE_TO_CREATE: &str = "FENCELOCK_TEST_FILE_TO_CREATE";
+
+    /// Reports on stderr that this process is ready, and creates the store once stdin ends.
+    fn create_on_signal(path: &Path) {
+        std::io::stderr().write_all(b"r").unwrap();
+        std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
+        let deadline = Moment::now() + std::time::Duration::from_secs(60);
+        // Opening can fail at once beside another creator, so the store retries it, too.
+        let open = || StoreConnection::open_file(path, "x", &BootClock::read(), deadline);
+        let open = retry_while_busy(deadline, open).unwrap();
+        let read = |sql| {
+            let work = |it: &Connection| Ok(it.query_row(sql, [], |row| row.get(0))?);
+            open.transact::<i64>(deadline, work).unwrap()
+        };
+        assert_eq!(["PRAGMA page_size", "PRAGMA auto_vacuum"].map(read), [1024, 1]);
+    }
+
+    /// The creators are processes, as the threads of one process take turns; see `file_locks`.
     #[test]
     fn concurrent_creators_make_a_file_that_shrinks_and_has_small_pages() {
+        if let Some(path) = std::env::var_os(FILE_TO_CREATE) {
+            return create_on_signal(path.as_ref());
+        }
+        let test = "concurrent_creators_make_a_file_that_shrinks_and_has_small_pages";
         let folder = std::env::temp_dir().join(format!("fl-creators-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         for round in 0..5 {
-            let (path, start) = (folder.join(round.to_string()), std::sync::Barrier::new(4));
+            let path = folder.join(round.to_string());
             std::fs::write(&path, "").unwrap();
-            let create = || {
-                start.wait();
-                let deadline = Moment::now() + std::time::Duration::from_secs(60);
-                // Opening can fail at once beside another creator, so the store retries it, too.
-                let open = || StoreConnection::open_file(&path, "x", &BootClock::read(), deadline);
-                let open = retry_while_busy(deadline, open).unwrap();
-                let read = |sql| {
-                    let work = |it: &Connection| Ok(it.query_row(sql, [], |row| row.get(0))?);
-                    open.transact::<i64>(deadline, work).unwrap()
-                };
-                assert_eq!(["PRAGMA page_size", "PRAGMA auto_vacuum"].map(read), [1024, 1]);
-            };
-            std::thread::scope(|scope| {
-                for _ in 0..4 {
-                    scope.spawn(create);
-                }
+            let (wait_for_start, start) = std::io::pipe().unwrap();
+            let creators = [(); 4].map(|()| {
+                let mut command = Command::new(std::env::current_exe().unwrap());
+                command.arg(test).env(FILE_TO_CREATE, &path);
+                command.stdin(wait_for_start.try_clone().unwrap());
+                let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+                let mut child = child.unwrap();
+                child.stderr.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+                child
             });
+            drop(start);
+            for output in creators.map(|creator| creator.wait_with_output().unwrap()) {
+                assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+            }
         }
         std::fs::remove_dir_all(folder).unwrap();
     }

@@ -6,6 +6,10 @@
 //! don't have this flaw. Both kinds exclude each other, so other programs that open the
 //! store, such as `sqlite3`, may use the ordinary kind. The host Rust program may use the same
 //! copy of `SQLite`; its calls are not affected.
+//!
+//! `SQLite` lets the connections of one process share a read lock, which here belongs to the first
+//! one's descriptor. No other connection can upgrade it, so a store is created with only one
+//! connection open: the registry opens one store at a time.
 
 #![expect(unsafe_code, reason = "SQLite's interface for replacing its system calls is C's")]
 
