@@ -74,11 +74,15 @@ export interface Server {
     stop(): Promise<void>;
 }
 
-/** Returns a port of 127.0.0.1 that this process has just bound and closed, so that nothing listens on it. */
+/**
+ * Returns a port of 127.0.0.1 that nothing listens on. A closed connection keeps the port in TIME_WAIT, so the system
+ * gives it to no other test for a minute, but a server that asks for it can have it.
+ */
 export async function closedPort(): Promise<number> {
-    const free = createServer().listen(0, "127.0.0.1");
+    const free = createServer((accepted) => accepted.destroy()).listen(0, "127.0.0.1");
     await once(free, "listening");
     const { port } = free.address() as AddressInfo;
+    await once(dial(port, "127.0.0.1").resume(), "close");
     free.close();
     await once(free, "close");
     return port;

@@ -10,7 +10,7 @@
 #include <unistd.h>
 #endif
 
-// Returns a local port that was just bound and closed, so that it refuses connections.
+// Returns a local port that refuses connections. It stays bound, so no other server takes it.
 static int closed_port(void) {
 #ifdef _WIN32
   WSADATA winsock;
@@ -24,11 +24,6 @@ static int closed_port(void) {
   socklen_t length = sizeof address;
   CHECK(bind(bound, (struct sockaddr *)&address, length) == 0);
   CHECK(getsockname(bound, (struct sockaddr *)&address, &length) == 0);
-#ifdef _WIN32
-  CHECK(closesocket(bound) == 0);
-#else
-  CHECK(close(bound) == 0);
-#endif
   return ntohs(address.sin_port);
 }
 

@@ -184,9 +184,12 @@ def test_ls_ignores_a_closed_pipe(workdir: Path) -> None:
 
 
 def closed_url() -> str:
-    """Returns the URL of a port that was just bound and closed, so that it refuses connections."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"redis://127.0.0.1:{listener.getsockname()[1]}"
+    """Returns the URL of a port that refuses connections. It stays bound, so no server takes it."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        url = f"redis://127.0.0.1:{bound.getsockname()[1]}"
+        bound.detach()
+        return url
 
 
 def test_an_unreachable_server_fails_a_run_that_does_not_wait() -> None:

@@ -365,8 +365,10 @@ class TestFencelock < Minitest::Test
     assert_raises(Fencelock::InvalidArgumentError) { lock(ttl: 0).acquire }
     assert_raises(Fencelock::InvalidArgumentError) { lock(linger: 5).acquire }
     assert_raises(Fencelock::InvalidArgumentError) { Fencelock.connect("http://localhost") }
-    closed_port = TCPServer.open("127.0.0.1", 0) { |listener| listener.local_address.ip_port }
-    assert_raises(Fencelock::UnavailableError) { Fencelock.connect("redis://127.0.0.1:#{closed_port}") }
+    Addrinfo.tcp("127.0.0.1", 0).bind do |refusing|
+      url = "redis://127.0.0.1:#{refusing.local_address.ip_port}"
+      assert_raises(Fencelock::UnavailableError) { Fencelock.connect(url) }
+    end
     assert_raises(Fencelock::InvalidArgumentError) { lock(ttl: "10") }
     assert_raises(ArgumentError) { lock(tll: 10) }
     assert_raises(ArgumentError) { lock.acquire { nil } }

@@ -7,7 +7,7 @@
     reason = "each test uses a part; a test fails by panicking"
 )]
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -111,9 +111,12 @@ pub(crate) fn is_alone(test: &str) -> bool {
     false
 }
 
-/// Returns a local address that was just bound and closed, so that it refuses connections.
+/// Returns a local address that refuses connections. It stays bound, or another test's server could
+/// take it.
 pub(crate) fn closed_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap()
 }
 
 /// Polls until the condition holds. Panics after 10 s.

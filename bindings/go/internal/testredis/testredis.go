@@ -21,13 +21,24 @@ type Server struct {
 	process         *exec.Cmd
 }
 
-// FreePort returns a port of 127.0.0.1 that nothing listens on.
+// FreePort returns a port of 127.0.0.1 that nothing listens on. A closed connection keeps the port in TIME_WAIT,
+// so the system gives it to no other test for a minute, but a server that asks for it can have it.
 func FreePort(t testing.TB) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
+	dialed, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dialed.Close()
+	accepted, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
 	return strconv.Itoa(listener.Addr().(*net.TCPAddr).Port)
 }
 
