@@ -248,6 +248,23 @@ async fn waited_counts_time_in_the_queue_but_not_an_outage() {
 }
 
 #[tokio::test]
+async fn waited_counts_from_the_request_however_late_the_response_is() {
+    for is_overtaken in [false, true] {
+        let mut backend = FakeBackend::new();
+        let (token, acquiring) = start_acquire(&mut backend).await;
+        let delay = Duration::from_millis(100);
+        tokio::time::sleep(delay).await;
+        backend.push_attempt_response(Ok(queued(delay)));
+        while !is_overtaken && backend.session.state().requests_in_flight > 0 {
+            yield_now().await;
+        }
+        backend.signal(granted(token, 5));
+        let waited = acquiring.await.unwrap().unwrap().waited();
+        assert!(waited >= delay, "{waited:?}; the grant came first: {is_overtaken}");
+    }
+}
+
+#[tokio::test]
 async fn a_wait_that_is_given_up_is_withdrawn() {
     let mut backend = FakeBackend::new();
     let (token, acquiring) = start_waiting(&mut backend, Duration::ZERO).await;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::meter::Unhashed;
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -61,6 +62,8 @@ pub(super) struct Attempt {
     /// The request in flight; `None` once the wait loop has taken over, or while the attempt is
     /// held back.
     request_id: Option<u64>,
+    /// When the last request was sent. If that request joins the queue, the wait begins then.
+    sent: Unhashed<Moment>,
     /// The listener that the request named for its grant message.
     listener: u32,
     /// As [`GrantChannel::reports_losses`].
@@ -121,6 +124,7 @@ impl Machine {
             claim,
             waiter,
             request_id: None,
+            sent: Unhashed(self.now),
             listener: grant_channel.listener,
             reports_losses: grant_channel.reports_losses,
             is_retry: false,
@@ -140,6 +144,7 @@ impl Machine {
         let deadline = self.attempt_deadline(&attempt);
         let claim = attempt.claim.clone();
         let request = Request::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
+        attempt.sent.0 = self.now;
         attempt.request_id =
             Some(self.send_request(ReplyTo::Attempt { caller, claim }, request, deadline));
         self.attempts.insert(caller, attempt);
@@ -240,9 +245,17 @@ impl Machine {
         }
     }
 
+    /// Records the wait of a caller whose grant message has overtaken the response that would have
+    /// shown it queued.
+    pub(super) fn note_early_grant(&mut self, caller: Caller) {
+        if let Some(attempt) = self.attempts.get(&caller).filter(|it| it.request_id.is_some()) {
+            self.note_wait(caller, attempt.sent.0);
+        }
+    }
+
     /// Hands an attempt that was not granted to the wait loop.
     fn start_waiting(&mut self, caller: Caller, mut attempt: Attempt, response: &Result<Answer>) {
-        self.note_queued(caller, response);
+        self.note_queued(caller, response, attempt.sent.0);
         self.replace_if_queued(caller, response);
         let (until, listener) = (attempt.wait_limit.until(attempt.since), attempt.listener);
         let waiter =

@@ -244,7 +244,7 @@ impl Machine {
                 // Count this as waiting only behind another caller or a local holder. The first
                 // caller of an unused lock just awaits the server's response.
                 if !is_first || holder.is_some_and(|holder| self.leases.contains(holder)) {
-                    self.note_wait(caller);
+                    self.note_wait(caller, self.now);
                 }
                 self.notify_next_caller(lock_id, Some(call));
             }

@@ -268,28 +268,28 @@ fn common_error<C, T>(each: &[(C, Result<T>)]) -> Option<&Error> {
 
 /// Hooks for the rest of the machine. Each lock of a multi-lock acquire is measured separately.
 impl Machine {
-    /// Starts a caller's wait time if the response shows others ahead of it. An outage is not a
-    /// wait.
-    pub(super) fn note_queued(&mut self, caller: Caller, response: &Result<Answer>) {
+    /// Starts a caller's wait time at `since` if the response shows others ahead of it. An outage
+    /// is not a wait.
+    pub(super) fn note_queued(&mut self, caller: Caller, response: &Result<Answer>, since: Moment) {
         if let Ok(Answer::Busy { .. } | Answer::Queued { .. }) = response {
-            let caller = match caller {
-                Caller::Outer(lock) => self.lingering.first_caller(lock),
-                caller => Some(caller),
-            };
-            if let Some(caller) = caller {
-                self.note_wait(caller);
-            }
+            self.note_wait(caller, since);
         }
     }
 
-    /// Records that a caller has to wait for its current lock.
-    pub(super) fn note_wait(&mut self, caller: Caller) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+    /// Records that a caller has had to wait for its current lock from `since` on.
+    pub(super) fn note_wait(&mut self, caller: Caller, since: Moment) {
+        let caller = match caller {
+            Caller::Outer(lock) => self.lingering.first_caller(lock),
+            caller => Some(caller),
+        };
+        let Some(acquire) = caller.and_then(|it| self.pending_acquires.get_mut(&it)) else {
+            return;
+        };
         // A replacement joins the queue even as a single attempt.
         let queues = acquire.wait_limit.waits() || acquire.lock.options.replaces.is_some();
         if acquire.wait.0.is_none() && queues {
             let is_counted = self.meter.0.is_on;
-            acquire.wait.0 = Some(Wait { since: self.now, is_counted });
+            acquire.wait.0 = Some(Wait { since: since.max(acquire.since), is_counted });
             if is_counted {
                 self.meter.0.record_for_lock(
                     &acquire.current_lock(),

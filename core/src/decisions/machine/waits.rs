@@ -97,6 +97,9 @@ impl Machine {
     pub(super) fn handle_grant(&mut self, name: &str, token: Token, grant: Granted) {
         let is_kept = self.leases.has_token(&token);
         let effect = self.waits.table.handle_grant(name, token, grant, self.now, |_| is_kept);
+        if let Some(WaitEffect::Lease { waiter, .. }) = &effect {
+            self.note_early_grant(waiter.caller);
+        }
         self.apply_wait_effects(effect);
     }
 
@@ -214,7 +217,7 @@ impl Machine {
         let responses = task.split_response(responses);
         for (waiter, _, response) in &responses {
             if let Some(&caller) = self.waits.table.caller(*waiter) {
-                self.note_queued(caller, response);
+                self.note_queued(caller, response, self.now);
                 self.replace_if_queued(caller, response);
             }
         }
