@@ -9,7 +9,7 @@ import java.nio.file.Path;
 public class Rotating {
   public static void main(String[] arguments) throws InterruptedException {
     ClientOptions options =
-        new ClientOptions().credentials(() -> new Credentials("default", Files.readString(Path.of("token"))));
+        new ClientOptions().credentials(() -> new Credentials("default", Files.readString(Path.of("token")).strip()));
     try (Client client = Fencelock.connect(System.getenv("FENCELOCK_URL"), options);
         Lease lease = client.lock("invoice-17").acquire()) {
       System.out.println("writing under fence " + lease.getFence());
