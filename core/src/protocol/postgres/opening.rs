@@ -163,9 +163,10 @@ async fn find_primary(
             () = sleep(NEXT_HOST_DELAY), if servers.len() > 0 => {}
         }
     }
-    // Waiting does not fix a wrong password, so that error comes first.
-    if let Some(error) = failures.iter().find(|error| !error.is_retryable() || failures.len() == 1)
-    {
+    // A permanent error or a refused login says more than that no host answers.
+    let permanent = failures.iter().find(|error| !error.is_retryable() || failures.len() == 1);
+    let denied = || failures.iter().find(|error| error.kind() == ErrorKind::Denied);
+    if let Some(error) = permanent.or_else(denied) {
         return Err(error.clone());
     }
     let each: Vec<_> = failures.iter().map(Error::what).collect();

@@ -71,6 +71,16 @@ fn every_password_method_works_and_a_wrong_password_is_not_shown() {
 }
 
 #[test]
+fn several_hosts_that_refuse_a_functions_password_give_denied() {
+    let stage = Stage::with_roles(TestPostgres::start());
+    let url = stage.url_for("scram").replace('@', &format!("@127.0.0.1:{},", stage.server.port()));
+    let function = || Ok::<_, String>(fencelock::Credentials::new("", "wrong"));
+    let options = fencelock::ClientOptions::new().credentials(function);
+    let error = Client::connect_with(&url, options).unwrap_err();
+    assert!(error.kind() == ErrorKind::Denied && error.is_retryable(), "{error}");
+}
+
+#[test]
 fn a_password_is_read_from_a_private_file() {
     let stage = Stage::with_roles(TestPostgres::start());
     let path = stage.server.socket_dir().join("pgpass");
