@@ -158,7 +158,7 @@ def test_a_scheduled_coroutine_is_refused_and_cancelled(
 
 
 def test_a_future_of_a_pool_is_refused(client: fencelock.Client, name: str) -> None:
-    with ThreadPoolExecutor() as pool, pytest.raises(TypeError, match="would run without the lock"):
+    with ThreadPoolExecutor() as pool, pytest.raises(TypeError, match="wait for its result"):
         client.locked(name)(lambda: pool.submit(int))()
 
 

@@ -82,12 +82,15 @@ def refuse_deferred_work(
     """
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return
+    advice = "decorate the `async def` itself by a client of fencelock.aio"
     if isinstance(result, CoroutineType):
         result.close()
     elif _is_future(result) and has_kind(function, "a coroutine function"):
         # Any other future may be shared, and is not ours to cancel.
         result.cancel()
+    elif _is_future(result):
+        advice = "wait for its result in the function"
     raise TypeError(
         f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
-        "decorate the `async def` itself by a client of fencelock.aio, or take the lock in the body"
+        f"{advice}, or take the lock in the body"
     )
