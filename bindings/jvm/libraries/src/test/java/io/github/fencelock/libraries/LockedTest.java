@@ -121,7 +121,25 @@ class LockedTest {
     public void pay(int id) {}
   }
 
+  static class WithPythonSyntax {
+    @Locked("invoice-{id}")
+    public void pay(int id) {}
+  }
+
+  static class WithSyntaxError {
+    @Locked("invoice-#{#id +}")
+    public void pay(int id) {}
+  }
+
   static class WithProperty {
+    @Locked("#{'invoice-' + #idd}")
+    public void misspelled(int id) {}
+
+    @Locked("{id}-#{#id ?: 'none'}-#{#p0 ?: 'none'}")
+    public String optional(String id) {
+      return CurrentLease.get().getName();
+    }
+
     @Locked("length-#{#text.length()}#{'#'}")
     public String name(String text) {
       return CurrentLease.get().getName();
@@ -223,8 +241,14 @@ class LockedTest {
   void aWrongNameIsReportedWithItsMethod() {
     starter.withBean(WithCacheSyntax.class)
         .run(context -> assertThat(context).getFailure().hasStackTraceContaining("pay has a variable outside"));
+    starter.withBean(WithPythonSyntax.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("pay has a variable outside"));
+    starter.withBean(WithSyntaxError.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("pay has an invalid name"));
     starter.withBean(WithProperty.class).run(context -> {
       WithProperty bean = context.getBean(WithProperty.class);
+      assertThatThrownBy(() -> bean.misspelled(1)).hasMessageContaining("misspelled has no parameter idd");
+      assertThat(bean.optional(null)).isEqualTo("{id}-none-none");
       assertThat(bean.name("abc")).isEqualTo("length-3#");
       assertThatThrownBy(() -> bean.name(null)).hasMessageContaining("WithProperty.name: #text.length()");
     });

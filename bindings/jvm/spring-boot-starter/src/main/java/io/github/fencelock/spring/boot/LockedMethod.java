@@ -24,6 +24,7 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.EvaluationException;
 import org.springframework.expression.Expression;
+import org.springframework.expression.ParseException;
 import org.springframework.expression.ParserContext;
 import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.common.LiteralExpression;
@@ -35,8 +36,10 @@ import org.springframework.util.ReflectionUtils;
 final class LockedMethod {
   private static final ParameterNameDiscoverer PARAMETER_NAMES = new DefaultParameterNameDiscoverer();
   private static final Pattern VARIABLE = Pattern.compile("#\\p{javaJavaIdentifierStart}");
+  private static final Pattern POSITION = Pattern.compile("[ap]\\d+");
 
   private final Method method;
+  private final List<String> parameterNames;
   private final List<Expression> nameParts;
   private final Duration timeout;
   private final Duration ttl;
@@ -46,8 +49,9 @@ final class LockedMethod {
   LockedMethod(Method method, Locked locked, UnaryOperator<String> resolve) {
     this.method = method;
     checkIsLockable();
-    Expression name =
-        new SpelExpressionParser().parseExpression(resolve.apply(locked.value()), ParserContext.TEMPLATE_EXPRESSION);
+    String[] names = PARAMETER_NAMES.getParameterNames(method);
+    this.parameterNames = names == null ? List.of() : Arrays.asList(names);
+    Expression name = parse(resolve.apply(locked.value()));
     this.nameParts =
         name instanceof CompositeStringExpression parts ? Arrays.asList(parts.getExpressions()) : List.of(name);
     checkHasNoBareVariable();
@@ -56,16 +60,29 @@ final class LockedMethod {
     this.group = resolve.apply(locked.group());
   }
 
+  private Expression parse(String template) {
+    try {
+      return new SpelExpressionParser().parseExpression(template, ParserContext.TEMPLATE_EXPRESSION);
+    } catch (ParseException failure) {
+      throw new IllegalStateException(this + " has an invalid name (" + failure.getMessage()
+          + "); write a template such as invoice-#{#id}", failure);
+    }
+  }
+
   private static Duration duration(String text) {
     return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
   }
 
-  /** Refuses the syntax of {@code @Cacheable}, with which all calls would silently share one lock. */
+  /** Refuses {@code #id} and {@code {id}}, with which all calls would silently share one lock. */
   private void checkHasNoBareVariable() {
     for (Expression part : nameParts) {
-      if (part instanceof LiteralExpression && VARIABLE.matcher(part.getExpressionString()).find()) {
-        throw new IllegalStateException(this + " has a variable outside of #{…}: " + part.getExpressionString()
-            + "; write a template such as invoice-#{#id}, or #{'#'} for the character");
+      String text = part.getExpressionString();
+      // Beside an expression, braces are rather a hash tag of Redis.
+      boolean hasBraces =
+          nameParts.size() == 1 && parameterNames.stream().anyMatch(it -> text.contains("{" + it + "}"));
+      if (part instanceof LiteralExpression && (hasBraces || VARIABLE.matcher(text).find())) {
+        throw new IllegalStateException(this + " has a variable outside of #{…}: " + text
+            + "; write a template such as invoice-#{#id}, or #{'…'} for literal text");
       }
     }
   }
@@ -91,13 +108,24 @@ final class LockedMethod {
 
   /** Returns the lock's name for a call. */
   String name(Object target, Object[] arguments) {
-    EvaluationContext context = new MethodBasedEvaluationContext(target, method, arguments, PARAMETER_NAMES);
+    EvaluationContext context = new MethodBasedEvaluationContext(target, method, arguments, PARAMETER_NAMES) {
+      @Override
+      public Object lookupVariable(String variable) {
+        Object value = super.lookupVariable(variable);
+        // Spring takes an unknown variable for null, so 'invoice-' + #typo would be one name for all calls.
+        if (value == null && !parameterNames.contains(variable) && !POSITION.matcher(variable).matches()) {
+          throw new IllegalArgumentException(LockedMethod.this + " has no parameter " + variable
+              + "; check the name, and compile with -parameters");
+        }
+        return value;
+      }
+    };
     StringBuilder name = new StringBuilder();
     for (Expression part : nameParts) {
       Object value = evaluate(part, context);
       if (value == null) {
         throw new IllegalArgumentException(this + ": " + part.getExpressionString()
-            + " is null; check the argument and its name, and compile with -parameters");
+            + " is null; check the argument");
       }
       Method toString = ReflectionUtils.findMethod(value.getClass(), "toString");
       if (toString == null || toString.getDeclaringClass() == Object.class) {
@@ -114,7 +142,7 @@ final class LockedMethod {
       return part.getValue(context);
     } catch (EvaluationException failure) {
       throw new IllegalArgumentException(this + ": " + part.getExpressionString() + " gives no name ("
-          + failure.getMessage() + "); check the argument, and write # before its name", failure);
+          + failure.getMessage() + "); check the argument, which is written as #name", failure);
     }
   }
 
