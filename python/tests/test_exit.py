@@ -128,7 +128,7 @@ def test_exit_while_calls_are_stuck(tmp_path: Path, name: str) -> None:
 
 
 LATE = """
-import contextlib, os, signal, sys, threading, time
+import os, signal, sys, threading, time
 import fencelock
 
 class AtTheVeryEnd:
@@ -147,13 +147,9 @@ lock = client.lock(sys.argv[1], ttl=1000)
 leases = [client.lock(f"{sys.argv[1]}-{number}", ttl=1000).acquire() for number in range(4)]
 os.kill(int(sys.argv[2]), signal.SIGSTOP)
 
-def release(lease):
-    # The exit fails a release on the shared connection. One on a thread's own keeps waiting.
-    with contextlib.suppress(fencelock.ClosedError):
-        lease.release()
-
+# The exit ends a release on the shared connection. One on a thread's own keeps waiting.
 for lease in leases:
-    threading.Thread(target=release, args=(lease,), daemon=True).start()
+    threading.Thread(target=lease.release, daemon=True).start()
 # A lease ends as its release begins. An earlier exit would close the client under the threads.
 while any(lease.is_held() for lease in leases):
     time.sleep(0.001)

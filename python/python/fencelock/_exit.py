@@ -15,7 +15,7 @@ has_shut_down = False
 def has_cut_off(error: FencelockError) -> bool:
     """Whether the interpreter's exit has ended a daemon thread's call with this error.
 
-    Such a call should never return, as the error would only print a traceback.
+    Such a call should not raise the error, which would only print a traceback.
     """
     return error.kind == "closed" and has_shut_down and threading.current_thread().daemon
 

@@ -11,7 +11,7 @@ from fencelock import _events, _greenlets, _hints, _native, _options
 from fencelock._base import LeaseBase
 from fencelock._options import Duration, optional_seconds
 from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
-from fencelock.errors import FencelockError, LockLostError, NotHeldError
+from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 
 class Lease(LeaseBase):
@@ -94,6 +94,13 @@ class Lease(LeaseBase):
         except LockLostError:
             self._keep_until_notified()
             raise
+        except ClosedError as error:
+            # `_exit` imports this module.
+            from fencelock import _exit
+
+            # The exit releases every lease itself, and an error would only print a traceback.
+            if not _exit.has_cut_off(error):
+                raise
 
     def detach(self, keep: Duration | None = None) -> str:
         """Ends the lease here, and returns a text by which `Client.adopt` takes it over elsewhere.
