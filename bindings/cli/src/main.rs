@@ -17,6 +17,7 @@ mod top;
 mod wording;
 
 use std::io::{Write, stdout};
+use std::path::Path;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -111,7 +112,8 @@ impl Server {
         Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
     }
 
-    /// Rejects a store that no other client uses, as monitoring it would never show a problem.
+    /// Rejects a store that no other client can use, as monitoring it would never show a problem.
+    /// A missing file gets only a warning: a monitor may start before the first client.
     fn check_store(&self) -> Result<(), Failure> {
         let server = self.observe_lazily()?.server();
         let what = match server.split_once(':') {
@@ -119,10 +121,11 @@ impl Server {
                 "only its own process sees the locks of memory:; give a server or a file".to_owned()
             }
             Some(("file", path)) if matches!(std::fs::exists(path), Ok(false)) => {
-                format!(
-                    "{path} does not exist; check the URL, or create it by taking a lock: \
-                     fencelock run first -- true"
-                )
+                if Path::new(path).parent().is_some_and(Path::is_dir) {
+                    output::print_notice(&format!("{path} does not exist yet; check the URL"));
+                    return Ok(());
+                }
+                format!("the folder of {path} does not exist; check the URL, or create it")
             }
             _ => return Ok(()),
         };

@@ -62,12 +62,6 @@ def hold(start: Start, name: str, *words: str) -> None:
     eventually(lambda: holds(name), f"{name} is held")
 
 
-@pytest.fixture(autouse=True)
-def store(workdir: Path) -> None:
-    """The exporter refuses a file that does not exist."""
-    fencelock("run", "first", "--", "true")
-
-
 def waiters(name: str) -> int:
     """Returns the server's own count of waiters, which includes dead ones."""
     return int(json.loads(fencelock("ls", name, "--json").stdout)["waiters"])
@@ -167,10 +161,21 @@ def test_a_lasting_short_queue_gets_its_own_series(start: Start) -> None:
 
 @pytest.mark.parametrize("words", [["exporter", "--listen", "127.0.0.1:0"], ["top"]])
 def test_a_store_without_clients_is_refused(words: list[str]) -> None:
-    for url, said in [("memory:", "own process"), ("file:typo.db", "typo.db does not exist")]:
+    for url, said in [("memory:", "own process"), ("file:typo/db", "typo/db does not exist")]:
         done = fencelock(*words, "--url", url)
         assert (done.returncode, said in done.stderr) == (64, True), done.stderr
     assert not list(Path().glob("typo*"))
+
+
+def test_a_file_that_does_not_exist_yet_is_read_once_it_does(
+    start: Start, capfd: pytest.CaptureFixture[str]
+) -> None:
+    with exporter() as address:
+        assert samples(page(address))[UP] == 1
+        assert not list(Path().iterdir())
+        hold(start, "late")
+        eventually(lambda: "oldest_holder_seconds{" in page(address), "the holder is seen")
+    assert "does not exist yet" in capfd.readouterr().err
 
 
 def test_series_of_locks_are_limited_and_their_names_escaped(start: Start) -> None:

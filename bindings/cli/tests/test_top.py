@@ -49,12 +49,6 @@ def clients(name: str) -> list[str]:
     return [client["label"] for client in lock["holders"] + lock["queue"]]
 
 
-@pytest.fixture(autouse=True)
-def store(workdir: Path) -> None:
-    """`top` refuses a file that does not exist."""
-    fencelock("run", "first", "--", "true")
-
-
 @pytest.fixture
 def server(workdir: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     server = Server(workdir, start)
