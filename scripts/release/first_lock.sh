@@ -4,13 +4,67 @@
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
 work="$(mktemp -d)"
-trap 'rm -rf "$work"' EXIT
+redis='' redis_url=''
+# Go's module cache is read-only.
+trap '[[ -z "$redis" ]] || kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
 cd "$work" || exit
 unset LD_LIBRARY_PATH
 export FENCELOCK_URL=file:locks.db PIP_DISABLE_PIP_VERSION_CHECK=1
 
-# example LANGUAGE PAGE FILE: writes a page's first example in that language to a file.
-example() { "${PYTHON:-python3}" "$ROOT/conformance/docs/pages.py" "$2" "$1" >"$3"; }
+# example LANGUAGE PAGE FILE: writes a page's first example in that language to a file. If the example names a store,
+# it reads FENCELOCK_URL instead.
+example() {
+    "${PYTHON:-python3}" "$ROOT/conformance/docs/pages.py" "$2" "$1" |
+        sed -e 's/, "file:locks.db")/)/' -e 's/connect("memory:")/connect_env()/' >"$3"
+}
+
+# Starts a private Redis, which is stopped at the end, and sets `redis_url`.
+start_redis() {
+    local port
+    port="$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); print(s.getsockname()[1])')"
+    "${FENCELOCK_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$port" --save '' >redis.log &
+    redis="$!" redis_url="redis://127.0.0.1:$port"
+    until grep -qs 'Ready to accept' redis.log; do
+        kill -0 "$redis" || fail "Redis has not started"
+        sleep 0.1
+    done
+}
+
+# Runs an example on Redis, and checks that it has taken a lock there.
+on_redis() {
+    redis-cli -u "$redis_url" FLUSHALL >/dev/null
+    FENCELOCK_URL="$redis_url" "$@"
+    [[ "$(redis-cli -u "$redis_url" DBSIZE)" != 0 ]] || fail "this left no record of a lock on Redis: $*"
+}
+
+# Runs an example on a file, and on Redis if that has been started.
+on_each_store() {
+    "$@"
+    [[ -z "$redis" ]] || on_redis "$@"
+}
+
+# Builds the README's example against the C library in a folder, by pkg-config and by CMake, and runs each program.
+run_c_programs() {
+    local prefix="$1" package program
+    example c README.md first.c
+    for package in fencelock fencelock-static; do
+        # shellcheck disable=SC2046 # The flags are words.
+        cc -Wall -Werror first.c -o "with-$package" -Wl,-rpath,"$prefix/lib" \
+            $(PKG_CONFIG_PATH="$prefix/lib/pkgconfig" pkg-config --cflags --libs "$package")
+        on_each_store "./with-$package"
+    done
+    quiet cmake -S "$ROOT/bindings/c/examples" -B cmake -DCMAKE_PREFIX_PATH="$prefix"
+    quiet cmake --build cmake
+    for program in lock lock_static lock_cpp; do on_each_store "cmake/$program"; done
+}
+
+# Copies the jars that fencelock's jar depends on into the folder `jars`.
+copy_jar_dependencies() {
+    mvn --batch-mode --quiet --file "$ROOT/bindings/jvm/fencelock" -DoutputDirectory="$work/jars" \
+        -DincludeArtifactIds=jna,kotlin-stdlib,kotlinx-coroutines-core-jvm \
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
+}
+java_lock() { on_each_store java -cp 'jars/*' "$@" "$ROOT/bindings/jvm/examples/java/Invoice.java"; }
 
 # Prints the size of files and folders, in kB.
 kilobytes() { echo $(($(find "$@" -type f -exec cat {} + | wc -c) / 1000)); }

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs this machine's packages from dist/ (or DIST) without Rust, as users do, and runs the pages' examples. It prints
 # each package's sizes, and the time to install it and take a first lock.
-#   test-dist.sh [PART…]    parts: python node command c gem jar; by default the first four, which `make dist` builds
+#   test-dist.sh [--redis] [PART…]    parts: python node command c gem jar; by default the first four, which `make dist` builds
+# The examples run on a file, and with --redis also on a private Redis.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -9,6 +10,7 @@ dist="$(cd "${DIST:-dist}" && pwd)" host="$(rustc --print host-tuple)"
 # shellcheck source=scripts/release/first_lock.sh
 source scripts/release/first_lock.sh
 forbid_rust
+[[ "${1:-}" != --redis ]] || { start_redis && shift; }
 [[ "$host" == *-windows-* ]] && bin=Scripts || bin=bin
 
 pip_install() { "venv/$bin/python" -m pip install --quiet --no-index "$1"; }
@@ -19,7 +21,7 @@ wheel_of() {
     echo "$1"/*.whl
 }
 
-python_lock() { pip_install "$1" && "venv/$bin/python" -W error example.py; }
+python_lock() { pip_install "$1" && on_each_store "venv/$bin/python" -W error example.py; }
 check_python() {
     example python README.md example.py
     first_lock Python python_lock "$(wheel_of fencelock)"
@@ -35,7 +37,7 @@ npm_packages() {
 # The packages of other platforms are in no registry yet.
 npm_install() { npm install --silent --offline --no-audit --no-fund --omit=optional "${packages[@]}"; }
 
-node_lock() (cd node && npm_install && FENCELOCK_MODULE=native node example.mjs)
+node_lock() (cd node && npm_install && FENCELOCK_MODULE=native on_each_store node example.mjs)
 check_node() {
     npm_project node
     npm_packages fencelock
@@ -43,8 +45,8 @@ check_node() {
     sizes Node node/node_modules "${packages[@]}"
 }
 
-pip_command_lock() { pip_install "$1" && "venv/$bin/fencelock" run a -- git --version; }
-npm_command_lock() (cd command && npm_install && node_modules/.bin/fencelock run a -- git --version)
+pip_command_lock() { pip_install "$1" && on_each_store "venv/$bin/fencelock" run a -- git --version; }
+npm_command_lock() (cd command && npm_install && on_each_store node_modules/.bin/fencelock run a -- git --version)
 check_command() {
     first_lock "the command by pip" pip_command_lock "$(wheel_of fencelock-cli)"
     sizes "the command by pip" "venv/$bin"/fencelock* fencelock-cli
@@ -71,15 +73,12 @@ check_c() {
     export PKG_CONFIG_PATH="$work/c/lib/pkgconfig"
     first_lock C c_lock "$archive"
     sizes C c "$archive"
-    [[ "$host" == *-linux-* ]] || return 0
-    # shellcheck disable=SC2046
-    cc lock.c -o static $(pkg-config --cflags --libs fencelock-static)
-    ./static
+    [[ "$host" != *-linux-* ]] || run_c_programs "$work/c"
 }
 
 gem_lock() {
     gem install --silent --local --ignore-dependencies --no-document --install-dir gems "$1"
-    GEM_PATH="$work/gems:$(gem env path)" ruby -W "$ROOT/bindings/ruby/examples/lock.rb"
+    GEM_PATH="$work/gems:$(gem env path)" on_each_store ruby -W "$ROOT/bindings/ruby/examples/lock.rb"
 }
 check_gem() {
     local gem
@@ -88,13 +87,10 @@ check_gem() {
     sizes Ruby gems/gems "$gem"
 }
 
-java_lock() { java -cp 'jars/*' "$@" "$ROOT/bindings/jvm/examples/java/Invoice.java"; }
 check_jar() {
     local jar="io/github/fencelock/fencelock/$version/fencelock-$version.jar"
     jar --extract --file "$dist/fencelock-maven-$version.zip" "$jar"
-    mvn --batch-mode --quiet --file "$ROOT/bindings/jvm/fencelock" -DoutputDirectory="$work/jars" \
-        -DincludeArtifactIds=jna,kotlin-stdlib,kotlinx-coroutines-core-jvm \
-        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
+    copy_jar_dependencies
     cp "$jar" jars
     first_lock Java java_lock
     echo "Java: $(kilobytes "$jar") kB to download, $(kilobytes jars) kB with its dependencies"

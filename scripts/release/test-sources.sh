@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs fencelock from its sources as users do, and takes a lock: from a git URL, which is a clone of HEAD, and from the
-# source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default the unoptimised one.
-#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo sdists crate; by default all
+# Installs fencelock from its sources as users do, and takes a lock on a file and on Redis: from a git URL, which is a clone
+# of HEAD, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default the unoptimised one.
+#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo c maven sdists crate; by default all
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -17,16 +17,7 @@ export CARGO_TARGET_DIR="$CROSS/sources" CARGO_BUILD_TARGET MATURIN_PEP517_ARGS=
 git init --quiet --bare --initial-branch=main fencelock.git
 git -C "$ROOT" push --quiet "$work/fencelock.git" HEAD:refs/heads/main
 url="file://$work/fencelock.git"
-
-# Start a Redis, because the WebAssembly module does not support `file:`.
-port="$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); print(s.getsockname()[1])')"
-"${FENCELOCK_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$port" --save '' >redis.log &
-trap 'kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
-redis="$!" redis_url="redis://127.0.0.1:$port"
-until grep -qs 'Ready to accept' redis.log; do
-    kill -0 "$redis" || fail "Redis has not started"
-    sleep 0.1
-done
+start_redis
 
 # expect_failure TEXT COMMAND…: checks that the command fails, and prints TEXT.
 expect_failure() {
@@ -43,7 +34,7 @@ go_project() {
     cp "$ROOT/bindings/go/examples/lock/main.go" .
     cp "$ROOT/bindings/go/otelfencelock/example/main.go" otel
     "$GO" get "$module@$1"
-    "$GO" run .
+    on_redis "$GO" run .
     # Before a release, the version of fencelock that otelfencelock requires has no tag.
     [[ "$1" != main ]] || "$GO" mod edit -replace "$module=$module@main"
     "$GO" get "$module/otelfencelock@$1"
@@ -78,13 +69,13 @@ npm_install() {
 from_npm_without_rust() (
     forbid_rust
     npm_install npm-wasm
-    FENCELOCK_URL="$redis_url" node example.mjs
+    on_redis node example.mjs
     expect_failure "has no locks on files" node example.mjs
 )
 
 from_npm() (
     npm_install npm
-    FENCELOCK_MODULE=native node example.mjs
+    FENCELOCK_MODULE=native on_each_store node example.mjs
     node -e 'require.resolve("fencelock/otel")'
 )
 
@@ -93,7 +84,7 @@ pip_install() {
     python3 -m venv venv
     venv/bin/python -m pip install --quiet --no-cache-dir "$@"
     example python README.md example.py
-    venv/bin/python -W error example.py
+    on_each_store venv/bin/python -W error example.py
 }
 
 from_pip() {
@@ -116,7 +107,7 @@ from_bundler() (
     export GEM_PATH GEM_HOME="$PWD/gems" BUNDLE_USER_HOME="$PWD/home" BUNDLE_SILENCE_ROOT_WARNING=1
     echo "gem 'fencelock', git: '$url', branch: 'main'" >Gemfile
     bundle install --quiet
-    bundle exec ruby "$ROOT/bindings/ruby/examples/lock.rb"
+    on_each_store bundle exec ruby "$ROOT/bindings/ruby/examples/lock.rb"
 )
 
 cargo_add() (
@@ -128,13 +119,34 @@ cargo_add() (
     cargo add --quiet fencelock "${@:2}"
     cargo add --quiet tokio --features rt,macros
     example rust docs/rust.md src/main.rs
-    cargo run --quiet
+    on_each_store cargo run --quiet
 )
 
 from_cargo() { cargo_add by-git --git "$url"; }
 from_crate() { tar -xzf "$dist/fencelock-$version.crate" && cargo_add by-crate --path "$work/fencelock-$version"; }
 
-[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo sdists crate
+from_c() {
+    git clone --quiet "$url" clone-c
+    quiet make -C clone-c install PREFIX="$work/prefix"
+    run_c_programs "$work/prefix"
+    on_each_store prefix/bin/fencelock run a -- true
+}
+
+from_maven() {
+    local repository="$work/maven" group=io/github/fencelock
+    copy_jar_dependencies
+    # Install into a copy of the local repository, which has the plugins, but no earlier build of ours.
+    cp -R "$HOME/.m2/repository" "$repository"
+    rm -rf "${repository:?}/$group"
+    git clone --quiet "$url" clone-maven
+    quiet mvn --batch-mode --file clone-maven/bindings/jvm -Dmaven.repo.local="$repository" \
+        -Dnative.profile="$FENCELOCK_PROFILE" install
+    cp "$repository/$group/fencelock/$version/fencelock-$version.jar" jars
+    # shellcheck disable=SC2119 # The arguments are optional.
+    java_lock
+}
+
+[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo c maven sdists crate
 for part; do
     declare -F "from_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"
     first_lock "from the sources, $part" "from_$part"

@@ -125,7 +125,7 @@ for platform in "$(uname -m)-unknown-linux-musl" aarch64-apple-darwin; do
 done
 run "release: the jars" scripts/release/jar.sh
 run "release: the dry run" scripts/release/release.sh dry-run
-run "release: installed without Rust" scripts/release/test-dist.sh python node command c gem jar
+run "release: installed without Rust" scripts/release/test-dist.sh --redis python node command c gem jar
 run "release: loaded by musl" scripts/release/test-musl.sh
 run "release: installed from a git URL and from the source packages" env FENCELOCK_PROFILE=dev scripts/release/test-sources.sh
 run "supply chain" scripts/release/supply-chain.sh
