@@ -122,8 +122,8 @@ class LockedTest {
   }
 
   static class WithPythonSyntax {
-    @Locked("invoice-{id}")
-    public void pay(int id) {}
+    @Locked("invoice-{order.id}")
+    public void pay(Object order) {}
   }
 
   static class WithSyntaxError {
@@ -134,6 +134,9 @@ class LockedTest {
   static class WithProperty {
     @Locked("#{'invoice-' + #idd}")
     public void misspelled(int id) {}
+
+    @Locked("#{'invoice-' + #p1}")
+    public void miscounted(int id) {}
 
     @Locked("{id}-#{#id ?: 'none'}-#{#p0 ?: 'none'}")
     public String optional(String id) {
@@ -248,6 +251,7 @@ class LockedTest {
     starter.withBean(WithProperty.class).run(context -> {
       WithProperty bean = context.getBean(WithProperty.class);
       assertThatThrownBy(() -> bean.misspelled(1)).hasMessageContaining("misspelled has no parameter idd");
+      assertThatThrownBy(() -> bean.miscounted(1)).hasMessageContaining("miscounted has no parameter p1");
       assertThat(bean.optional(null)).isEqualTo("{id}-none-none");
       assertThat(bean.name("abc")).isEqualTo("length-3#");
       assertThatThrownBy(() -> bean.name(null)).hasMessageContaining("WithProperty.name: #text.length()");

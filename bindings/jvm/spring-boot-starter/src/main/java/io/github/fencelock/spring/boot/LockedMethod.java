@@ -36,7 +36,9 @@ import org.springframework.util.ReflectionUtils;
 final class LockedMethod {
   private static final ParameterNameDiscoverer PARAMETER_NAMES = new DefaultParameterNameDiscoverer();
   private static final Pattern VARIABLE = Pattern.compile("#\\p{javaJavaIdentifierStart}");
-  private static final Pattern POSITION = Pattern.compile("[ap]\\d+");
+  private static final Pattern POSITION = Pattern.compile("[ap]\\d{1,3}");
+  /** The start of a field of a format string, such as Python's. */
+  private static final Pattern FIELD = Pattern.compile("\\{(\\p{javaJavaIdentifierPart}+)[.\\[}]");
 
   private final Method method;
   private final List<String> parameterNames;
@@ -78,13 +80,18 @@ final class LockedMethod {
     for (Expression part : nameParts) {
       String text = part.getExpressionString();
       // Beside an expression, braces are rather a hash tag of Redis.
-      boolean hasBraces =
-          nameParts.size() == 1 && parameterNames.stream().anyMatch(it -> text.contains("{" + it + "}"));
+      boolean hasBraces = nameParts.size() == 1 && FIELD.matcher(text).results().anyMatch(
+          field -> parameterNames.contains(field.group(1)) || isPosition("p" + field.group(1)));
       if (part instanceof LiteralExpression && (hasBraces || VARIABLE.matcher(text).find())) {
         throw new IllegalStateException(this + " has a variable outside of #{…}: " + text
             + "; write a template such as invoice-#{#id}, or #{'…'} for literal text");
       }
     }
+  }
+
+  /** Whether a variable such as {@code p0} names a parameter by its position. */
+  private boolean isPosition(String variable) {
+    return POSITION.matcher(variable).matches() && Integer.parseInt(variable.substring(1)) < method.getParameterCount();
   }
 
   /** Refuses a method whose work would run without the lock. */
@@ -113,7 +120,7 @@ final class LockedMethod {
       public Object lookupVariable(String variable) {
         Object value = super.lookupVariable(variable);
         // Spring takes an unknown variable for null, so 'invoice-' + #typo would be one name for all calls.
-        if (value == null && !parameterNames.contains(variable) && !POSITION.matcher(variable).matches()) {
+        if (value == null && !parameterNames.contains(variable) && !isPosition(variable)) {
           throw new IllegalArgumentException(LockedMethod.this + " has no parameter " + variable
               + "; check the name, and compile with -parameters");
         }
