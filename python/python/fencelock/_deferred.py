@@ -90,6 +90,8 @@ def refuse_deferred_work(
         result.cancel()
     elif _is_future(result):
         advice = "wait for its result in the function"
+    elif isinstance(result, GeneratorType):
+        advice = "return a list"
     raise TypeError(
         f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
         f"{advice}, or take the lock in the body"
