@@ -5,8 +5,10 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 to="${DESTDIR:-}${PREFIX:-/usr/local}"
-cargo build --locked --quiet --release -p fencelock-cli
-program="$CARGO_TARGET_DIR/release/fencelock"
+# Name the target, as the environment or cargo's configuration may set one, which changes the output folder.
+target="$(rustc --print host-tuple)"
+cargo build --locked --quiet --release --target "$target" -p fencelock-cli
+program="$CARGO_TARGET_DIR/$target/release/fencelock"
 install -D -m 755 "$program" "$to/bin/fencelock"
 install -d "$to/share/man/man1"
 "$program" man "$to/share/man/man1"
