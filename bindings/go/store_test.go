@@ -3,6 +3,7 @@ package fencelock
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -39,7 +40,9 @@ func run(m *testing.M) int {
 		_ = redis.Wait()
 	}()
 	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
-		if _, err := os.Stat(redisSocket); err == nil {
+		// The socket's file exists before the server listens.
+		if socket, err := net.Dial("unix", redisSocket); err == nil {
+			socket.Close()
 			return m.Run()
 		} else if time.Since(begun) > 10*time.Second {
 			panic("[timing] redis-server has no socket after 10 s")

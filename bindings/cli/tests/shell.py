@@ -7,6 +7,7 @@ import os
 import pty
 import select
 import signal
+import socket
 import subprocess
 import termios
 import time
@@ -26,6 +27,12 @@ Tests use it through helpers, because a traceback shows their source, too."""
 def assert_within(took: float, limit: float, what: str) -> None:
     """Fails as a matter of timing unless `took` is less than `limit`, both in seconds."""
     assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
+
+
+def listens(path: Path) -> bool:
+    """Whether a Unix socket accepts connections. Its file exists a moment earlier."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
 
 
 def eventually(condition: Callable[[], object], what: str) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from shell import LIMIT, PROGRAM, eventually, fencelock, holds
+from shell import LIMIT, PROGRAM, eventually, fencelock, holds, listens
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -105,7 +105,7 @@ def redis(workdir: Path) -> Iterator[Callable[..., str]]:
         running.append(
             subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         )
-        eventually(socket.exists, "the server listens")
+        eventually(lambda: listens(socket), "the server listens")
         return f"unix://{str(socket).replace(' ', '%20')}"
 
     yield begin

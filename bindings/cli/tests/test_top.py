@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from screen import Screen, width
-from shell import PROGRAM, Terminal, eventually, fencelock, is_alive, state, tree
+from shell import PROGRAM, Terminal, eventually, fencelock, is_alive, listens, state, tree
 
 Start = Callable[..., subprocess.Popen[str]]
 DOWN, ENTER, ESCAPE = "\x1b[B", "\r", "\x1b"
@@ -30,7 +30,7 @@ class Server:
         self.socket.unlink(missing_ok=True)
         options = ["--port", "0", "--unixsocket", str(self.socket), "--requirepass", "sesame"]
         self.process = subprocess.Popen(["redis-server", *options], stdout=subprocess.DEVNULL)
-        eventually(self.socket.exists, "the server listens")
+        eventually(lambda: listens(self.socket), "the server listens")
 
     def end(self) -> None:
         self.process.kill()
