@@ -66,6 +66,16 @@ fn a_free_lock_is_left_to_those_ahead_for_a_while() {
 }
 
 #[test]
+fn a_second_of_difference_in_the_server_time_changes_no_order() {
+    let left = |ahead, server| {
+        wait(&record("other"), ahead, Times { unchanged: ms(0), server: STAMP + ms(server) })
+    };
+    for ahead in 0..5 {
+        assert!(left(ahead, 29_000) < left(ahead + 1, 30_000), "behind {ahead}");
+    }
+}
+
+#[test]
 fn each_renewal_is_in_a_later_whole_second() {
     assert_eq!(next_renew_time(ms(5_100), ms(5_900)), ms(6_900));
     assert_eq!(next_renew_time(ms(9_900), ms(5_200)), ms(10_200));

@@ -12,6 +12,8 @@ const SKEW: Duration = Duration::from_secs(10);
 /// How long a free lock is left to the waiters ahead, and how much longer for each of them.
 const GRACE: Duration = Duration::from_secs(1);
 const GRACE_STEP: Duration = Duration::from_millis(50);
+/// How far two clients' bounds for the server's time can differ, as `Date` has whole seconds.
+const DATE_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// The times by which a record is judged.
 #[derive(Clone, Copy, Debug)]
@@ -24,15 +26,15 @@ pub(super) struct Times {
 
 /// Returns how long the claim with `ahead` waiters before it has to wait, unless the record changes.
 pub(super) fn wait(record: &Record, ahead: usize, times: Times) -> Duration {
-    let grace = match u32::try_from(ahead) {
-        Ok(0) => Duration::ZERO,
-        ahead => GRACE + GRACE_STEP * ahead.unwrap_or(u32::MAX),
-    };
+    let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
+    let grace = if ahead == 0 { Duration::ZERO } else { GRACE + GRACE_STEP * ahead };
     let duration = record.duration();
     // The holder allows for a slow clock of its own, and this for ours being 2 % fast.
     let by_own_clock = (duration + duration / 50 + grace).saturating_sub(times.unchanged);
     // Without the stamps, single attempts of new clients would never get a dead holder's lock.
-    let by_stamp = |stamp: Duration| (stamp + duration + SKEW + grace).saturating_sub(times.server);
+    // Neighbours in the queue are a second apart here, so that a better bound passes nobody.
+    let delay = duration + SKEW + grace + DATE_RESOLUTION * ahead.saturating_sub(1);
+    let by_stamp = |stamp: Duration| (stamp + delay).saturating_sub(times.server);
     record.stamp.map_or(by_own_clock, |stamp| by_own_clock.min(by_stamp(stamp)))
 }
 
