@@ -102,8 +102,8 @@ impl Kubernetes {
             "clock-back" => {
                 self.epoch -= fault.length;
                 troubles.has_stepped_back = true;
-                // A Lease that is created again gets its first fence from the clock.
-                Disturbance { breaks_fencing: troubles.has_deleted, reorders: false, ..instant }
+                // A Lease that is created again gets its first fence from the clock. So do tickets.
+                Disturbance { breaks_fencing: troubles.has_deleted, ..instant }
             }
             _ => {
                 self.epoch += fault.length;

@@ -7,11 +7,12 @@ mod store;
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use self::store::status;
 pub use self::store::{Request, Store};
 use crate::deployment::{Deployment, Profile};
+use crate::disturbance::Disturbance;
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -85,7 +86,15 @@ impl Kubernetes {
             return self.watch(io, socket, request);
         } else {
             let time = self.time(io, socket);
-            self.store.serve(request, time)
+            let before = self.store.leases.get(&request.name).cloned();
+            let (code, after) = self.store.serve(request, time);
+            // The documented limit: behind a dead waiter, the turns of the others are only 50 ms
+            // apart. A grant that passes one waiter alone is never excused.
+            if before.is_some_and(|before| passed_waiters(&before, &after) > 1) {
+                let lock = Some(request.name.clone());
+                io.disturb(Disturbance { lock, ..Disturbance::outage(io.now, Duration::ZERO) });
+            }
+            (code, after)
         };
         io.note_on(socket, || {
             let (Request { method, name, .. }, meta) = (request, &body["metadata"]);
@@ -120,6 +129,18 @@ impl Kubernetes {
             }
         }
     }
+}
+
+/// How many other waiters a grant has removed from a Lease's queue; 0 for any other change.
+fn passed_waiters(before: &Value, after: &Value) -> usize {
+    let holder = after["spec"]["holderIdentity"].as_str().unwrap_or_default();
+    if holder.is_empty() || before["spec"]["holderIdentity"] == holder {
+        return 0;
+    }
+    let keys = before["metadata"]["annotations"].as_object().into_iter().flat_map(Map::keys);
+    keys.filter(|key| after["metadata"]["annotations"][key].is_null())
+        .filter(|key| key.strip_prefix("waiter.fencelock/").is_some_and(|id| !holder.ends_with(id)))
+        .count()
 }
 
 fn chunk(event: &Value) -> Vec<u8> {
