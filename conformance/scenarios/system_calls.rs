@@ -26,6 +26,9 @@ fn allowed(language: &str, call: &str) -> u64 {
         // These use the runtime's own sockets, so only the number of writes is under our control.
         ("node-wasm" | "go-wasm" | "bun" | "deno", "write") => 2,
         ("node-wasm" | "go-wasm" | "bun" | "deno", _) => u32::MAX.into(),
+        // Go's poller is edge-triggered. If the context can be cancelled, the response is awaited
+        // there, and the binding must read once more to learn that nothing else has arrived.
+        ("go", "recvfrom") => 4,
         // Two round trips.
         (_, "sendto" | "recvfrom") => 2,
         // If strace makes the requests slow, each first checks that its connection is still open.
