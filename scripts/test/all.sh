@@ -138,6 +138,7 @@ run "the documentation as a site" scripts/build/site.sh
 run "the demo" "$VENV/bin/python" demo/demo.py
 run "the benchmarks, quickly: no contender may fail" "$VENV/bin/python" bench/run.py --quick
 
+[[ -n "$only" ]] || exit 0
 say "summary:"
 cat "$summary"
 grep -o '"repeated": \[".*\]' "$tally" || true
