@@ -88,9 +88,8 @@ impl Kubernetes {
             let time = self.time(io, socket);
             let before = self.store.leases.get(&request.name).cloned();
             let (code, after) = self.store.serve(request, time);
-            // The documented limit: behind a dead waiter, the turns of the others are only 50 ms
-            // apart. A grant that passes one waiter alone is never excused.
-            if before.is_some_and(|before| passed_waiters(&before, &after) > 1) {
+            let skew = self.connections.get(&socket).map_or(Duration::ZERO, |of| of.skew);
+            if before.is_some_and(|before| may_reorder(&before, &after, skew)) {
                 let lock = Some(request.name.clone());
                 io.disturb(Disturbance { lock, ..Disturbance::outage(io.now, Duration::ZERO) });
             }
@@ -128,6 +127,19 @@ impl Kubernetes {
                 self.timers.push((self.troubles.next_event(io), Timer::Event(socket, event)));
             }
         }
+    }
+}
+
+/// Whether a change falls under one of the documented limits of the waiters' order. `skew` is how
+/// far the clock of the server that made the change is ahead.
+fn may_reorder(before: &Value, after: &Value, skew: Duration) -> bool {
+    let was_held = before["spec"]["holderIdentity"].as_str().is_some_and(|id| !id.is_empty());
+    match passed_waiters(before, after) {
+        0 => false,
+        // The clients of a server whose clock is ahead see a dead holder's lease end sooner.
+        1 => was_held && skew >= Duration::from_secs(1),
+        // Behind a dead waiter, the turns of the others are only 50 ms apart.
+        _ => true,
     }
 }
 
