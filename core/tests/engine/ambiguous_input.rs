@@ -101,7 +101,8 @@ fn the_name_of_the_prefix_may_have_capitals_on_every_backend() {
 fn an_empty_prefix_is_no_prefix_on_every_backend() {
     for (url, _) in BACKENDS {
         let client = Client::lazy(&format!("{url}?prefix="), ClientOptions::new());
-        assert_eq!(client.map(|client| client.prefix().to_owned()), Ok(String::new()), "{url}");
+        let client = client.unwrap_or_else(|error| panic!("{url}: {error}"));
+        assert_eq!(client.prefix(), "", "{url}");
     }
 }
 
