@@ -43,6 +43,11 @@ impl Election {
         Self { lock: self.lock.label(label), ..self }
     }
 
+    /// The kind of election in measurements and spans; as [`Lock::group`].
+    pub fn group(self, group: impl AsRef<str>) -> Self {
+        Self { lock: self.lock.group(group), ..self }
+    }
+
     /// How long it takes to replace a leader that crashed. Default 10 s; as [`Lock::ttl`].
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { lock: self.lock.ttl(ttl), ..self }

@@ -57,6 +57,11 @@ impl Once {
         Self { lock: self.lock.label(label), ..self }
     }
 
+    /// The kind of job in measurements and spans; as [`Lock::group`].
+    pub fn group(self, group: impl AsRef<str>) -> Self {
+        Self { lock: self.lock.group(group), ..self }
+    }
+
     /// How many replicas must know that the job runs, and that it is done; as
     /// [`Lock::min_replicas`].
     pub fn min_replicas(self, count: u32) -> Self {

@@ -166,6 +166,11 @@ impl Locks {
 }
 
 impl Election {
+    /// As [`crate::Election::group`].
+    pub fn group(self, group: impl AsRef<str>) -> Self {
+        Self(self.0.group(group))
+    }
+
     /// As [`crate::Election::label`].
     pub fn label(self, label: impl Into<String>) -> Self {
         Self(self.0.label(label))
@@ -222,6 +227,11 @@ impl Once {
     /// As [`crate::Once::ttl`].
     pub fn ttl(self, ttl: Duration) -> Self {
         Self(self.0.ttl(ttl))
+    }
+
+    /// As [`crate::Once::group`].
+    pub fn group(self, group: impl AsRef<str>) -> Self {
+        Self(self.0.group(group))
     }
 
     /// As [`crate::Once::label`].

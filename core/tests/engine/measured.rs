@@ -61,6 +61,22 @@ fn logged(text: &str, work: impl FnOnce()) -> Vec<String> {
 }
 
 #[test]
+fn a_job_and_an_election_have_their_groups() {
+    let spans = logged("fencelock.acquire{", || {
+        let client = client("recipes:");
+        client
+            .once("report", "monday")
+            .group("reports")
+            .run(|_| Ok::<_, fencelock::Error>(()))
+            .unwrap();
+        client.election("router").group("routers").campaign().unwrap().release().unwrap();
+    });
+    for group in ["reports", "routers"] {
+        assert!(spans.iter().any(|span| span.contains(group)), "{group}: {spans:?}");
+    }
+}
+
+#[test]
 fn each_acquire_has_a_span_within_the_callers() {
     let mut fence = 0;
     let spans = logged("fencelock.acquire{", || {
