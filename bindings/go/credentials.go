@@ -8,7 +8,7 @@ import (
 
 // Credentials sets a function that returns the user and the password for Redis or PostgreSQL, in place of the URL's. Use
 // it for passwords that rotate, and for tokens of IAM, Entra or Vault. An empty user stands for the URL's, and nil means
-// no function. Other backends fail with [ErrUnsupported].
+// no function. On Kubernetes, the password is the bearer token. Other backends fail with [ErrUnsupported].
 //
 // The function is called before new connections are opened, on a goroutine of its own, and may block. It must be safe
 // for concurrent use. Its context is cancelled when the client is closed. Let it cache a token while that is valid.

@@ -25,7 +25,7 @@ var (
 	ErrCancelled = errors.New("the wait was cancelled")
 	// ErrClosed: the client was closed.
 	ErrClosed = errors.New("the client was closed")
-	// ErrInvalidArgument: an argument, an option or the URL is wrong. Nothing was sent.
+	// ErrInvalidArgument: an argument, an option or the URL is wrong, or conflicts with what the server has.
 	ErrInvalidArgument = errors.New("an argument is wrong")
 	// ErrUnsupported: this build or this server lacks the requested feature.
 	ErrUnsupported = errors.New("this server does not support the call")

@@ -2,7 +2,7 @@
 
 import type { CredentialsRequest } from "./native.js";
 
-/** A login for Redis or PostgreSQL. */
+/** A login for Redis or PostgreSQL. On Kubernetes, the password is the bearer token. */
 export interface Credentials {
     /** The user. Default, also if it is empty or `null`: the URL's. */
     username?: string | null | undefined;

@@ -156,7 +156,7 @@ export class ClosedError extends FencelockError {
     readonly number = 8;
 }
 
-/** An argument, an option or the URL is wrong. Nothing was sent. */
+/** An argument, an option or the URL is wrong, or conflicts with what the server has. */
 export class InvalidArgumentError extends FencelockError {
     override readonly name = "InvalidArgumentError";
     readonly code = "ERR_FENCELOCK_INVALID_ARGUMENT";

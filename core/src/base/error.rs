@@ -50,7 +50,7 @@ pub enum ErrorKind {
     Cancelled = 7,
     /// The client was closed.
     Closed = 8,
-    /// An argument, an option or the URL is wrong. Nothing was sent.
+    /// An argument, an option or the URL is wrong, or conflicts with what the server has.
     InvalidArgument = 9,
     /// This build or this server does not support the requested feature.
     Unsupported = 10,

@@ -144,7 +144,8 @@ def connect(
         credentials: A function that returns `(user, password)` for Redis or PostgreSQL, in place of
             the URL's login. With None as the user, the URL's applies. It is called before new
             connections, on another thread; an `async def` runs in an event loop of its own. If it
-            fails, or takes more than 500 ms, its last result is used.
+            fails, or takes more than 500 ms, its last result is used. On Kubernetes, the password
+            is the bearer token.
         lazy: Whether to connect at the first use of a lock. Use it for a client that is created at
             import time, without a server. URL and options are checked at once. Default False.
 

@@ -144,7 +144,7 @@ class ClosedError(FencelockError):
 
 
 class InvalidArgumentError(FencelockError, ValueError):
-    """An argument, an option or the URL is wrong. Nothing was sent."""
+    """An argument, an option or the URL is wrong, or conflicts with what the server has."""
 
     code = 9
     kind = "invalid_argument"

@@ -71,7 +71,7 @@ func main() {
 		fmt.Printf("ok       %s: %s\n", check.name, found)
 	}
 	if !isComplete {
-		fmt.Println("Programs work without it, on Redis and Valkey.")
+		fmt.Println("Programs work without it, on every backend except file:.")
 		os.Exit(1)
 	}
 	fmt.Println("Build with -tags fencelock_native. Without the tag, a program only has the library if that is in\n" +

@@ -14,7 +14,8 @@ module Fencelock
   # - `connect_timeout`, `response_timeout`: how long connecting and a response of the server may take. Default 5.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
   # - `credentials`: a proc that returns `[user, password]` for Redis or PostgreSQL; a nil user is the URL's. It runs on
-  #   a thread of its own before new connections are opened. If it raises, its last result is used.
+  #   a thread of its own before new connections are opened. If it raises, its last result is used. On Kubernetes,
+  #   the password is the bearer token.
   # - `tls_ca`, `tls_cert`, `tls_key` (texts in PEM), `tls_server_name`, `tls_min_version` ("1.2" or "1.3") and
   #   `danger_accept_invalid_certs`: options for rediss://, postgres://, kubernetes:// and zookeeper+tls:// URLs.
   # - `tls_cert_file`, `tls_key_file`: paths in place of `tls_cert` and `tls_key`, read again for each connection.

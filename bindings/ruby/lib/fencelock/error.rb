@@ -49,7 +49,7 @@ module Fencelock
   class AcquireCancelledError < Error; end
   # The client was closed.
   class ClosedError < Error; end
-  # An argument, an option or the URL is wrong. Nothing was sent.
+  # An argument, an option or the URL is wrong, or conflicts with what the server has.
   class InvalidArgumentError < Error; end
   # This server lacks the requested feature.
   class UnsupportedError < Error; end

@@ -41,7 +41,7 @@ public class ClientOptions private constructor(
 
     /**
      * A function that returns the user and the password for Redis or PostgreSQL, in place of the URL's. Use it for
-     * passwords that rotate, and for tokens of IAM, Entra or Vault.
+     * passwords that rotate, and for tokens of IAM, Entra or Vault. On Kubernetes, the password is the bearer token.
      *
      * It is called before new connections are opened, on a thread of its own, and may block. Let it cache a token for
      * as long as that is valid. If it throws, or takes more than 500 ms, its last result is used. Without one, calls

@@ -52,7 +52,7 @@ public class AcquireCancelledException internal constructor(message: String) : F
 /** The client was closed. */
 public class ClosedException internal constructor(message: String) : FencelockException(message, 8)
 
-/** An argument, an option or the URL is wrong. Nothing was sent. */
+/** An argument, an option or the URL is wrong, or conflicts with what the server has. */
 public class InvalidArgumentException internal constructor(message: String) : FencelockException(message, 9)
 
 /** This server, or this machine, lacks the requested feature. */

@@ -20,8 +20,8 @@ private val memoryBarrier = AtomicLong()
  *
  * The functions with a `leaseTime` are those of Redisson's `RLock`. The lock is then not renewed, and stays taken until
  * it is unlocked or expires, also if the process ends. A `leaseTime` is rounded up to 50 ms, and zero or less means
- * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper supports no `leaseTime`. In these cases the
- * call throws an [UnsupportedException].
+ * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper and Kubernetes support no `leaseTime`. In
+ * these cases the call throws an [UnsupportedException].
  */
 public class ThreadLock internal constructor(
     private val lock: Lock,

@@ -57,8 +57,8 @@ private const val AUX_GROUP = "lockAtLeastFor"
  *
  * `lockAtMostFor` and `lockAtLeastFor` work as with every provider: a host that dies, hangs or is cut off from the
  * server keeps its job until `lockAtMostFor`. With a `ttl`, the lock is renewed instead, and another host may run
- * the job after that time. ZooKeeper, and a `lockAtMostFor` above 24 h outside Redis, allow only a renewed lock.
- * Without a `ttl`, the provider then warns once for each job.
+ * the job after that time. ZooKeeper, Kubernetes, and a `lockAtMostFor` above 24 h outside Redis, allow only a renewed
+ * lock. Without a `ttl`, the provider then warns once for each job.
  *
  * Two locks keep `lockAtLeastFor`: the job's own lock, `job-lock:default:<name>`, which ShedLock's provider for Redis
  * checks, and a guard, `job-lock:default:<name>:lockAtLeastFor`, which also outlasts a crash. More than 24 h needs
