@@ -36,8 +36,12 @@ export FENCELOCK_KVROCKS="${only:+$(tool_folder kvrocks)/bin/kvrocks}"
 # Prints the path of a Redis-compatible server. It installs nothing when the parts are only listed.
 server_program() { [[ -z "$only" ]] || echo "$(tool_folder "$1")/bin/${1%%-*}-server"; }
 
-FENCELOCK_CONFORMANCE_ON=redis,file,zookeeper,sentinel,cluster run "all servers: Debian's" \
-    cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance -p fencelock-reference
+run "the engine on Debian's servers" cargo test --locked --no-fail-fast -p fencelock
+run "the fake and the oracle on Debian's Redis" cargo test --locked --no-fail-fast -p fencelock-reference </dev/null
+# Each backend is a part of its own, as together they take longer than a part may.
+for on in redis file memory zookeeper sentinel cluster; do
+    FENCELOCK_CONFORMANCE_ON="$on" run "every pair of languages on $on" cargo test --locked --no-fail-fast -p fencelock-conformance
+done
 # Other servers and transports are tested with one driver per kind of I/O: a thread, a runtime and an event loop.
 # The other languages use the same I/O code.
 io_drivers=rust-blocking,rust-async,python-aio
