@@ -66,6 +66,9 @@ set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
 }
 
+# `make test-all` checks the language tabs of the site in a browser.
+set_up_browser() { install chromium; }
+
 # The tools of each part of scripts/lint/lint.sh.
 set_up_lint_docs() { set_up_pytest; }
 set_up_lint_shell() { install shellcheck; }

@@ -28,7 +28,7 @@ run() {
     [[ "${failed[*]: -1}" != "$name" ]] || ! grep -aF '[broken promise]' "$log" || fail "a promise is broken: $name"
 }
 
-[[ "$only" != . ]] || { scripts/setup/setup.sh all rails && scripts/build/all.sh; }
+[[ "$only" != . ]] || { scripts/setup/setup.sh all rails browser && scripts/build/all.sh; }
 # Tests and scenarios that have a short and a long variant run the long one.
 export FENCELOCK_LONG=1
 export FENCELOCK_KVROCKS="${only:+$(tool_folder kvrocks)/bin/kvrocks}"

@@ -3,6 +3,7 @@
 
 debian_package clang command -v clang++
 debian_package clang-format command -v clang-format
+debian_package chromium command -v chromium
 debian_package cmake command -v cmake
 debian_package curl command -v curl
 debian_package default-jdk-headless command -v javac
