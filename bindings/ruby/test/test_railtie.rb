@@ -41,7 +41,7 @@ class TestRailtie < Minitest::Test
     output(lock, settings:, FENCELOCK_URL: Servers::NOWHERE)
     output(lock, FENCELOCK_URL: url(2), REDIS_URL: Servers::NOWHERE)
     output(lock, REDIS_URL: url(3), RAILS_ENV: "test")
-    assert_equal([1, 1, 1], {1 => "*shop:a*", 2 => "*", 3 => "*"}.map do |database, key|
+    assert_equal([1, 1, 1], {1 => "*shop:a*", 2 => "{a}*", 3 => "{a}*"}.map do |database, key|
                               redis(database).keys(key).size
                             end)
   end
