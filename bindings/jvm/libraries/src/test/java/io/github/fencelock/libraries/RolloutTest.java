@@ -8,6 +8,7 @@ import static org.awaitility.Awaitility.await;
 
 import io.github.fencelock.Client;
 import io.github.fencelock.ClosedException;
+import io.github.fencelock.DeniedException;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.ThreadLock;
@@ -279,6 +280,19 @@ class RolloutTest {
     }
     excludes(new FencelockLockProvider("redis://jobs:word@" + redis.address()), new RedisLockProvider(factory), "a");
     assertThat(List.of(redis.cli("get", "text"), redis.cli("hget", "hash", "field"))).containsOnly("data");
+  }
+
+  @Test
+  void aClientThatMayOnlyUseItsJobsNamesRunsThem() throws Exception {
+    redis.cli("acl", "setuser", "shop", "on", ">word", "~shop:*", "~{shop:*", "&*", "+@all");
+    try (Client client = Fencelock.connect("redis://shop:word@" + redis.address())) {
+      var limited = new FencelockLockProvider(client);
+      excludes(limited, new FencelockLockProvider(factory), "shop:a");
+      assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class);
+      // This constructor promises to exclude ShedLock's provider, which needs the prefixed key.
+      var prefixed = new FencelockLockProvider(client, "default");
+      assertThatThrownBy(() -> prefixed.lock(job("shop:b", Duration.ZERO))).isInstanceOf(DeniedException.class);
+    }
   }
 
   @Test

@@ -74,16 +74,18 @@ public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration?,
     private val client: Client,
+    private val mayOmitPrefix: Boolean,
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
-     * Makes a provider with the default keys.
+     * Makes a provider with the default keys. If the server forbids `job-lock:default:<name>`, it locks only the job's
+     * bare name, as earlier versions did.
      *
      * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default: the job's
      * `lockAtMostFor`.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client)
+    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client, mayOmitPrefix = true)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
@@ -98,7 +100,7 @@ public class FencelockLockProvider private constructor(
         environment: String = "default",
         keyPrefix: String = "job-lock",
         ttl: Duration? = null,
-    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis))
+    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), mayOmitPrefix = false)
 
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
@@ -152,12 +154,13 @@ public class FencelockLockProvider private constructor(
         var running: Lease? = null
         var held: JobLock? = null
         try {
-            leases += describe(prefix + name, groupOf(name)).tryAcquireBlocking().orElse(null) ?: return null
-            if (prefix == DEFAULT_PREFIX && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
+            leases += acquireJobKey(name) { describe(it, groupOf(name)) } ?: return null
+            val jobKey = leases.first().name
+            if (jobKey == DEFAULT_PREFIX + name && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
             // Check all lockAtLeastFor guard locks before taking any. A guard taken before this host gives up
             // would block the job, although the job never ran.
             if (leases.any { isGuarded(it.name) }) return null
-            if (ttl == null && client.isClosable()) running = markRunning(name, renewedTtl)
+            if (ttl == null && client.isClosable()) running = markRunning(jobKey, renewedTtl)
             if (!leases.all { acquireGuard(it.name, configuration.lockAtLeastUntil) }) return null
             val keys = leases.map(if (ttl == null) ::FixedKey else ::RenewedKey)
             held = JobLock(configuration, JobRun(keys, running), configuration.lockAtLeastUntil)
@@ -168,6 +171,14 @@ public class FencelockLockProvider private constructor(
         } finally {
             if (held == null) (leases.asReversed() + listOfNotNull(running)).forEach { loggingFailure(it::close) }
         }
+    }
+
+    /** Acquires the job's own lock; null if it is taken. An ACL for earlier versions may allow only the bare name. */
+    private fun acquireJobKey(name: String, describe: (String) -> Lock): Lease? = try {
+        describe(prefix + name).tryAcquireBlocking().orElse(null)
+    } catch (denied: DeniedException) {
+        if (!mayOmitPrefix) throw denied
+        describe(name).tryAcquireBlocking().orElse(null)
     }
 
     /**
@@ -187,8 +198,8 @@ public class FencelockLockProvider private constructor(
      * Acquires a shared lease that excludes no host, and keeps the client open until the job has unlocked. A graceful
      * close waits for the client's leases, but not for locks with a fixed expiry.
      */
-    private fun markRunning(name: String, ttl: Duration): Lease? =
-        client.lock("$prefix$name:running").group(AUX_GROUP).shared(true).ttl(ttl).tryAcquireBlocking().orElse(null)
+    private fun markRunning(jobKey: String, ttl: Duration): Lease? =
+        client.lock("$jobKey:running").group(AUX_GROUP).shared(true).ttl(ttl).tryAcquireBlocking().orElse(null)
 
     private fun guardKeyOf(key: String) = "$key:lockAtLeastFor"
 
