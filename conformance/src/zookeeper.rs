@@ -178,6 +178,21 @@ impl ZooKeeperFixture {
         queue
     }
 
+    /// Lists the lock's nodes as one server has them, once it has caught up with the leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server does not respond.
+    pub fn nodes_on(&self, server: usize, lock: &str) -> io::Result<Vec<String>> {
+        let mut connection = Connection::open(self.ensemble.port(server))?;
+        let _ = connection.send(&Request::Check(vec![self.root.clone()]))?;
+        match connection.send(&Request::Children(self.path(lock)))? {
+            Ok(Reply::Children(nodes)) => Ok(nodes),
+            Err(Code::NO_NODE) => Ok(Vec::new()),
+            other => Err(io::Error::other(format!("{other:?}"))),
+        }
+    }
+
     /// Counts the lock's waiters. With readers or slots, several of the first nodes are holders.
     pub fn waiters(&self, lock: &str) -> usize {
         let queue = self.queue(lock);

@@ -42,6 +42,7 @@ set_up_pytest() {
 set_up_redis() { install redis-server openssl procps; }
 set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
+set_up_torture() { install default-jdk-headless maven zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
 set_up_core() { install valgrind strace nutcracker; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }

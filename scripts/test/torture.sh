@@ -2,12 +2,17 @@
 # Runs the torture test. Variables: SECONDS_ (60), SEED (random), BACKEND (redis, file, zookeeper, sentinel, cluster,
 # postgres or kubernetes), FAULTS (comma-separated kinds; all by default), REPORT (a JSON file to write).
 # FENCELOCK_REDIS_SERVER names another Redis program, and FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL.
+# FENCELOCK_ZOOKEEPER is the class path of another ZooKeeper.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 unset FENCELOCK_URL
 
 [[ "${BACKEND:-}" != kubernetes ]] || scripts/setup/setup.sh kubernetes
+if [[ "${BACKEND:-}" == zookeeper && -z "${FENCELOCK_ZOOKEEPER:-}" ]]; then
+    scripts/setup/setup.sh torture
+    export FENCELOCK_ZOOKEEPER="$TOOLS/zookeeper-3.9/lib/*"
+fi
 cargo build --quiet --locked -p fencelock-torture --bins
 exec "$CARGO_TARGET_DIR/debug/torture" --seconds "${SECONDS_:-60}" --backend "${BACKEND:-redis}" \
     ${SEED:+--seed "$SEED"} ${FAULTS:+--faults "$FAULTS"} ${REPORT:+--report "$REPORT"}

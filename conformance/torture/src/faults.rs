@@ -411,6 +411,8 @@ fn disturb_ensemble(zookeeper: &ZooKeeperFixture, kind: FaultKind, rng: &mut Rng
             ensemble.kill(server);
             sleep_ms(rng.u64(0..=1500));
             ensemble.launch(server);
+            // Until then, a fault of another server would leave the ensemble without a majority.
+            ensemble.await_service();
         }
         FaultKind::Partition => {
             zookeeper.with_partitioned(server, || sleep_ms(rng.u64(500..=3500)));

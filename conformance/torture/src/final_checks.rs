@@ -8,6 +8,7 @@ use fencelock_conformance::history::HoldMode;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::stage::Stage;
 use fencelock_conformance::support::boot_nanos;
+use fencelock_conformance::zookeeper::ZooKeeperFixture;
 
 use crate::event::EventKind;
 use crate::log::Log;
@@ -29,10 +30,10 @@ pub(crate) fn settle(stage: &Stage, seats: &[Seat], locks: &[String], log: &Log)
         acquire_and_release(lock, running.next(), log);
     }
     let give_up = Instant::now() + CLEANUP_LIMIT;
-    let mut left = leftovers(stage);
+    let mut left = leftovers(stage, locks);
     while !left.is_empty() && Instant::now() < give_up {
         thread::sleep(Duration::from_millis(100));
-        left = leftovers(stage);
+        left = leftovers(stage, locks);
     }
     for what in left {
         log.record(EventKind::Leftover { what });
@@ -94,7 +95,7 @@ fn acquire_and_release(lock: &str, seat: Option<&Seat>, log: &Log) {
 }
 
 /// Describes the entries on the server that should be gone by now.
-fn leftovers(stage: &Stage) -> Vec<String> {
+fn leftovers(stage: &Stage, locks: &[String]) -> Vec<String> {
     if let Some(postgres) = stage.postgres() {
         return postgres.remaining_entries("%");
     }
@@ -112,9 +113,7 @@ fn leftovers(stage: &Stage) -> Vec<String> {
         return found.map(|(what, count)| format!("{count:?} {what}")).collect();
     }
     if let Some(zookeeper) = stage.zookeeper() {
-        let queues = zookeeper.locks().into_iter().map(|lock| (zookeeper.queue(&lock), lock));
-        let found = queues.filter(|(queue, _)| !queue.is_empty());
-        return found.map(|(queue, lock)| format!("{queue:?} in the queue of {lock}")).collect();
+        return locks.iter().filter_map(|lock| leftover_nodes(zookeeper, lock)).collect();
     }
     let mut left: Vec<String> = match stage.group() {
         Some(group) => group.keys(),
@@ -129,4 +128,13 @@ fn leftovers(stage: &Stage) -> Vec<String> {
         !(has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
     });
     left
+}
+
+/// Describes a lock's nodes on each server, unless all servers have none. A node that only some
+/// servers have is a fault of `ZooKeeper`'s replication, which the clients can't repair.
+fn leftover_nodes(zookeeper: &ZooKeeperFixture, lock: &str) -> Option<String> {
+    let servers = 0..zookeeper.ensemble.size();
+    let nodes: Vec<_> = servers.map(|server| zookeeper.nodes_on(server, lock)).collect();
+    let is_empty = nodes.iter().all(|nodes| nodes.as_ref().is_ok_and(Vec::is_empty));
+    (!is_empty).then(|| format!("the queue of {lock} on each server: {nodes:?}"))
 }

@@ -123,7 +123,7 @@ _CORE = targets.other_than(
 # `--lib` also builds the libraries without tests. To exclude others than these would change the
 # features of shared dependencies, and so build those again.
 _UNITS = f"--exclude fencelock-python --exclude fencelock-wasm --lib {targets.programs()}"
-_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper kubernetes orms"
+_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper torture kubernetes orms"
 
 _BUILDS = [
     *map(_setup, _PARTS.split()),
@@ -278,7 +278,12 @@ _OTHER_SUITES = [
         # Three servers of ZooKeeper take a minute on a busy machine.
         "redis:: postgres::" + " zookeeper::" * _LONG,
     ),
-    _cargo("torture", _TORTURE, f"{_SERVERS} build-python build-node build-searches"),
+    _cargo(
+        "torture",
+        _TORTURE,
+        f"{_SERVERS} setup-torture build-python build-node build-searches",
+        environment='FENCELOCK_ZOOKEEPER="$TOOLS/zookeeper-3.9/lib/*"',
+    ),
     _pytest(
         "docs",
         "conformance/docs",
