@@ -411,7 +411,7 @@ fn disturb_ensemble(zookeeper: &ZooKeeperFixture, kind: FaultKind, rng: &mut Rng
             ensemble.kill(server);
             sleep_ms(rng.u64(0..=1500));
             ensemble.launch(server);
-            // Until then, a fault of another server would leave the ensemble without a majority.
+            // While this server starts, a fault of another one would cost the majority.
             ensemble.await_service();
         }
         FaultKind::Partition => {

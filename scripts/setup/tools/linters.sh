@@ -1,14 +1,14 @@
 # Linters from Maven Central. Sourced by tool.sh.
 # shellcheck shell=bash disable=SC2154 # tool.sh sets `into`.
 
-# Copies an artifact and what it needs at run time into `$into/lib`: from_maven GROUP ARTIFACT VERSION
+# Copies artifacts and what they need at run time into `$into/lib`: from_maven (GROUP ARTIFACT VERSION)…
 from_maven() {
     cat >"$into/pom.xml" <<END
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>tool</groupId><artifactId>tool</artifactId><version>0</version>
   <dependencies>
-    <dependency><groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version></dependency>
+$(printf '    <dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version></dependency>\n' "$@")
   </dependencies>
 </project>
 END

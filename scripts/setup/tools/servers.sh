@@ -17,21 +17,8 @@ tool redis-8 from_conda redis-server=8.8.0
 tool valkey from_conda valkey-server=9.1.0
 
 # For torture: after a crash, the servers of Debian's ZooKeeper 3.8.0 can have different nodes.
-install_zookeeper() {
-    cat >"$into/pom.xml" <<END
-<project>
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>tool</groupId><artifactId>tool</artifactId><version>0</version>
-  <dependencies>
-    <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>$1</version></dependency>
-    <dependency><groupId>io.dropwizard.metrics</groupId><artifactId>metrics-core</artifactId><version>$2</version></dependency>
-    <dependency><groupId>org.xerial.snappy</groupId><artifactId>snappy-java</artifactId><version>$3</version></dependency>
-  </dependencies>
-</project>
-END
-    copy_maven_dependencies
-}
-tool zookeeper-3.9 install_zookeeper 3.9.6 4.1.12.1 1.1.10.5
+tool zookeeper-3.9 from_maven org.apache.zookeeper zookeeper 3.9.6 \
+    io.dropwizard.metrics metrics-core 4.1.12.1 org.xerial.snappy snappy-java 1.1.10.5
 
 # Tests that run as root start PostgreSQL as `nobody`, who may have no access to the checkout.
 if [[ "$(id -u)" == 0 ]] && command -v setpriv >/dev/null &&
