@@ -23,8 +23,8 @@ const open = (page) => new Promise((opened) => {
     frame.src = page;
 });
 (async () => {
-    const kinds = await open("docs/lock-kinds.html");
-    const tabs = [...kinds.querySelectorAll(".languages button")];
+    const monitoring = await open("docs/monitoring.html");
+    const tabs = [...monitoring.querySelectorAll(".languages button")];
     tabs.find((tab) => tab.textContent === "Go").click();
     const stopping = await open("docs/stopping.html");
     const chosen = stopping.querySelector(".languages [aria-pressed=true]").textContent;
