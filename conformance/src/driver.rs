@@ -72,6 +72,8 @@ pub struct Driver {
     is_tainted: AtomicBool,
     /// Set when the process is killed or told to exit, so that its exit does not count as a crash.
     expects_exit: AtomicBool,
+    /// How long [`response`](Self::response) waits.
+    response_limit: Duration,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
     inbox: Arc<Inbox>,
@@ -171,7 +173,10 @@ impl Driver {
     pub fn start_under(mut tool: Command, language: &Language, name: &str) -> Self {
         let program = (language.program)();
         tool.arg(program.get_program()).args(program.get_args());
-        Self::start_as(language, tool, name, false)
+        let mut driver = Self::start_as(language, tool, name, false);
+        // strace slows every system call, and the JVM unpacks the native library in 30,000 writes.
+        driver.response_limit = LIMIT * 6;
+        driver
     }
 
     fn start_as(language: &Language, command: Command, name: &str, quiet: bool) -> Self {
@@ -241,6 +246,7 @@ impl Driver {
             language: language.name,
             is_tainted: AtomicBool::new(false),
             expects_exit: AtomicBool::new(false),
+            response_limit: LIMIT,
             stdin: Mutex::new(child.stdin.take()),
             child: Mutex::new(child),
             inbox,
@@ -302,7 +308,7 @@ impl Driver {
     ///
     /// Returns the error that the driver reported.
     pub fn response(&self, id: u64) -> Response {
-        let response = self.response_within(id, LIMIT);
+        let response = self.response_within(id, self.response_limit);
         response.unwrap_or_else(|| {
             panic!(
                 "{} driver {} sent no response to request {id}",
