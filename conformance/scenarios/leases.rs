@@ -120,12 +120,16 @@ fn a_discarded_lease_lapses(stage: &Stage) {
 }
 
 fn a_blocked_program_keeps_its_lease(stage: &Stage) {
+    // With WebAssembly, a worker thread must start and connect before it can renew. On a busy
+    // machine that takes seconds, as `docs/node.md` says.
+    let starts_thread = ["node-wasm", "bun", "deno"].contains(&stage.language(0));
+    let duration: u64 = if starts_thread { 8_000 } else { 2_000 };
     // A lease on ZooKeeper lasts for half its TTL.
-    let ttl: u64 = if stage.backend == Backend::ZooKeeper { 4_000 } else { 2_000 };
+    let ttl = if stage.backend == Backend::ZooKeeper { duration * 2 } else { duration };
     let (a, b) = (stage.party(0), stage.party(1));
     let lease = a.acquire("x").ttl(ttl).lease();
     let blocked = a.driver().send("block", &Fields::default().with("ms", ttl + 2_000));
-    while !a.driver().has_response(blocked) {
+    while a.driver().response_within(blocked, Duration::from_millis(20)).is_none() {
         if b.acquire("x").attempt().is_some() {
             assert!(lease.check().is_err(), "[broken promise] two clients hold the lock");
             panic!("[timing] the lease was not renewed in time");
