@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,33 @@ const TICK_MS: u64 = 100;
 
 static SHARED: Mutex<Option<Arc<TestEnsemble>>> = Mutex::new(None);
 
+/// How many private ensembles run at a time. If all parallel scenarios started three JVMs at once,
+/// the servers would miss their ticks and lose their leader.
+const MAX_PRIVATE_ENSEMBLES: usize = 3;
+
+static PRIVATE_ENSEMBLES: Mutex<usize> = Mutex::new(0);
+static PRIVATE_ENSEMBLE_STOPPED: Condvar = Condvar::new();
+
+/// The permission to run one private ensemble.
+#[derive(Debug)]
+struct Permit;
+
+impl Permit {
+    fn acquire() -> Self {
+        let is_full = |running: &mut usize| *running == MAX_PRIVATE_ENSEMBLES;
+        let running = PRIVATE_ENSEMBLE_STOPPED.wait_while(lock_mutex(&PRIVATE_ENSEMBLES), is_full);
+        *running.unwrap_or_else(PoisonError::into_inner) += 1;
+        Self
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *lock_mutex(&PRIVATE_ENSEMBLES) -= 1;
+        PRIVATE_ENSEMBLE_STOPPED.notify_one();
+    }
+}
+
 /// The proxies between the servers of an ensemble, each with the indices of its source and target.
 type Links = Vec<([usize; 2], Proxy)>;
 
@@ -38,6 +65,8 @@ pub struct ZooKeeperFixture {
     links: Links,
     root: String,
     session: Mutex<Option<Connection>>,
+    /// Declared last, so that it is dropped after the servers have stopped.
+    _permit: Option<Permit>,
 }
 
 #[derive(Debug)]
@@ -53,11 +82,13 @@ impl ZooKeeperFixture {
         let size = std::env::var("FENCELOCK_CONFORMANCE_ENSEMBLE").ok();
         let size = size.and_then(|size| size.parse().ok()).unwrap_or(1);
         let start = || Arc::new(TestEnsemble::start(size, TICK_MS));
-        Self::new(lock_mutex(&SHARED).get_or_insert_with(start).clone(), Vec::new())
+        Self::new(lock_mutex(&SHARED).get_or_insert_with(start).clone(), Vec::new(), None)
     }
 
-    /// Starts a private ensemble of `size` servers, and creates a path in it.
+    /// Starts a private ensemble of `size` servers, and creates a path in it. Waits while three
+    /// others are running.
     pub fn in_private_ensemble(size: usize) -> Self {
+        let permit = Permit::acquire();
         let mut links = Vec::new();
         let link = |from, to, port| {
             let proxy = Proxy::start(port);
@@ -66,13 +97,14 @@ impl ZooKeeperFixture {
             reached_by
         };
         let ensemble = TestEnsemble::start_linked(size, TICK_MS, link);
-        Self::new(Arc::new(ensemble), links)
+        Self::new(Arc::new(ensemble), links, Some(permit))
     }
 
     /// Like [`in_private_ensemble`](Self::in_private_ensemble), with a tick of `tick` ms, and with
     /// no proxies between the servers. It can't be partitioned, but elects a leader sooner.
     pub fn in_private_ensemble_with_tick(size: usize, tick: u64) -> Self {
-        Self::new(Arc::new(TestEnsemble::start(size, tick)), Vec::new())
+        let permit = Permit::acquire();
+        Self::new(Arc::new(TestEnsemble::start(size, tick)), Vec::new(), Some(permit))
     }
 
     /// Partitions a server from the others while `work` runs. Their traffic is silently dropped.
@@ -90,11 +122,11 @@ impl ZooKeeperFixture {
         lock_mutex(&SHARED).take();
     }
 
-    fn new(ensemble: Arc<TestEnsemble>, links: Links) -> Self {
+    fn new(ensemble: Arc<TestEnsemble>, links: Links, permit: Option<Permit>) -> Self {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let root = format!("/stage-{}", LAST.fetch_add(1, Ordering::Relaxed));
         let session = Mutex::default();
-        let fixture = Self { ensemble, links, root, session };
+        let fixture = Self { ensemble, links, root, session, _permit: permit };
         fixture.create_root();
         fixture
     }
