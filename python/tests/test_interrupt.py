@@ -371,7 +371,8 @@ import fencelock
 random.seed(int(os.environ["FENCELOCK_SEED"]))
 
 name, server, rounds = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
-client = fencelock.connect(response_timeout=600)
+# The client replaces its silent connection, and that attempt must not time out either.
+client = fencelock.connect(response_timeout=600, connect_timeout=600)
 lock, held = client.lock(name, ttl=1000), client.lock(name + "-held", ttl=1000)
 leases = [client.lock(f"{name}-{number}", ttl=1000).acquire() for number in range(rounds)]
 leases.append(held.acquire())
