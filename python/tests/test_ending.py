@@ -263,7 +263,9 @@ beside(work)
 def test_wait_continues_while_a_thread_can_wake_up(
     program: Callable[[str], Program], released: str
 ) -> None:
-    begin = f"{BEGIN}fencelock._ending.DAEMON_GRACE = 0.2\nlease = lock.acquire()\n"
+    # Without the GIL, a loop's timers can't be read, so only the usual grace period protects them.
+    grace = 10 if NO_GIL and released == "by a timer of the loop" else 0.2
+    begin = f"{BEGIN}fencelock._ending.DAEMON_GRACE = {grace}\nlease = lock.acquire()\n"
     code, output = program(begin + RELEASED_LATER[released]).end()
     assert (code, output.splitlines()[-1]) == (0, "worked"), output
 

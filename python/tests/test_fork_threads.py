@@ -10,6 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from conftest import LONG, Program
+from fencelock._no_gil import NO_GIL
 
 pytestmark = pytest.mark.unix("fork")
 
@@ -58,6 +59,7 @@ print("all forks", flush=True)
 """.replace("FORKS", str(FORKS))
 
 
+@pytest.mark.skipif(NO_GIL, reason="a child can inherit a locked mutex of the interpreter itself")
 @pytest.mark.parametrize("part", range(ROUNDS))
 def test_no_child_of_a_busy_process_hangs(program: Callable[[str], Program], part: int) -> None:
     forking = program(FORKING)

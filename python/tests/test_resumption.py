@@ -9,6 +9,7 @@ import redis
 
 import fencelock
 from conftest import Program, eventually, waiters
+from fencelock._no_gil import NO_GIL
 
 pytestmark = pytest.mark.unix("gevent, and a read of the C library")
 
@@ -68,6 +69,8 @@ def test_a_stalled_caller_queues_again(
     name: str,
     program: Callable[[str], Program],
 ) -> None:
+    if NO_GIL and caller != TASK:
+        pytest.skip("a thread is stalled by holding the GIL, and gevent has no free-threaded build")
     with client.lock(name).acquire():
         waiter = program(COMMON + caller)
         eventually(lambda: waiters(raw, name) == 1, "the program waits")
