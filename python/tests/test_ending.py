@@ -143,6 +143,8 @@ def test_wait_for_the_lock_of_an_ended_thread_fails(
         pytest.skip("without the GIL, the frames of other threads can't be read")
     if sys.platform != "linux" and ("trio" in waits or "uvloop" in waits):
         pytest.skip("the loop is only recognized or installed on Linux")
+    if sys.platform == "win32" and ("a group" in waits or "another one of its loop" in waits):
+        pytest.skip("on Windows, a loop counts only if its tasks do nothing but wait for locks")
     code, output = program(BEGIN + DEADLOCKED_WAITERS[waits]).end()
     assert (code, output.count("\n")) == (0, 1), output
     assert output.startswith(f"WouldDeadlockError lock {name!r}: "), output

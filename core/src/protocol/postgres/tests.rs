@@ -54,7 +54,8 @@ pub(super) fn run<T: Send + 'static>(future: impl Future<Output = T> + Send + 's
 }
 
 fn file(path: &Path) -> Option<&'static str> {
-    match path.to_str()? {
+    // On Windows, `Path::join` uses a backslash.
+    match &*path.to_str()?.replace('\\', "/") {
         "/home/.pgpass" => Some("db:5432:shop:app:from the passfile"),
         "/home/.pg_service.conf" => Some("[shop]\nhost=db\ndbname=shop"),
         "/secret" => Some("from the file\n"),
