@@ -54,7 +54,9 @@
 //! ```
 //! # async fn example(client: fencelock::Client) -> fencelock::Result<()> {
 //! let lock = client.lock("invoice-17");
-//! let total = lock.with(async |lease| fencelock::Result::Ok(add_up(lease.fence()).await)).await?;
+//! let total = lock
+//!     .with(async |lease| Ok::<_, fencelock::Error>(add_up(lease.fence()).await))
+//!     .await?;
 //! # println!("{total}"); Ok(()) }
 //! # async fn add_up(fence: u64) -> u64 { fence }
 //! ```

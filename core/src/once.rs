@@ -18,9 +18,9 @@ impl Client {
     /// # async fn main() -> fencelock::Result<()> {
     /// let client = fencelock::Client::connect("memory:").await?;
     /// let report = client.once("report", "2026-12-17T02:00");
-    /// let first = report.run(async |lease| fencelock::Result::Ok(lease.fence())).await?;
+    /// let first = report.run(async |lease| Ok::<_, fencelock::Error>(lease.fence())).await?;
     /// assert!(first.is_some());
-    /// let second = report.run(async |lease| fencelock::Result::Ok(lease.fence())).await?;
+    /// let second = report.run(async |lease| Ok::<_, fencelock::Error>(lease.fence())).await?;
     /// assert_eq!(second, None, "it was done");
     /// # Ok(()) }
     /// ```
