@@ -102,6 +102,17 @@ fn the_documented_acl_rules_suffice() {
 }
 
 #[test]
+fn an_acquire_of_a_forbidden_key_is_not_withdrawn() {
+    let stage = Stage::new();
+    let rules: Vec<_> = rules(&stage).iter().map(|rule| rule.replace("~*", "~*shop:*")).collect();
+    grant(&stage, "app", &rules);
+    let client = connect(&stage, "app", "").unwrap();
+    let error = client.lock("other").try_acquire().unwrap_err();
+    // Only an ambiguous acquire is withdrawn, and each cancel would be denied as well.
+    assert_eq!((error.kind(), error.is_ambiguous()), (ErrorKind::Denied, false), "{error}");
+}
+
+#[test]
 fn each_missing_command_is_named() {
     let stage = Stage::new();
     let all = rules(&stage);

@@ -62,8 +62,12 @@ impl ServerError {
 
     /// Whether the server has refused a script for one of its keys, without running it.
     pub(super) fn refuses_keys(&self) -> bool {
-        let is_key_denied = self.code == "NOPERM" && self.detail.contains("key");
-        self.code == "CROSSSLOT" || is_key_denied && self.is_refusal()
+        self.code == "CROSSSLOT" || self.denies_key()
+    }
+
+    /// Whether the user may not access one of a script's keys, so the script did not run.
+    fn denies_key(&self) -> bool {
+        self.code == "NOPERM" && self.detail.contains("key") && self.is_refusal()
     }
 
     /// Whether the server does not accept the connection's login.
@@ -319,7 +323,8 @@ pub(super) fn read(error: &ServerError) -> Error {
 
 /// The error for the caller of a script. The server does not undo what a script wrote before it
 /// failed, and a proxy may give any error after it has passed the request on. So the error is
-/// ambiguous, unless our script stopped in time or a cluster's own server redirects the request.
+/// ambiguous, unless our script stopped in time, a key is forbidden, or a cluster's own server
+/// redirects the request.
 ///
 /// A request that must run only `once` can't be withdrawn. Its refusal is trusted to mean that
 /// nothing ran, as the request could not be retried during an outage otherwise.
@@ -333,6 +338,7 @@ pub(super) fn from_script(error: &ServerError, peer: Peer, once: bool) -> Error 
         return Error::unavailable(what).maybe_done();
     }
     let is_undone = error.has_any(ERRORS_BEFORE_CHANGES.0, ERRORS_BEFORE_CHANGES.1)
+        || error.denies_key()
         || peer == Peer::Shard && is_redirect
         || once && error.is_refusal();
     match read(error) {
