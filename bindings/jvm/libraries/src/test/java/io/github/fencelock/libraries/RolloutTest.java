@@ -288,7 +288,8 @@ class RolloutTest {
     try (Client client = Fencelock.connect("redis://shop:word@" + redis.address())) {
       var limited = new FencelockLockProvider(client);
       excludes(limited, new FencelockLockProvider(factory), "shop:a");
-      assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class);
+      assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class)
+          .hasMessageContaining("job-lock:default:other");
       // This constructor promises to exclude ShedLock's provider, which needs the prefixed key.
       var prefixed = new FencelockLockProvider(client, "default");
       assertThatThrownBy(() -> prefixed.lock(job("shop:b", Duration.ZERO))).isInstanceOf(DeniedException.class);

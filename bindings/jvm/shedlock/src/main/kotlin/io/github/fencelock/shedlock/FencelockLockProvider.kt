@@ -20,6 +20,7 @@ import java.nio.ByteBuffer
 import java.nio.CharBuffer
 import java.time.Duration
 import java.time.Instant
+import java.time.temporal.ChronoUnit.MILLIS
 import java.util.Optional
 import java.util.concurrent.ConcurrentHashMap
 import java.util.concurrent.ScheduledThreadPoolExecutor
@@ -178,7 +179,12 @@ public class FencelockLockProvider private constructor(
         describe(prefix + name).tryAcquireBlocking().orElse(null)
     } catch (denied: DeniedException) {
         if (!mayOmitPrefix) throw denied
-        describe(name).tryAcquireBlocking().orElse(null)
+        try {
+            describe(name).tryAcquireBlocking().orElse(null)
+        } catch (alsoDenied: DeniedException) {
+            // The first error names the key that the user should allow.
+            throw denied.apply { addSuppressed(alsoDenied) }
+        }
     }
 
     /**
@@ -220,8 +226,11 @@ public class FencelockLockProvider private constructor(
         return name.take(characters.position())
     }
 
-    /** Returns the duration from now until `time`, by ShedLock's clock, which tests can set. */
-    private fun timeUntil(time: Instant): Duration = Duration.between(ClockProvider.now(), time)
+    /**
+     * Returns the duration from now until `time`, by ShedLock's clock, which tests can set. That clock counts whole
+     * milliseconds, so a finer `time` must not seem to be in the future.
+     */
+    private fun timeUntil(time: Instant): Duration = Duration.between(ClockProvider.now(), time.truncatedTo(MILLIS))
 
     /** Does nothing. Running jobs can still extend and unlock, and the server keeps `lockAtLeastFor`. */
     override fun close() {}

@@ -135,6 +135,18 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     }
 
     @Test
+    fun `a start within the clock's millisecond leaves no guard`() {
+        ClockProvider.setClock(Clock.fixed(Instant.parse("2026-01-01T00:00:00.0005Z"), ZoneOffset.UTC))
+        try {
+            val start = Instant.parse("2026-01-01T00:00:00.0005Z")
+            provider.lock(LockConfiguration(start, "report", Duration.ofMinutes(5), Duration.ZERO)).get().unlock()
+            assertUnlocked("report")
+        } finally {
+            ClockProvider.setClock(Clock.systemUTC())
+        }
+    }
+
+    @Test
     fun `a job's lock lasts for lockAtMostFor without its host, also after an extension`() {
         provider.lock(job()).orElseThrow().extend(Duration.ofHours(9), Duration.ZERO).orElseThrow()
         client.close()
