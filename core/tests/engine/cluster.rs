@@ -330,7 +330,10 @@ fn errors_explain_a_misconfigured_cluster() {
     let several = format!("redis://127.0.0.1:{},127.0.0.1:{}", one.port(), other.port());
     assert_error(&refused(&several), ErrorKind::InvalidArgument, &["is a single server"]);
     let cluster = one.url().replace("redis:", "redis+cluster:");
-    assert_error(&refused(&cluster), ErrorKind::Backend, &["cluster support disabled"]);
+    let error = refused(&cluster);
+    assert_error(&error, ErrorKind::Backend, &["cluster support disabled", "leave +cluster out"]);
+    // A retry at the connect timeout would replace this error by a timeout.
+    assert!(!error.is_retryable());
 }
 
 #[test]

@@ -164,7 +164,7 @@ struct KnownError {
 
 /// The known errors. The first match wins: `READONLY` is also in [`UNAVAILABLE`], and a refused
 /// login may match several entries.
-const KNOWN_ERRORS: [KnownError; 15] = [
+const KNOWN_ERRORS: [KnownError; 16] = [
     KnownError {
         codes: &[],
         words: &["protected mode"],
@@ -233,6 +233,13 @@ const KNOWN_ERRORS: [KnownError; 15] = [
         what: "a cluster has only database 0",
         advice: "leave the database out of the URL; to separate the locks of several services, \
                  give each a prefix",
+    },
+    KnownError {
+        codes: &[],
+        words: &["cluster support disabled"],
+        kind: ErrorKind::Backend,
+        what: "the server is not one of a cluster: {error}",
+        advice: "leave +cluster out of the URL, or name a server of the cluster",
     },
     KnownError {
         codes: &[MISSING_COMMAND],
