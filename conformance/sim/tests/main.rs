@@ -51,6 +51,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 80_689_711, "a second subscribed connection left a client without the watermark"),
     ("cluster", 6191, "a rotation failed a client that had yet to ask its servers for their kind"),
     ("kubernetes", 108, "a waiter that had watched a dead holder for longer passed an earlier one"),
+    ("pooler", 844_078_565, "a waiter that got no turn did not give up in a long outage"),
+    ("zookeeper", 807_931_555, "a waiter that got no turn did not give up in a long outage"),
 ];
 
 /// The first of the random seeds. Each commit tries new ones, and always has the same result.

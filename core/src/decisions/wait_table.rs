@@ -437,14 +437,44 @@ impl<C> WaitTable<C> {
         mut new_token: impl FnMut() -> Result<Token>,
     ) -> Vec<WaitEffect<C>> {
         let mut effects = Vec::new();
+        let mut outage = None;
         for (id, claim, response) in responses {
             // Ignore a stale response: the caller has left and sent a cancel behind this request,
             // or a grant message ended the wait first.
             if self.waiters.get(&id).is_some_and(|waiter| waiter.claim.token == claim.token) {
                 self.handle_response(id, &response, now, &mut new_token, &mut effects);
             }
+            if let Err(error) = response
+                && error.is_retryable()
+                && !error.is_split_by_migration()
+            {
+                outage = Some((claim, error));
+            }
+        }
+        if let Some((claim, error)) = outage {
+            self.fail_expired_outages(&claim.name, &error, now, &mut effects);
         }
         effects
+    }
+
+    /// Fails the waiters of a lock whose outage has lasted too long. The wait loop sends one request
+    /// at a time, so a waiter may not get another turn while each request runs into its timeout.
+    fn fail_expired_outages(
+        &mut self,
+        name: &str,
+        error: &Error,
+        now: Moment,
+        effects: &mut Vec<WaitEffect<C>>,
+    ) {
+        let ids = self.loops.get(name).map(|lock| lock.ids.clone()).unwrap_or_default();
+        for id in ids {
+            let has_expired = |waiter: &Waiter<C>| {
+                waiter.stage != WaitStage::Attempting && waiter.has_outage_expired(now)
+            };
+            if self.waiters.get(&id).is_some_and(has_expired) {
+                self.apply_step(id, NextStep::Failed(error.clone()), effects);
+            }
+        }
     }
 
     /// Handles one waiter's part of a response.

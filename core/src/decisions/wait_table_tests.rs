@@ -91,6 +91,30 @@ fn an_outage_is_waited_out_until_the_callers_limit_or_else_for_30_s() {
 }
 
 #[test]
+fn an_outage_ends_the_wait_of_a_caller_that_gets_no_turn() {
+    let mut table = WaitTable::default();
+    let down = || Error::unavailable("down");
+    let in_an_hour = START + Duration::from_secs(3600);
+    // The first two take turns, as each is due again before the other one's request times out.
+    for until in [in_an_hour, in_an_hour, Moment::NEVER] {
+        let (id, _) = enter(&mut table, until);
+        table.hand_to_engine(id, &Err(down()), START, Token::generate);
+    }
+    let mut failures = Vec::new();
+    for seconds in (5..=60).step_by(5) {
+        let now = START + Duration::from_secs(seconds);
+        let task = plan(&mut table, now - Duration::from_secs(5)).task.unwrap();
+        let responses = task.split_response(Err(down()));
+        for effect in table.handle_responses(responses, now, Token::generate) {
+            if let WaitEffect::Fail { waiter, .. } = effect {
+                failures.push((waiter.until, seconds));
+            }
+        }
+    }
+    assert_eq!(failures, [(Moment::NEVER, 30)]);
+}
+
+#[test]
 fn a_grant_after_a_lost_response_expects_a_late_request() {
     let mut table = WaitTable::default();
     let (id, claim) = enter(&mut table, Moment::NEVER);

@@ -195,6 +195,12 @@ impl<C> Waiter<C> {
         }
     }
 
+    /// Whether requests have failed for so long that the wait ends. A caller with a time limit waits
+    /// out the outage until that limit.
+    pub(super) fn has_outage_expired(&self, now: Moment) -> bool {
+        self.until == Moment::NEVER && now.since(self.failing_since) >= MAX_OUTAGE
+    }
+
     /// Handles the server's response, or the failure of the request.
     pub(super) fn handle_response(
         &mut self,
@@ -220,8 +226,7 @@ impl<C> Waiter<C> {
         self.failures = self.failures.saturating_add(1);
         self.has_lost_request |= error.is_ambiguous();
         self.last_error = Some(error.clone());
-        // A caller with a time limit waits out the outage until that limit.
-        if self.until == Moment::NEVER && now.since(self.failing_since) >= MAX_OUTAGE {
+        if self.has_outage_expired(now) {
             return NextStep::Failed(error.clone());
         }
         // The first retry is immediate, on a new connection. Later ones wait 20, 40, ... 1000 ms.
