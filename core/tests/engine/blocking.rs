@@ -9,7 +9,7 @@ use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::TestServer;
 use fencelock_testserver::report::{TIMING, assert_within};
 
-use crate::common::{Stage, closed_address, eventually};
+use crate::common::{Stage, closed_address, eventually, is_alone};
 
 #[test]
 fn acquire_and_release_take_two_calls_and_leave_no_keys() {
@@ -490,11 +490,15 @@ fn a_single_attempt_respects_the_callers_timeout() {
 
 #[test]
 fn a_threads_timeout_applies_while_the_engine_is_stalled() {
+    // A process has one engine, so the stall would let the leases of other tests expire.
+    if !is_alone("blocking::a_threads_timeout_applies_while_the_engine_is_stalled") {
+        return;
+    }
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let held = client.lock("a").acquire().unwrap();
-    let short = client.lock("b").ttl(Duration::from_millis(50)).renew(false).acquire().unwrap();
     let stranger = Client::lazy(&stage.url(), ClientOptions::new()).unwrap();
+    let short = client.lock("b").ttl(Duration::from_secs(1)).renew(false).acquire().unwrap();
     let (begins, begun_to_stand) = mpsc::channel();
     let (go_on, goes_on) = mpsc::channel::<()>();
     // A callback must not block. This one does, to stall the engine's thread.
