@@ -173,9 +173,12 @@ impl Driver {
     pub fn start_under(mut tool: Command, language: &Language, name: &str) -> Self {
         let program = (language.program)();
         tool.arg(program.get_program()).args(program.get_args());
+        let is_traced = tool.get_program() == "strace";
         let mut driver = Self::start_as(language, tool, name, false);
-        // strace slows every system call, and the JVM unpacks the native library in 30,000 writes.
-        driver.response_limit = LIMIT * 6;
+        if is_traced {
+            // strace slows every system call, and the JVM unpacks the native library in 30,000 writes.
+            driver.response_limit = LIMIT * 6;
+        }
         driver
     }
 
