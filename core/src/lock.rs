@@ -409,7 +409,8 @@ impl Acquire {
     /// # use std::time::Duration;
     /// # async fn example(client: fencelock::Client) -> fencelock::Result<()> {
     /// let acquire = client.lock("orders").acquire().timeout(Duration::from_secs(5));
-    /// acquire.with(async |lease| fencelock::Result::Ok(println!("fence {}", lease.fence()))).await
+    /// let fence = acquire.with(async |lease| Ok::<_, fencelock::Error>(lease.fence())).await?;
+    /// # println!("{fence}"); Ok(())
     /// # }
     /// ```
     ///

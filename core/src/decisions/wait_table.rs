@@ -468,10 +468,7 @@ impl<C> WaitTable<C> {
     ) {
         let ids = self.loops.get(name).map(|lock| lock.ids.clone()).unwrap_or_default();
         for id in ids {
-            let has_expired = |waiter: &Waiter<C>| {
-                waiter.stage != WaitStage::Attempting && waiter.has_outage_expired(now)
-            };
-            if self.waiters.get(&id).is_some_and(has_expired) {
+            if self.waiters.get_mut(&id).is_some_and(|waiter| waiter.note_outage(now)) {
                 self.apply_step(id, NextStep::Failed(error.clone()), effects);
             }
         }

@@ -90,16 +90,18 @@ fn an_outage_is_waited_out_until_the_callers_limit_or_else_for_30_s() {
     assert!(!fails_after(&moving, Moment::NEVER, an_hour));
 }
 
-#[test]
-fn an_outage_ends_the_wait_of_a_caller_that_gets_no_turn() {
+/// The limits of the waiters that fail in an outage of a minute, with the second of each failure.
+/// The last waiter has no limit, and its own attempt gets `response`.
+fn failures_behind_two_joiners(response: &Result<Answer>) -> Vec<(Moment, u64)> {
     let mut table = WaitTable::default();
     let down = || Error::unavailable("down");
-    let in_an_hour = START + Duration::from_secs(3600);
-    // The first two take turns, as each is due again before the other one's request times out.
-    for until in [in_an_hour, in_an_hour, Moment::NEVER] {
-        let (id, _) = enter(&mut table, until);
+    // These two take turns, as each is due again before the other one's request times out.
+    for _ in 0..2 {
+        let (id, _) = enter(&mut table, START + Duration::from_secs(3600));
         table.hand_to_engine(id, &Err(down()), START, Token::generate);
     }
+    let (id, _) = enter(&mut table, Moment::NEVER);
+    table.hand_to_engine(id, response, START, Token::generate);
     let mut failures = Vec::new();
     for seconds in (5..=60).step_by(5) {
         let now = START + Duration::from_secs(seconds);
@@ -111,7 +113,20 @@ fn an_outage_ends_the_wait_of_a_caller_that_gets_no_turn() {
             }
         }
     }
+    failures
+}
+
+#[test]
+fn an_outage_ends_the_wait_of_a_joining_caller_that_gets_no_turn() {
+    let failures = failures_behind_two_joiners(&Err(Error::unavailable("down")));
     assert_eq!(failures, [(Moment::NEVER, 30)]);
+}
+
+#[test]
+fn an_outage_ends_the_wait_of_a_queued_caller_that_gets_no_turn() {
+    let queued = queued(START, START + Duration::from_secs(8));
+    // The outage counts from the first failure after the poll was due.
+    assert_eq!(failures_behind_two_joiners(&Ok(queued)), [(Moment::NEVER, 40)]);
 }
 
 #[test]

@@ -114,12 +114,15 @@ impl<C> Waiter<C> {
 
     /// When the wait loop must next act for this waiter, unless a message arrives earlier.
     pub(super) fn next_deadline(&self) -> Moment {
-        let stage = match self.stage {
+        self.next_request().min(self.until).min(self.warn_at)
+    }
+
+    fn next_request(&self) -> Moment {
+        match self.stage {
             WaitStage::Attempting => Moment::NEVER,
             WaitStage::Join { at } => at,
             WaitStage::Queued { poll_at, .. } => poll_at,
-        };
-        stage.min(self.until).min(self.warn_at)
+        }
     }
 
     /// How soon the waiter needs its wait loop to run.
@@ -195,10 +198,16 @@ impl<C> Waiter<C> {
         }
     }
 
-    /// Whether requests have failed for so long that the wait ends. A caller with a time limit waits
-    /// out the outage until that limit.
-    pub(super) fn has_outage_expired(&self, now: Moment) -> bool {
-        self.until == Moment::NEVER && now.since(self.failing_since) >= MAX_OUTAGE
+    /// Records that a request of the wait loop has failed, and returns whether the outage ends this
+    /// wait. The request may be another waiter's, which keeps this one from sending its own. A caller
+    /// with a time limit waits out the outage until that limit.
+    pub(super) fn note_outage(&mut self, now: Moment) -> bool {
+        if self.next_request() <= now {
+            self.failing_since = self.failing_since.min(now);
+        }
+        self.stage != WaitStage::Attempting
+            && self.until == Moment::NEVER
+            && now.since(self.failing_since) >= MAX_OUTAGE
     }
 
     /// Handles the server's response, or the failure of the request.
@@ -226,9 +235,6 @@ impl<C> Waiter<C> {
         self.failures = self.failures.saturating_add(1);
         self.has_lost_request |= error.is_ambiguous();
         self.last_error = Some(error.clone());
-        if self.has_outage_expired(now) {
-            return NextStep::Failed(error.clone());
-        }
         // The first retry is immediate, on a new connection. Later ones wait 20, 40, ... 1000 ms.
         let pause = match self.failures {
             1 => Duration::ZERO,
