@@ -468,7 +468,7 @@ impl<C> WaitTable<C> {
     ) {
         let ids = self.loops.get(name).map(|lock| lock.ids.clone()).unwrap_or_default();
         for id in ids {
-            if self.waiters.get_mut(&id).is_some_and(|waiter| waiter.note_outage(now)) {
+            if self.waiters.get_mut(&id).is_some_and(|waiter| waiter.note_outage(error, now)) {
                 self.apply_step(id, NextStep::Failed(error.clone()), effects);
             }
         }

@@ -130,6 +130,25 @@ fn an_outage_ends_the_wait_of_a_queued_caller_that_gets_no_turn() {
 }
 
 #[test]
+fn a_caller_that_got_no_turn_in_an_outage_times_out_with_the_outages_error() {
+    let mut table = WaitTable::default();
+    let down = || Error::unavailable("down");
+    let (joining, _) = enter(&mut table, Moment::NEVER);
+    table.hand_to_engine(joining, &Err(down()), START, Token::generate);
+    let until = START + Duration::from_secs(6);
+    let (id, _) = enter(&mut table, until);
+    let response = Ok(queued(START, START + Duration::from_secs(1)));
+    table.hand_to_engine(id, &response, START, Token::generate);
+
+    let responses = plan(&mut table, START).task.unwrap().split_response(Err(down()));
+    table.handle_responses(responses, START + Duration::from_secs(5), Token::generate);
+    let Some(WaitEffect::Expire(mut waiter)) = plan(&mut table, until).effects.pop() else {
+        panic!("the wait should have timed out");
+    };
+    assert_eq!(waiter.expired(false, until).0.kind(), crate::ErrorKind::Unavailable);
+}
+
+#[test]
 fn a_grant_after_a_lost_response_expects_a_late_request() {
     let mut table = WaitTable::default();
     let (id, claim) = enter(&mut table, Moment::NEVER);

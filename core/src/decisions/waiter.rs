@@ -44,7 +44,7 @@ pub(crate) struct Waiter<C> {
     pub failures: u32,
     /// When the current run of failures began; `NEVER` if the last request succeeded.
     pub failing_since: Moment,
-    /// The error of the last request, if it failed.
+    /// The error of the last request, if it failed, or of a request that delayed this waiter's own.
     pub last_error: Option<Error>,
     /// When to check whether the lock can become free at all, and to warn if it can't.
     pub warn_at: Moment,
@@ -201,9 +201,10 @@ impl<C> Waiter<C> {
     /// Records that a request of the wait loop has failed, and returns whether the outage ends this
     /// wait. The request may be another waiter's, which keeps this one from sending its own. A caller
     /// with a time limit waits out the outage until that limit.
-    pub(super) fn note_outage(&mut self, now: Moment) -> bool {
+    pub(super) fn note_outage(&mut self, error: &Error, now: Moment) -> bool {
         if self.next_request() <= now {
             self.failing_since = self.failing_since.min(now);
+            self.last_error = Some(error.clone());
         }
         self.stage != WaitStage::Attempting
             && self.until == Moment::NEVER
