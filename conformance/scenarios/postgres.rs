@@ -78,7 +78,8 @@ fn a_checked_write_commits_under_the_lock(stage: &Stage) {
 }
 
 fn a_holder_outlives_a_crash(stage: &Stage) {
-    const TTL: u64 = 4_000;
+    // Recovery has taken 4 s on a busy machine, and the lease must outlast it.
+    const TTL: u64 = 8_000;
     // The grant stays in memory, as the log is written only every 10 s.
     let server = TestPostgres::start_with(&["wal_writer_delay=10s", "bgwriter_delay=10s"]);
     let (holder, other) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
@@ -86,6 +87,7 @@ fn a_holder_outlives_a_crash(stage: &Stage) {
     let lease = holder.acquire("x").ttl(TTL).lease();
     server.crash();
     server.start_again();
+    assert_within(elapsed_between(lease.at, boot_nanos()), millis(TTL * 3 / 4));
     let waiting = other.acquire("x").ttl(TTL).start();
     eventually("the first grant has expired", || {
         assert!(lease.is_held() && !waiting.is_finished());
