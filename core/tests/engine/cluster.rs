@@ -18,6 +18,11 @@ fn take(client: &Client, name: &str) -> Lease {
     client.lock(name).acquire_timeout(Duration::from_secs(30)).unwrap()
 }
 
+fn is_redis_6(cluster: &TestCluster) -> bool {
+    let info = redis::cmd("INFO").query::<String>(&mut cluster.servers()[0].connection());
+    info.unwrap().contains("redis_version:6.")
+}
+
 fn add_all_slots(server: &TestServer) {
     let mut add = redis::cmd("CLUSTER");
     let add = add.arg("ADDSLOTS").arg((0..16_384).collect::<Vec<_>>());
@@ -107,6 +112,10 @@ fn a_waiter_follows_a_migrated_slot() {
             // Move the slot away, back, and away again.
             for _ in 0..3 {
                 cluster.move_slot(slot, cluster.another_than(slot));
+                // Redis 6 has no shard channels, so the waiter polls instead of subscribing.
+                if is_redis_6(&cluster) {
+                    continue;
+                }
                 let channel =
                     format!("fl:c:slot{{{}}}", name.trim_start_matches("x{").trim_end_matches('}'));
                 let mut count = redis::cmd("PUBSUB");
@@ -189,7 +198,16 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
         (next.fence(), next.release())
     });
     eventually("a waiter is queued", || holder.inspect("a").unwrap().waiters == 1);
+    let old = cluster.owner_of(slot);
     cluster.fail_over(slot);
+    // Redis 6 keeps the old primary paused for 10 s, in which it confirms no write as a replica.
+    if is_redis_6(&cluster) {
+        eventually("the old primary is a replica", || {
+            let info = redis::cmd("INFO").query::<String>(&mut old.connection());
+            info.unwrap().contains("role:slave")
+        });
+        redis::cmd("CLIENT").arg("UNPAUSE").exec(&mut old.connection()).unwrap();
+    }
     lease.renew().unwrap();
     cluster.await_replicas();
     cluster.owner_of(slot).kill();

@@ -30,8 +30,11 @@ fn the_declared_keys_are_those_that_the_server_finds() {
         "GEORADIUS a 1 2 3 km STOREDIST b",
     ] {
         let words = vec![command.split(' ').map(str::as_bytes).collect()];
-        let call = Fenced::with_fence("x", 1).mark("mark").script_call(&words).unwrap();
-        let found: Vec<Vec<u8>> = stage.query(&format!("COMMAND GETKEYS {command}"));
+        let mut call = Fenced::with_fence("x", 1).mark("mark").script_call(&words).unwrap();
+        let mut found: Vec<Vec<u8>> = stage.query(&format!("COMMAND GETKEYS {command}"));
+        // The order depends on the server's version.
+        found.sort();
+        call.keys[1..].sort();
         assert_eq!(call.keys[1..], found, "{command}");
     }
 }
