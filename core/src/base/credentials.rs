@@ -5,6 +5,7 @@
 //! away from the engine, and passes the result to [`CredentialCache::store`].
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +56,11 @@ pub(crate) enum CredentialSource {
     /// The host of a portable client calls the function.
     Host,
 }
+
+// Programs pass `ClientOptions` into `catch_unwind`. The function runs on a thread of its own, so a
+// panic in their closure can't interrupt it.
+impl UnwindSafe for CredentialSource {}
+impl RefUnwindSafe for CredentialSource {}
 
 impl fmt::Debug for CredentialSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,6 +1,7 @@
 //! The last release's API with its exact types, to check that programs written for it still compile and run.
 #![cfg(feature = "embedded")]
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 use fencelock::measurements::{self, Instrument, Measurement};
@@ -16,6 +17,10 @@ macro_rules! released {
 
 type Interrupt<'a> = Option<&'a mut (dyn FnMut() -> bool + Send)>;
 type Text = &'static str;
+
+// A private field can take an auto trait away.
+const fn assert_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+const _: () = assert_unwind_safe::<ClientOptions>();
 
 released! {
     Client::lazy: fn(&str, ClientOptions) -> Result<Client>;
