@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 
 use super::urgency::Urgency;
-use super::waiter::{NextStep, WaitStage, Waiter};
+use super::waiter::{NextStep, WaitStage, Waiter, is_outage};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::LockOptions;
@@ -280,8 +280,9 @@ impl<C> WaitTable<C> {
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
         let valid_until = waiter.granted_until(now);
-        if valid_until.since(now) < waiter.claim.ttl() / 2 {
-            // The lease may be old. A poll confirms it, and makes it last a full TTL.
+        if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
+            // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
+            // full TTL.
             waiter.poll_soon(now);
             let name = waiter.claim.name.clone();
             return self.loops.contains_key(&name).then_some(WaitEffect::WakeLoop(name));
@@ -350,6 +351,14 @@ impl<C> WaitTable<C> {
             waiter.poll_soon(now);
         }
         self.wake(is_affected)
+    }
+
+    /// Makes the waiters of the matching locks confirm a grant message by a poll, because their
+    /// server may have been replaced.
+    pub(crate) fn distrust_messages(&mut self, is_affected: impl Fn(&str) -> bool) {
+        for waiter in self.waiters.values_mut().filter(|waiter| is_affected(&waiter.claim.name)) {
+            waiter.spans_suspicion = true;
+        }
     }
 
     /// Ends every wait with `Closed`. The caller withdraws each claim once.
@@ -445,8 +454,7 @@ impl<C> WaitTable<C> {
                 self.handle_response(id, &response, now, &mut new_token, &mut effects);
             }
             if let Err(error) = response
-                && error.is_retryable()
-                && !error.is_split_by_migration()
+                && is_outage(&error)
             {
                 outage = Some((claim, error));
             }

@@ -19,6 +19,12 @@ pub(crate) const MAX_OUTAGE: Duration = Duration::from_secs(30);
 /// the timeout error.
 const CANCEL_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// Whether a failed request counts towards [`MAX_OUTAGE`]. A lock that moves to another server comes
+/// back by itself, however long that takes.
+pub(super) fn is_outage(error: &Error) -> bool {
+    error.is_retryable() && !error.is_split_by_migration()
+}
+
 /// One wait for a lock.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
@@ -40,6 +46,9 @@ pub(crate) struct Waiter<C> {
     /// Whether a request with this token lost its connection before the response. Such a request
     /// may still reach the server.
     pub has_lost_request: bool,
+    /// Whether the lock's server was suspected of a fail-over since `first_sent`. If so, a grant
+    /// message may come from the former primary, even after the new one has responded to a poll.
+    pub spans_suspicion: bool,
     /// The number of consecutive failed requests.
     pub failures: u32,
     /// When the current run of failures began; `NEVER` if the last request succeeded.
@@ -104,6 +113,7 @@ impl<C> Waiter<C> {
             stage: WaitStage::Attempting,
             should_poll_again: false,
             has_lost_request: false,
+            spans_suspicion: false,
             failures: 0,
             failing_since: Moment::NEVER,
             last_error: None,
@@ -195,6 +205,7 @@ impl<C> Waiter<C> {
         // from that request.
         if !self.has_lost_request {
             self.first_sent = now;
+            self.spans_suspicion = false;
         }
     }
 
@@ -230,9 +241,8 @@ impl<C> Waiter<C> {
         if !error.is_retryable() {
             return NextStep::Failed(error.clone());
         }
-        // A lock that moves to another server comes back by itself, however long that takes.
         self.failing_since =
-            if error.is_split_by_migration() { Moment::NEVER } else { self.failing_since.min(now) };
+            if is_outage(error) { self.failing_since.min(now) } else { Moment::NEVER };
         self.failures = self.failures.saturating_add(1);
         self.has_lost_request |= error.is_ambiguous();
         self.last_error = Some(error.clone());

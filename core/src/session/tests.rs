@@ -109,6 +109,21 @@ async fn a_grant_message_that_may_be_old_is_confirmed_by_a_poll() {
 }
 
 #[tokio::test]
+async fn a_grant_message_that_a_former_primary_may_have_sent_is_confirmed_by_a_poll() {
+    let mut backend = FakeBackend::new();
+    let (token, acquiring) = start_waiting(&mut backend, Duration::ZERO).await;
+    backend.signal(Signal::Suspect(Scope::Server(0)));
+    assert_eq!(backend.next().await, Recorded::Poll(token));
+    backend.push_poll_response(Ok(queued(Duration::ZERO)));
+    while backend.session.state().requests_in_flight > 0 {
+        yield_now().await;
+    }
+    backend.push_poll_response(Ok(grant(6)));
+    backend.signal(granted(token, 5));
+    assert_eq!(acquiring.await.unwrap().unwrap().fence(), 6, "the current server decides");
+}
+
+#[tokio::test]
 async fn a_grant_message_may_arrive_before_the_response() {
     let mut backend = FakeBackend::new();
     let (token, acquiring) = start_acquire(&mut backend).await;

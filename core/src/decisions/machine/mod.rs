@@ -308,6 +308,7 @@ impl Machine {
             Signal::Poll(scope) => self.poll_now(|lock| servers.is_in(lock, &scope)),
             Signal::Suspect(scope) => {
                 let is_affected = |lock: &str| servers.is_in(lock, &scope);
+                self.waits.table.distrust_messages(is_affected);
                 self.poll_now(is_affected);
                 if !planted_bug::is_active(PlantedBug::NotConfirmed) {
                     self.confirm_leases(is_affected);
