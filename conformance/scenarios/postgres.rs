@@ -78,7 +78,7 @@ fn a_checked_write_commits_under_the_lock(stage: &Stage) {
 }
 
 fn a_holder_outlives_a_crash(stage: &Stage) {
-    // Recovery has taken 4 s on a busy machine, and the lease must outlast it.
+    // The lease must outlast the recovery, which can take seconds on a busy machine.
     const TTL: u64 = 8_000;
     // The grant stays in memory, as the log is written only every 10 s.
     let server = TestPostgres::start_with(&["wal_writer_delay=10s", "bgwriter_delay=10s"]);

@@ -80,7 +80,8 @@ fn a_pair_makes_few_system_calls(stage: &Stage) {
     let mut strace = Command::new("strace");
     // Ignore fstat: the engine calls it every few ms to check that it still owns its descriptors.
     strace.args(["-f", "-qq", "-s0", "-esignal=none", "-etrace=!newfstatat,fstat", "-o"]).arg(&log);
-    let party = stage.connect_driver(stage.driver_under(strace, 0), &stage.url);
+    // strace slows every system call, and the JVM unpacks the native library in 30,000 writes.
+    let party = stage.connect_driver(stage.slow_driver_under(strace, 0), &stage.url);
     party.acquire("x").ttl(TTL).sections(20).finish();
     let before = counts(&log);
     party.acquire("x").ttl(TTL).sections(PAIRS).finish();

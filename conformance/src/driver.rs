@@ -173,13 +173,14 @@ impl Driver {
     pub fn start_under(mut tool: Command, language: &Language, name: &str) -> Self {
         let program = (language.program)();
         tool.arg(program.get_program()).args(program.get_args());
-        let is_traced = tool.get_program() == "strace";
-        let mut driver = Self::start_as(language, tool, name, false);
-        if is_traced {
-            // strace slows every system call, and the JVM unpacks the native library in 30,000 writes.
-            driver.response_limit = LIMIT * 6;
-        }
-        driver
+        Self::start_as(language, tool, name, false)
+    }
+
+    /// Allows more time for each response, for a tool that slows the driver down.
+    #[must_use]
+    pub fn slowed(mut self) -> Self {
+        self.response_limit = LIMIT * 6;
+        self
     }
 
     fn start_as(language: &Language, command: Command, name: &str, quiet: bool) -> Self {

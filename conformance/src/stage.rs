@@ -265,7 +265,13 @@ impl Stage {
         })
     }
 
-    /// Starts a process for a role under a tool that takes a command, such as strace.
+    /// Like [`driver_under`](Self::driver_under), for a tool that slows the process down.
+    pub fn slow_driver_under(&self, tool: Command, role: usize) -> Arc<Driver> {
+        let language = self.cast[role];
+        self.register_driver(language, |name| Driver::start_under(tool, language, name).slowed())
+    }
+
+    /// Starts a process for a role under a tool that takes a command, such as `env`.
     pub fn driver_under(&self, tool: Command, role: usize) -> Arc<Driver> {
         let language = self.cast[role];
         self.register_driver(language, |name| Driver::start_under(tool, language, name))

@@ -196,6 +196,14 @@ impl TestServer {
         }
     }
 
+    /// Whether this is Redis 6.2, which lacks shard channels, `#!lua` and some settings.
+    pub fn is_redis_6(&self) -> bool {
+        match redis::cmd("INFO").arg("server").query::<String>(&mut self.connection()) {
+            Ok(info) => info.contains("redis_version:6."),
+            Err(error) => panic!("INFO failed on {}: {error}", self.url()),
+        }
+    }
+
     /// Like [`connection`](Self::connection), for a server that may be down.
     ///
     /// # Errors

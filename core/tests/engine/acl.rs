@@ -38,7 +38,7 @@ pub(crate) fn rules(stage: &Stage) -> Vec<String> {
             text.lines().filter_map(|copy| copy.split_once("ACL SETUSER app on >secret "));
         assert!(copies.all(|(_, rules)| Some(rules) == line), "each page has the same line");
     }
-    let old = stage.query::<String>("INFO server").contains("redis_version:6.");
+    let old = stage.server.is_redis_6();
     let known = |rule: &&str| !old || !["+spublish", "+pubsub|shardnumsub"].contains(rule);
     line.unwrap().split(' ').filter(known).map(str::to_owned).collect()
 }

@@ -18,11 +18,6 @@ fn take(client: &Client, name: &str) -> Lease {
     client.lock(name).acquire_timeout(Duration::from_secs(30)).unwrap()
 }
 
-fn is_redis_6(cluster: &TestCluster) -> bool {
-    let info = redis::cmd("INFO").query::<String>(&mut cluster.servers()[0].connection());
-    info.unwrap().contains("redis_version:6.")
-}
-
 fn add_all_slots(server: &TestServer) {
     let mut add = redis::cmd("CLUSTER");
     let add = add.arg("ADDSLOTS").arg((0..16_384).collect::<Vec<_>>());
@@ -113,7 +108,7 @@ fn a_waiter_follows_a_migrated_slot() {
             for _ in 0..3 {
                 cluster.move_slot(slot, cluster.another_than(slot));
                 // Redis 6 has no shard channels, so the waiter polls instead of subscribing.
-                if is_redis_6(&cluster) {
+                if cluster.servers()[0].is_redis_6() {
                     continue;
                 }
                 let channel =
@@ -201,7 +196,7 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
     let old = cluster.owner_of(slot);
     cluster.fail_over(slot);
     // Redis 6 keeps the old primary paused for 10 s, in which it confirms no write as a replica.
-    if is_redis_6(&cluster) {
+    if cluster.servers()[0].is_redis_6() {
         eventually("the old primary is a replica", || {
             let info = redis::cmd("INFO").query::<String>(&mut old.connection());
             info.unwrap().contains("role:slave")

@@ -75,9 +75,8 @@ fn servers_that_know_nothing_of_each_other_keep_all_leases() {
 fn the_first_waiter_polls_where_scripts_are_limited_to_one_slot() {
     let cluster = TestCluster::start(1, 0);
     let server = &cluster.servers()[0];
-    let about: String = redis::cmd("INFO").arg("server").query(&mut server.connection()).unwrap();
     // Redis 6.2 has neither `#!lua` nor shard channels.
-    let is_old = about.contains("redis_version:6.");
+    let is_old = server.is_redis_6();
     let port = proxy::start(vec![server.port()], move |words| {
         match &*words[0] {
             b"EVAL" if !is_old => words[1].splice(0..0, *b"#!lua\n").for_each(drop),

@@ -93,9 +93,8 @@ fn a_cluster_without_host_names_is_reached_by_its_addresses(kind: Kind) {
     for server in cluster.servers() {
         let mut set = redis::cmd("CONFIG");
         set.arg(&["SET", "cluster-preferred-endpoint-type", "hostname"]);
-        let info: String = redis::cmd("INFO").query(&mut server.connection()).unwrap();
         // Redis 6.2 has no such setting, and always announces an address.
-        assert!(set.exec(&mut server.connection()).is_ok() || info.contains("redis_version:6."));
+        assert!(set.exec(&mut server.connection()).is_ok() || server.is_redis_6());
     }
     let client = kind.connect(&cluster.url()).unwrap();
     let take = |name| client.try_acquire(name, &LockSettings::default()).unwrap().unwrap();

@@ -199,8 +199,7 @@ fn the_permissions_that_are_documented_suffice() {
     let rule = page.lines().find_map(|line| line.strip_prefix("    ACL SETUSER app on >secret "));
     let mut rule = rule.unwrap().to_owned();
     let stage = Stage::new();
-    let info: String = stage.send("INFO server");
-    if info.contains("redis_version:6.") {
+    if stage.server.is_redis_6() {
         rule = rule.replace("+spublish +pubsub|shardnumsub ", "");
     }
     let _: () = stage.send(&format!("ACL SETUSER app on nopass {rule}"));

@@ -254,8 +254,7 @@ fn a_hand_off_cuts_deadlines_from_before_a_step_back_of_the_clock() {
 #[test]
 fn a_waiter_in_a_cluster_is_notified_on_a_shard_channel() {
     let stage = Stage::new();
-    let info: String = stage.send("INFO server");
-    if info.contains("redis_version:6.") {
+    if stage.server.is_redis_6() {
         return;
     }
     stage.acquire(&non_waiting("a"));
