@@ -14,7 +14,10 @@ pub(crate) fn run(data: &[u8]) {
         Signal::Ended { token, .. } => {
             return assert!(payload.starts_with(&[b"E ", token.as_bytes()].concat()));
         }
-        _ => unreachable!("a message grants a lock, or ends a lease"),
+        Signal::Poll(_) => {
+            return assert!(payload.starts_with(format!("P {}", builder.prefix).as_bytes()));
+        }
+        _ => unreachable!("a message grants a lock, ends a lease, or asks for a poll"),
     };
     let key = format!("{}{name}", builder.prefix);
     assert!(payload.ends_with(key.as_bytes()), "another lock");
