@@ -1,6 +1,7 @@
 //! Many tasks acquire and release at once, so their requests go to the server in bundles.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use fencelock::{Client, ErrorKind, Lease, Result};
@@ -170,7 +171,14 @@ async fn a_user_who_lacks_a_permission_for_bundles_is_served_without_them() {
 /// letter of its first key. The locks in `before` are acquired and released first.
 async fn assert_locks_reach_their_servers(on_client_command: fn() -> Action, before: &[String]) {
     let servers = [TestServer::start(), TestServer::start()];
+    let connections = Mutex::new(servers.each_ref().map(TestServer::connection));
     let port = proxy::start(servers.iter().map(TestServer::port).collect(), move |words| {
+        // Both servers get each script. Otherwise NOSCRIPT would stop a misrouted bundle by chance.
+        if words[0] == b"EVAL" {
+            for connection in connections.lock().unwrap().iter_mut() {
+                redis::cmd("SCRIPT").arg("LOAD").arg(&words[1]).exec(connection).unwrap();
+            }
+        }
         match &*words[0] {
             b"EVAL" | b"EVALSHA" => Action::Pass(words.get(3).map_or(0, |key| (key[0] % 2).into())),
             b"CLIENT" => on_client_command(),
@@ -182,7 +190,6 @@ async fn assert_locks_reach_their_servers(on_client_command: fn() -> Action, bef
     for _ in 0..10 {
         round(&client, before).await;
     }
-    // The first bundle may fail only because the server lacks its script.
     for _ in 0..3 {
         let leases = acquire_all(&client, &mixed_names()).await;
         for lease in &leases {

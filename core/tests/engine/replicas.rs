@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use fencelock::ErrorKind;
@@ -63,6 +64,28 @@ fn without_a_replica_no_lock_is_granted_after_scripts_are_evicted() {
             let _: () = query(primary, &format!("EVAL --{number} 0"));
         }
     });
+}
+
+// A retry after NOSCRIPT would come behind WAIT. Before Redis 7.2, WAIT covers the writes of all
+// connections, so only the commands themselves show the fault there.
+#[test]
+fn the_renewal_before_wait_is_sent_with_its_source() {
+    let (primary, replica) = (TestServer::start(), TestServer::start());
+    let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
+    let (record, commands) = mpsc::channel();
+    let port = proxy::start(vec![primary.port()], move |words| {
+        let name = String::from_utf8_lossy(&words[0]).into_owned();
+        if ["EVAL", "EVALSHA", "WAIT"].contains(&&*name) {
+            let _ = record.send(name);
+        }
+        Action::Pass(0)
+    });
+    let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    let _lease = client.lock("a").min_replicas(1).acquire().unwrap();
+    let commands: Vec<_> = commands.try_iter().collect();
+    let wait = commands.iter().position(|name| name == "WAIT").unwrap();
+    assert_eq!(commands[wait - 1], "EVAL", "{commands:?}");
 }
 
 #[test]
