@@ -1,6 +1,7 @@
 package redsync_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,20 +57,22 @@ func TestClosingGoRedisLeavesNoGoroutineAndNoConnection(t *testing.T) {
 	}
 }
 
-func TestPoolsOfAnOpenGoRedisClientKeepOneConnection(t *testing.T) {
+func TestPoolsOfAnOpenGoRedisClientShareOneClient(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	rdb := redis.NewClient(&redis.Options{Addr: s.server.Address})
 	defer rdb.Close()
-	acceptedAfterLock := func(name string) string {
+	// Each fencelock client subscribes to channels with its own id. Connections can't be counted
+	// instead, as the native library opens more of them for its callers.
+	channelsAfterLock := func(name string) []string {
 		must(t, redsync.New(goredis.NewPool(rdb)).NewMutex(name, redsync.WithExpiry(time.Hour)).Lock())
 		testredis.Eventually(t, "go-redis has connected", func() bool { return rdb.PoolStats().IdleConns == 1 })
-		return s.rdb.InfoMap(t.Context(), "stats").Item("Stats", "total_connections_received")
+		return slices.Sorted(slices.Values(s.rdb.PubSubChannels(t.Context(), "*").Val()))
 	}
-	first := acceptedAfterLock("a")
-	// No event shows that a connection stays open.
+	first := channelsAfterLock("a")
+	// No event shows that a client stays open.
 	time.Sleep(300 * time.Millisecond)
-	if second := acceptedAfterLock("b"); first == "" || second != first {
-		t.Errorf("the server had accepted %s connections, and then %s", first, second)
+	if second := channelsAfterLock("b"); len(first) == 0 || !slices.Equal(first, second) {
+		t.Errorf("the channels were %q, and then %q", first, second)
 	}
 }
