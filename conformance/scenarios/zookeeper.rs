@@ -53,6 +53,11 @@ pub(crate) const ALL: &[Scenario] = &[
         a_partitioned_follower_renews_no_lease,
     )
     .on(Backend::ZooKeeper),
+    Scenario::solo(
+        "a_lagging_follower_does_not_report_a_released_lock_as_taken",
+        a_lagging_follower_does_not_report_a_released_lock_as_taken,
+    )
+    .on(Backend::ZooKeeper),
     Scenario::solo("a_hung_follower_costs_no_lease", a_hung_follower_costs_no_lease)
         .on(Backend::ZooKeeper),
     Scenario::solo("a_hung_leader_costs_no_lease", a_hung_leader_costs_no_lease)
@@ -273,6 +278,21 @@ fn a_partitioned_follower_renews_no_lease(stage: &Stage) {
         let (lost, next) = (lease.lost(), waiting.lease());
         assert!(lost.at <= next.at, "the loss was reported {} ns too late", lost.at - next.at);
         next.release().unwrap();
+    });
+}
+
+fn a_lagging_follower_does_not_report_a_released_lock_as_taken(stage: &Stage) {
+    let own = ZooKeeperFixture::in_private_ensemble(3);
+    let leader = own.ensemble.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    let at = |server: usize| stage.party_at(0, &own.url_via(own.ensemble.port(server)));
+    let (holder, other) = (at(leader), at(follower));
+    let lease = holder.acquire("x").ttl(60_000).lease();
+    eventually("the follower has the holder", || own.nodes_on(follower, "x").ok()?.pop());
+    assert!(other.acquire("x").attempt().is_none());
+    own.with_partitioned(follower, || {
+        lease.release().unwrap();
+        assert_eq!(other.acquire("x").attempt_error().kind, "unavailable");
     });
 }
 

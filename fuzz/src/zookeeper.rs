@@ -20,7 +20,8 @@ fn request(kind: u8) -> Request {
         3 => Request::Read { path, watch: true },
         4 => Request::Write { path, data: vec![kind], version: -1 },
         5 => Request::Children(path),
-        6 | 7 => Request::Check(vec![path; usize::from(kind / 64)]),
+        6 => Request::Sync(path),
+        7 => Request::Check(vec![path; usize::from(kind / 64)]),
         _ => Request::Close,
     }
 }

@@ -169,7 +169,7 @@ fn watch(path: &str) -> Request {
 
 fn random_request(rng: &mut Rng) -> Request {
     let path = rng.pick(&PATHS).to_owned();
-    match rng.index(10) {
+    match rng.index(11) {
         0 => create(&path, rng.pick(&[NodeKind::Persistent, NodeKind::OfSession])),
         1 => create(&path, NodeKind::Persistent),
         2 => create(rng.pick(&["/a/n-", "/queue/n-"]), NodeKind::InLine),
@@ -179,6 +179,7 @@ fn random_request(rng: &mut Rng) -> Request {
         6 => Request::Read { path, watch: !rng.one_in(4) },
         7 => Request::Write { path, data: vec![rng.pick(&[2, 3])], version: rng.pick(&[-1, 0, 1]) },
         8 => Request::Children(rng.pick(&["/a", "/b", "/queue"]).to_owned()),
+        9 => Request::Sync(path),
         _ => Request::Check((0..=rng.index(3)).map(|_| rng.pick(&PATHS).to_owned()).collect()),
     }
 }

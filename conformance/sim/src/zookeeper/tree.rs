@@ -150,6 +150,7 @@ impl Tree {
                 let missing = paths.iter().position(|path| !self.nodes.contains_key(path));
                 return Ok(Response::Multi(paths.len(), missing.map(|at| (at, wire::NO_NODE))));
             }
+            Write::Sync(path) => return Ok(Response::Synced(path.clone())),
             Write::CreateSession { timeout_ms } => _ = self.sessions.insert(*session, *timeout_ms),
             Write::CloseSession => {
                 self.sessions.remove(session);

@@ -61,6 +61,8 @@ pub(super) enum Write {
     },
     /// A multi that checks whether these nodes exist.
     Multi(Vec<String>),
+    /// A sync, faked as a transaction that changes nothing. A real one needs no quorum or zxid.
+    Sync(String),
     CreateSession {
         timeout_ms: u64,
     },
@@ -85,6 +87,7 @@ pub(super) enum Response {
     Stat(Stat),
     Data(Vec<u8>, Stat),
     Children(Vec<String>),
+    Synced(String),
     /// The number of checks, and the index and the error of the first that failed.
     Multi(usize, Option<(usize, Code)>),
 }
@@ -191,6 +194,7 @@ pub(super) fn parse_request(message: &[u8]) -> (i32, Request) {
             Request::Write(Write::SetData { path, data, version })
         }
         8 => Request::Read(Read::Children(reader.unwatched_path())),
+        9 => Request::Write(Write::Sync(reader.text())),
         14 => Request::Write(reader.multi()),
         15 | 19 => Request::Write(reader.create()),
         100 => Request::Login,
@@ -273,6 +277,7 @@ pub(super) fn response(xid: i32, zxid: i64, response: &Response) -> Vec<u8> {
         Response::Stat(stat) => writer.stat(stat),
         Response::Data(data, stat) => writer.bytes(data).stat(stat),
         Response::Children(names) => names.iter().fold(writer.int(names.len()), Writer::bytes),
+        Response::Synced(path) => writer.bytes(path),
         Response::Multi(count, failed) => writer.multi(*count, *failed),
     }
     .finish()

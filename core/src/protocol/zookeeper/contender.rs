@@ -147,7 +147,8 @@ impl Contender {
         let busy = || Ok(Answer::Busy { retry_at: tasks::now() });
         // Read the queue before creating a node, so that a busy lock costs no write.
         if !may_queue && matches!(*node, Node::NotCreated) {
-            let queue = self.queue().await?;
+            let queue = self.session.current_queue(&self.lock).await;
+            let queue = queue.map_err(|failure| self.error(failure))?;
             self.check_queue(&queue, None)?;
             if queue.would_wait(self.claim.token.mode()) {
                 return busy();

@@ -17,7 +17,7 @@ pub(super) async fn inspect(
     lock: &str,
 ) -> Result<Inspection, Failure> {
     'look: loop {
-        let queue = session.queue(lock).await?;
+        let queue = session.current_queue(lock).await?;
         let waiters = queue.len() - queue.holders().count();
         let read = |node| {
             let path = format!("{lock}/{node}");
@@ -65,7 +65,7 @@ async fn slots(session: &Session, lock: &str, queue: &Queue) -> Vec<(u16, Vec<u8
 
 /// The first waiters under the node of a lock.
 pub(super) async fn waiters(session: &Session, lock: &str) -> Result<Vec<Waiter>, Failure> {
-    let queue = session.queue(lock).await?;
+    let queue = session.current_queue(lock).await?;
     let read = |node| {
         let path = format!("{lock}/{node}");
         (node, session.send(Request::Read { path, watch: false }))
@@ -87,7 +87,7 @@ pub(super) async fn waiters(session: &Session, lock: &str) -> Result<Vec<Waiter>
 
 /// Returns the names of the locks under `root`.
 pub(super) async fn names(session: &Session, root: &str) -> Result<Vec<String>, Failure> {
-    let Reply::Children(nodes) = session.request(Request::Children(root.to_owned())).await? else {
+    let Reply::Children(nodes) = session.current_children(root).await? else {
         return Ok(Vec::new());
     };
     // The node /zookeeper is the server's own.

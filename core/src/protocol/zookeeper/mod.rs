@@ -185,7 +185,8 @@ impl EnsembleClient {
     /// Deletes the nodes of a lock's holders; returns whether there was one.
     async fn force_release(&self, name: &str) -> Result<bool> {
         let (session, lock) = (self.any_session().await?, self.lock_node(name));
-        let queue = session.queue(&lock).await.map_err(|failure| failure.into_error(&lock))?;
+        let queue =
+            session.current_queue(&lock).await.map_err(|failure| failure.into_error(&lock))?;
         let mut was_held = false;
         for holder in queue.holders() {
             match session.request(protocol::Request::Delete(format!("{lock}/{holder}"))).await {

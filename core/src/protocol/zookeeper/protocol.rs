@@ -41,6 +41,9 @@ pub enum Request {
     /// Checks through the leader and a quorum whether these nodes exist. The server has caught up
     /// with the leader when it replies.
     Check(Vec<String>),
+    /// Makes the server catch up with the leader before it serves the session's next request.
+    /// Unlike a check, it writes nothing to the log, and proves nothing about the session.
+    Sync(String),
     /// Ends the session.
     Close,
 }
@@ -175,6 +178,7 @@ impl Request {
             Self::Read { .. } => 4,
             Self::Write { .. } => 5,
             Self::Children(_) => 8,
+            Self::Sync(_) => 9,
             Self::Check(_) => 14,
             Self::Close => -11,
         }
@@ -232,6 +236,7 @@ impl Request {
                 };
                 paths.iter().fold(begun, check).int(-1).flag(true).int(-1)
             }
+            Self::Sync(path) => begun.text(path),
             Self::Close => begun,
         };
         written.finish()
@@ -249,7 +254,7 @@ impl Request {
             }
             Self::Children(_) => Reply::Children(reply.texts()?),
             Self::Check(_) => return read_checks(&mut reply),
-            Self::Delete(_) | Self::Close => Reply::Done,
+            Self::Delete(_) | Self::Sync(_) | Self::Close => Reply::Done,
         }))
     }
 }

@@ -17,6 +17,7 @@ const DELETE: i32 = 2;
 const EXISTS: i32 = 3;
 const READ: i32 = 4;
 const CHILDREN: i32 = 8;
+const SYNC: i32 = 9;
 const CHECK: i32 = 14;
 const CREATE: i32 = 15;
 const CLOSE: i32 = -11;
@@ -34,6 +35,8 @@ struct Simulation {
     unserved: Vec<u8>,
     /// The names of the nodes in the lock's queue.
     queue: Vec<String>,
+    /// The queue as a follower shows it until it catches up with the leader.
+    stale_queue: Option<Vec<String>>,
     events: Vec<Event>,
 }
 
@@ -53,6 +56,7 @@ impl Simulation {
             is_reachable: true,
             unserved: Vec::new(),
             queue: Vec::new(),
+            stale_queue: None,
             events: Vec::new(),
         }
     }
@@ -132,7 +136,11 @@ impl Simulation {
         }
         let header = Writer::new().int(request.int().unwrap()).long(70).int(0);
         let stat = |response: Writer| (0..17).fold(response, |response, _| response.int(0));
-        match request.int().unwrap() {
+        let operation = request.int().unwrap();
+        if [CREATE, DELETE, SYNC, CHECK].contains(&operation) {
+            self.stale_queue = None;
+        }
+        match operation {
             CREATE => {
                 let path = format!("{}{:010}", request.text().unwrap(), self.queue.len());
                 self.queue.push(path["/x/".len()..].to_owned());
@@ -144,9 +152,11 @@ impl Simulation {
                 header
             }
             CHILDREN => {
-                let header = header.int(i32::try_from(self.queue.len()).unwrap());
-                self.queue.iter().fold(header, |response, node| response.text(node))
+                let queue = self.stale_queue.as_ref().unwrap_or(&self.queue);
+                let header = header.int(i32::try_from(queue.len()).unwrap());
+                queue.iter().fold(header, |response, node| response.text(node))
             }
+            SYNC => header.text(&request.text().unwrap()),
             READ => stat(header.text("1800000001000000")),
             EXISTS => stat(header),
             CHECK => header.int(-1).flag(true).int(-1),
@@ -281,6 +291,37 @@ fn shutdown_without_a_deadline_ends_although_a_withdrawal_reaches_no_server() {
         simulation.fire_next_timer();
         assert!(simulation.now <= start + TIMEOUT);
     }
+}
+
+/// Returns the response of a follower that has missed the change of the queue from `old` to `new`
+/// nodes.
+fn response_of_lagging_follower(old: usize, new: usize, request: Request) -> Response {
+    let nodes = |count| (0..count).map(|number| format!("_c_other-lock-{number:010}")).collect();
+    let mut simulation = Simulation::connected();
+    (simulation.stale_queue, simulation.queue) = (Some(nodes(old)), nodes(new));
+    simulation.submit(request);
+    simulation.serve();
+    simulation.response()
+}
+
+#[test]
+fn single_attempt_sees_a_release_through_another_server() {
+    let claim = Arc::new(Claim::new("x".into(), Token::generate().unwrap(), 10_000, "".into()));
+    let response = response_of_lagging_follower(1, 0, Request::Attempt { claim, queue: false });
+    assert!(matches!(response, Response::Attempt(Answer::Granted { .. })), "{response:?}");
+}
+
+#[test]
+fn administration_sees_grants_and_waiters_of_other_servers() {
+    let respond = |request| response_of_lagging_follower(0, 2, request);
+    let forced = respond(Request::ForceRelease { name: "x".into() });
+    assert_eq!(format!("{forced:?}"), format!("{:?}", Response::forced(true)));
+    let inspected = respond(Request::Inspect { name: "x".into() });
+    assert!(matches!(&inspected, Response::Inspection(of) if of.waiters == 1), "{inspected:?}");
+    let waiters = respond(Request::Waiters { name: "x".into() });
+    assert!(matches!(&waiters, Response::Waiters(all) if all.len() == 1), "{waiters:?}");
+    let names = respond(Request::Names);
+    assert!(matches!(&names, Response::Names(all) if !all.is_empty()), "{names:?}");
 }
 
 #[test]

@@ -362,9 +362,25 @@ impl Session {
         self.work.notify_one();
     }
 
-    /// Reads the queue of the lock at this path.
+    /// Reads the queue of the lock at this path. A follower may not show the latest writes of
+    /// other sessions yet, which is enough for a claim that watches the nodes ahead of its own.
     pub(super) async fn queue(&self, lock: &str) -> Result<Queue, Failure> {
         self.read_queue(self.request(Request::Children(lock.to_owned())).await)
+    }
+
+    /// As [`queue`](Self::queue), with every write that was completed before this call.
+    pub(super) async fn current_queue(&self, lock: &str) -> Result<Queue, Failure> {
+        self.read_queue(self.current_children(lock).await)
+    }
+
+    /// Lists the nodes under a path, once the server has caught up with the leader.
+    pub(super) async fn current_children(&self, path: &str) -> Response {
+        self.connected().await?;
+        // The requests are pipelined, as the server executes them in order.
+        let synced = self.send(Request::Sync(path.to_owned()));
+        let children = self.send(Request::Children(path.to_owned()));
+        synced.reply().await?;
+        children.reply().await
     }
 
     pub(super) fn read_queue(&self, children: Response) -> Result<Queue, Failure> {
