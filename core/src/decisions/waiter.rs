@@ -28,6 +28,7 @@ pub(super) fn is_outage(error: &Error) -> bool {
 /// One wait for a lock.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Waiter<C> {
     /// The claim that is sent to the server, with the waiter's current token.
     pub claim: Arc<Claim>,
