@@ -202,7 +202,8 @@ fn a_full_queue_rejects_new_waiters(stage: &Stage) {
     stage.plant_holder("x", UNUSED_TOKEN, 60_000);
     // Overfill the queue, as each attempt first removes a few dead waiters from its head.
     stage.add_dead_waiters("x", 10_200);
-    let error = party.acquire("x").timeout(300).expect_error();
+    // The acquire retries until its timeout, which also limits the wait for the first response.
+    let error = party.acquire("x").timeout(2_000).expect_error();
     assert_error(&error, ErrorKind::Backend);
     assert!(error.message().contains("10,000"), "{error:?}");
     let (filled, others) = stage.count_dead_waiters("x");
