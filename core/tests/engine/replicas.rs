@@ -20,11 +20,17 @@ fn query<T: redis::FromRedisValue>(server: &TestServer, words: &str) -> T {
     command.query(&mut server.connection()).unwrap()
 }
 
-/// Asserts that no lock is granted while the replica is paused, after `disturb` has run.
-fn assert_none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
+/// Starts a primary and its replica, and waits until the replica is in step.
+fn primary_with_replica() -> (TestServer, TestServer) {
     let (primary, replica) = (TestServer::start(), TestServer::start());
     let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
+    (primary, replica)
+}
+
+/// Asserts that no lock is granted while the replica is paused, after `disturb` has run.
+fn assert_none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
+    let (primary, replica) = primary_with_replica();
     let (client, other) =
         (Client::connect(&primary.url()).unwrap(), Client::connect(&primary.url()).unwrap());
     let lock = |name: &str| client.lock(name).min_replicas(1);
@@ -70,9 +76,7 @@ fn without_a_replica_no_lock_is_granted_after_scripts_are_evicted() {
 // connections, so only the commands themselves show the fault there.
 #[test]
 fn the_renewal_before_wait_is_sent_with_its_source() {
-    let (primary, replica) = (TestServer::start(), TestServer::start());
-    let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
+    let (primary, _replica) = primary_with_replica();
     let (record, commands) = mpsc::channel();
     let port = proxy::start(vec![primary.port()], move |words| {
         let name = String::from_utf8_lossy(&words[0]).into_owned();
@@ -90,9 +94,7 @@ fn the_renewal_before_wait_is_sent_with_its_source() {
 
 #[test]
 fn a_wait_for_replicas_is_retried_after_a_mismatched_reply() {
-    let (primary, replica) = (TestServer::start(), TestServer::start());
-    let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
+    let (primary, _replica) = primary_with_replica();
     let is_first = AtomicBool::new(true);
     let port = proxy::start(vec![primary.port()], move |words| {
         match &*words[0] {
