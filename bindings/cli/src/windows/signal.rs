@@ -34,8 +34,8 @@ impl Signals {
     pub(crate) fn new(wanted: impl IntoIterator<Item = i32>) -> io::Result<Self> {
         let (sender, signals) = channel();
         let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
-        // SAFETY: `handle_console_event` may run on any thread, at any time.
         if listeners.is_empty()
+            // SAFETY: `handle_console_event` may run on any thread, at any time.
             && unsafe { SetConsoleCtrlHandler(Some(handle_console_event), 1) } == 0
         {
             return Err(io::Error::last_os_error());
