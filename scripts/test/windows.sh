@@ -63,8 +63,7 @@ install_python_package() {
             opentelemetry-sdk opentelemetry-instrumentation
         cp python/requirements-dev.txt "$site/tools"
     fi
-    # redis-py would set these options, which wine lacks, also in the programs that tests start.
-    echo 'import _socket; del _socket.TCP_KEEPCNT, _socket.TCP_KEEPIDLE, _socket.TCP_KEEPINTVL' >"$site/sitecustomize.py"
+    cp scripts/test/wine_site.py "$site/sitecustomize.py"
     rm -rf "$site/fencelock"
     cp -r python/python/fencelock "$site"
     cp "$WINDOWS_BUILT/_native.dll" "$site/fencelock/_native.pyd"
@@ -117,10 +116,8 @@ test_python() {
     # Under wine, pytest fails at its end when it cleans up the folders of earlier runs.
     rm -rf "$WINDOWS/pytest"
     # trio can't start under wine, which lacks one of its calls on sockets.
-    # Wine gives no errno if a file is locked, so three tests of filelock's drop-in can't tell that from a failure.
-    local wanted='not trio and not (filelock and (old_and_new_exclude or a_lost_lease_lets_nobody_in or a_cancelled_task))'
     # A test that starts 20 programs takes minutes on a busy machine.
-    windows_python -X utf8 -m pytest -q -p no:cacheprovider --basetemp "Z:$WINDOWS/pytest" -k "$wanted" \
+    windows_python -X utf8 -m pytest -q -p no:cacheprovider --basetemp "Z:$WINDOWS/pytest" -k 'not trio' \
         -o faulthandler_timeout=600 "${arguments[@]}"
 }
 
