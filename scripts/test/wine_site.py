@@ -17,7 +17,10 @@ if sys.platform == "win32":
     _wine_locking = msvcrt.locking
 
     def _locking(descriptor: int, mode: int, length: int, /) -> None:
-        """Raises EACCES for a locked file, as Microsoft's `_locking` does. Wine sets no errno."""
+        """Raises EACCES for any failure, as Microsoft's `_locking` does for a locked file.
+
+        Wine leaves errno unchanged in that case, so a locked file can't be told from other errors.
+        """
         try:
             _wine_locking(descriptor, mode, length)
         except OSError:
