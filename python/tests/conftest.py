@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -30,29 +32,81 @@ else:
 
     LOOPS["uvloop"] = uvloop.new_event_loop
 
-LIMIT = 30.0 if wine.PORT is None else 90.0
-"""The seconds after which an operation counts as hung. Imports are slow under wine."""
+HANG_LIMIT = 60.0 if wine.PORT is None else 90.0
+"""The seconds after which an operation counts as hung. Imports are slow under wine.
+
+A lease whose expiry would hide a missing release gets a much longer TTL, usually 600 s."""
+
+SHORT_TTL = 3
+"""The TTL of a lease that a test must see alive, and then renewed or expired."""
 
 LONG = os.environ.get("FENCELOCK_LONG") == "1"
 """Whether repeated tests may take minutes, as in `make test-all`."""
 
-TIMING = "[timing]"
-"""Marks a failure that means only that something took too long; the test runner may repeat it once.
 
-Use it only through helpers: a traceback shows the test's source, which would then contain it."""
+TIER = os.environ.get("FENCELOCK_TIER", "")
+"""`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run."""
+if TIER not in {"", "quick", "rest"}:
+    raise pytest.UsageError(f"FENCELOCK_TIER is {TIER!r}; set it to quick or rest, or unset it")
 
+NEED_OTHER_LIBRARIES = [
+    "test_adoption.py",
+    "test_aio_anyio.py",
+    "test_busy_loop.py",
+    "test_celery_task.py",
+    "test_credentials.py",
+    "test_django_lock.py",
+    "test_docs_lost.py",
+    "test_fakeredis.py",
+    "test_fastapi.py",
+    "test_fenced.py",
+    "test_fenced_file.py",
+    "test_filelock.py",
+    "test_greenlets.py",
+    "test_host_celery.py",
+    "test_host_gunicorn.py",
+    "test_one_thread.py",
+    "test_otel.py",
+    "test_redis_clients.py",
+    "test_redis_lock.py",
+    "test_tls.py",
+    "test_typing.py",
+    "test_watch.py",
+]
+"""Files whose tests all get the mark `ci`. The quick tier does not even import them."""
 
-def assert_within(took: float, limit: float, what: str) -> None:
-    """Fails with the `TIMING` marker unless `took` is less than `limit`, both in seconds."""
-    assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
+collect_ignore = NEED_OTHER_LIBRARIES if TIER == "quick" else []
 
 
 def eventually(condition: Callable[[], object], what: str = "the condition") -> None:
     """Polls until a condition holds. Use it only where there is no event to wait for."""
-    until = time.monotonic() + LIMIT
+    until = time.monotonic() + HANG_LIMIT
     while not condition():
-        assert time.monotonic() < until, f"{TIMING} {what} did not come true"
-        time.sleep(0.005)
+        assert time.monotonic() < until, f"{what} did not come true"
+        time.sleep(0.01)
+
+
+def wait_for_renewal(lease: fencelock.Lease) -> None:
+    """Waits until the end of a lease with `SHORT_TTL` has moved."""
+    # In this order of the readings, a stall between them can't look like a renewal.
+    end = lease.remaining() + time.monotonic()
+    eventually(lambda: time.monotonic() + lease.remaining() > end + 0.5, "a renewal")
+    lease.check()
+
+
+def reserve_port() -> int:
+    """Returns a free port for a Redis.
+
+    On Linux the port stays bound, so that the system gives it to no other socket before the server
+    starts, or after it is killed. Redis can listen on it, as it sets `SO_REUSEADDR`, too.
+    """
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        port: int = reserved.getsockname()[1]
+        if sys.platform == "linux":
+            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            reserved.detach()
+        return port
 
 
 class Server:
@@ -62,9 +116,7 @@ class Server:
         self.binary = binary or os.environ.get("FENCELOCK_REDIS_SERVER", "redis-server")
         self.folder = tempfile.TemporaryDirectory(prefix="fencelock-test-")
         self.args = args
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port: int = free.getsockname()[1]
+        self.port = reserve_port()
         self.start()
 
     @property
@@ -117,14 +169,38 @@ def own_server() -> Iterator[Server]:
 
 SERVER_FIXTURES = {"server", "own_server", "raw"}
 """Fixtures that restrict a test to Redis, like the mark `server`. Other tests also run on a file.
+
+A test that expects a short wait to end in `AcquireTimeoutError` needs the mark `file`: if a server
+responds later than the timeout, the error is `UnavailableError`.
 """
 
 
+def is_selected(item: pytest.Item) -> bool:
+    other_system = "unix" if sys.platform == "win32" else "windows"
+    tier = "rest" if item.get_closest_marker("ci") else "quick"
+    return TIER in {"", tier} and not item.get_closest_marker(other_system)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.path.name in NEED_OTHER_LIBRARIES:
+        item.add_marker("ci")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leaves out the tests that are marked for the other system."""
-    other = "unix" if sys.platform == "win32" else "windows"
-    config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(other)])
-    items[:] = [item for item in items if not item.get_closest_marker(other)]
+    """Leaves out the tests of the other system and of the other tier."""
+    config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
+    items[:] = filter(is_selected, items)
+
+
+def pytest_collection_finish() -> None:
+    # Without this, each `gc.collect()` of a test would scan all imported libraries.
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _wait_for_releases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes `async with` wait for a slow server, as tests expect a free lock after the block."""
+    monkeypatch.setattr("fencelock.aio.lease.RELEASE_LIMIT", HANG_LIMIT)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -185,7 +261,7 @@ def name(request: pytest.FixtureRequest) -> str:
 @pytest.fixture
 def seed(monkeypatch: pytest.MonkeyPatch) -> int:
     """The seed of a random test, shown if it fails. Its programs find it in `FENCELOCK_SEED`."""
-    seed = int(os.environ.get("FENCELOCK_SEED") or os.getpid())
+    seed = int(os.environ.get("FENCELOCK_SEED") or 1)
     monkeypatch.setenv("FENCELOCK_SEED", str(seed))
     print(f"FENCELOCK_SEED={seed}")
     return seed
@@ -198,8 +274,10 @@ def waiters(raw: redis.Redis, name: str) -> int:
     return count
 
 
-QUIET = """
+PRELUDE = f"""
 import logging
+
+HANG_LIMIT, SHORT_TTL, LONG = {HANG_LIMIT}, {SHORT_TTL}, {LONG}
 logging.getLogger("fencelock").addHandler(logging.NullHandler())
 """
 
@@ -229,7 +307,14 @@ class Program:
 
     def line(self) -> str:
         assert self.process.stdout is not None
-        return self.process.stdout.readline().rstrip("\n")
+        # Read without a buffer, whose content `communicate` would miss.
+        output, line = self.process.stdout.fileno(), b""
+        while True:
+            if sys.platform != "win32":
+                assert select.select([output], [], [], HANG_LIMIT)[0], "the program hangs"
+            if (byte := os.read(output, 1)) in {b"", b"\n"}:
+                return line.decode().removesuffix("\r")
+            line += byte
 
     def expect(self, line: str) -> None:
         got = self.line()
@@ -239,11 +324,11 @@ class Program:
     def end(self) -> tuple[int, str]:
         """Waits for the exit. Returns the exit code and the rest of the output."""
         try:
-            output, _ = self.process.communicate(timeout=LIMIT)
+            output, _ = self.process.communicate(timeout=HANG_LIMIT)
         except subprocess.TimeoutExpired:
             self.process.kill()
             output, _ = self.process.communicate()
-            pytest.fail(f"{TIMING} the program hangs:\n{output}")
+            pytest.fail(f"the program hangs:\n{output}")
         return self.process.returncode, output
 
 
@@ -254,7 +339,7 @@ def program(url: str, name: str, tmp_path: Path) -> Iterator[Callable[[str], Pro
 
     def start(code: str) -> Program:
         path = tmp_path / f"program{len(programs)}.py"
-        path.write_text(QUIET + code, "utf-8")
+        path.write_text(PRELUDE + code, "utf-8")
         programs.append(Program(path, url, name))
         return programs[-1]
 

@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT
+from conftest import HANG_LIMIT
 
 
 @pytest.mark.parametrize("confirm_release", [True, False])
@@ -35,7 +35,7 @@ def test_a_scope_leaves_a_detached_lease_alone(
         client.adopt(text)
     assert refused.value.reason == "refused"
     client.force_release(name)
-    assert notified.wait(LIMIT)
+    assert notified.wait(HANG_LIMIT)
     assert lost == []
     assert text.split(".")[0] not in f"{caplog.text} {refused.value} {adopted} {adopted._lock}"
 

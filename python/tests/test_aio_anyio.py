@@ -14,7 +14,7 @@ import pytest
 import trio
 
 import fencelock
-from conftest import LIMIT, Server, eventually
+from conftest import HANG_LIMIT, Server, eventually
 from fencelock import aio
 
 Main = Callable[[aio.Client], Awaitable[None]]
@@ -24,7 +24,7 @@ RunWithClient = Callable[[Main], None]
 @pytest.fixture(params=["asyncio", "trio"])
 def run_with_client(request: pytest.FixtureRequest, url: str) -> RunWithClient:
     async def with_timeout(main: Main) -> None:
-        with anyio.fail_after(LIMIT):
+        with anyio.fail_after(HANG_LIMIT):
             async with aio.connect(url) as client:
                 await main(client)
 
@@ -178,6 +178,7 @@ def test_a_release_in_a_cancelled_scope_waits_without_spinning(
             own_server.process.send_signal(signal.SIGCONT)
             assert scope.cancelled_caught
             assert waited > 0.2
+            # Processor time, which a stall does not add to.
             assert used < 0.03
 
     gc.collect()
@@ -232,7 +233,7 @@ def test_a_task_does_not_wait_for_itself(
 ) -> None:
     async def block_the_loop() -> None:
         with pytest.raises(fencelock.WouldDeadlockError, match="another task"):
-            client.lock(name).acquire(timeout=LIMIT)
+            client.lock(name).acquire(timeout=HANG_LIMIT)
 
     async def main(ours: aio.Client) -> None:
         async with ours.lock(name), anyio.create_task_group() as tasks:

@@ -12,13 +12,13 @@ import redis
 
 import fencelock
 import fencelock.aio
-from conftest import Run, waiters
+from conftest import HANG_LIMIT, Run, eventually, waiters
 from fencelock import _native
 from fencelock.aio import _port
 
 
 async def wait_until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(HANG_LIMIT):
         while not condition():
             await asyncio.sleep(0.002)
 
@@ -30,7 +30,7 @@ def is_free(raw: redis.Redis, name: str) -> bool:
 def test_a_cancelled_wait_leaves_the_queue(run: Run, url: str, name: str, raw: redis.Redis) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lock = client.lock(name, ttl=60)
+            lock = client.lock(name, ttl=600)
             lease = await lock.acquire()
             waiting = asyncio.create_task(lock.acquire())
             await wait_until(lambda: waiters(raw, name))
@@ -69,14 +69,13 @@ def test_a_cancel_after_the_grant_releases_the_lease(
 ) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lock = client.lock(name, ttl=60)
+            lock = client.lock(name, ttl=600)
             task = asyncio.create_task(lock.acquire())
             await asyncio.sleep(0)
             port = _port._find_port(asyncio.get_running_loop())
             assert port is not None
             # Block the loop until the engine has acquired the lock.
-            while not raw.exists(name):
-                pass
+            eventually(lambda: raw.exists(name), "the grant")
             block_until_readable(port)
             if delivered:
                 port.deliver()
@@ -95,9 +94,9 @@ def block_until_readable(port: _port.Port) -> None:
 
     if (proactor := getattr(port.loop(), "_proactor", None)) is not None:
         # The proactor consumes the socket's bytes at once, so `select` would not see them.
-        proactor.select(30)
+        proactor.select(HANG_LIMIT)
         return
-    ready = select.select([port.native.fileno()], [], [], 30)[0]
+    ready = select.select([port.native.fileno()], [], [], HANG_LIMIT)[0]
     assert ready
 
 
@@ -110,9 +109,11 @@ def test_hundreds_of_cancels_racing_grants_end_with_the_lock_free(
         task = asyncio.create_task(section(lock))
         for _ in range(rng.randrange(12)):
             await asyncio.sleep(0)
-        if rng.random() < 0.5:
-            # Cancel some tasks so late that they get the lock, however slow the machine is.
-            await asyncio.sleep(rng.uniform(0, 0.003) if rng.random() < 0.9 else 0.1)
+        if (choice := rng.random()) < 0.05:
+            # Let some tasks get the lock, however slow the machine is.
+            await asyncio.wait_for(task, HANG_LIMIT)
+        elif choice < 0.5:
+            await asyncio.sleep(rng.uniform(0, 0.003))
         task.cancel()
         done = (await asyncio.gather(task, return_exceptions=True))[0]
         assert done is None or isinstance(done, asyncio.CancelledError), done
@@ -124,7 +125,7 @@ def test_hundreds_of_cancels_racing_grants_end_with_the_lock_free(
 
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lock = client.lock(name, ttl=60)
+            lock = client.lock(name, ttl=600)
             ends = []
             for _ in range(60):
                 ends += await asyncio.gather(*(one(lock) for _ in range(10)))
@@ -142,7 +143,7 @@ def test_a_cancelled_release_still_frees_the_lock(
 ) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lease = await client.lock(name, ttl=60).acquire()
+            lease = await client.lock(name, ttl=600).acquire()
             task = asyncio.create_task(lease.release())
             await asyncio.sleep(0)
             task.cancel()
@@ -160,7 +161,7 @@ def test_cancelling_other_operations_leaves_nothing_behind(
 ) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lease = await client.lock(name, ttl=60).acquire()
+            lease = await client.lock(name, ttl=600).acquire()
             operations: dict[str, Callable[[], Awaitable[object]]] = {
                 "connect": lambda: fencelock.aio.connect(url),
                 "inspect": lambda: client.inspect(name),
@@ -187,7 +188,7 @@ def test_a_pending_acquire_that_is_collected_leaves_the_queue(
 ) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lock = client.lock(name, ttl=60)
+            lock = client.lock(name, ttl=600)
             lease = await lock.acquire()
             waiting = lock.acquire()
             waiting.send(None)
@@ -206,7 +207,7 @@ def test_an_undelivered_lease_is_released_without_a_warning(
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
             native = await _port.run_operation(
-                client.lock(name, ttl=60)._native.begin_acquire, None
+                client.lock(name, ttl=600)._native.begin_acquire, None
             )
             assert isinstance(native, _native.Lease)
             del native

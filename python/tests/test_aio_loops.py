@@ -98,7 +98,7 @@ def test_a_lease_granted_for_a_closed_loop_is_released(
 ) -> None:
     loop = new_loop()
     client = loop.run_until_complete(connect_client(url))
-    lock = client.lock(name, ttl=60)
+    lock = client.lock(name, ttl=600)
     waiting = lock.acquire()
     # Start the acquire in the loop, which then never runs again.
     loop.run_until_complete(begin(waiting))
@@ -117,7 +117,7 @@ def test_a_waiter_of_a_closed_loop_leaves_the_queue(
 ) -> None:
     holder = new_loop()
     client = holder.run_until_complete(connect_client(url))
-    lock = client.lock(name, ttl=60)
+    lock = client.lock(name, ttl=600)
     lease = holder.run_until_complete(lock.acquire())
     loop = new_loop()
     waiting = lock.acquire()
@@ -183,7 +183,7 @@ name = sys.argv[1]
 async def parent():
     global client
     client = await fencelock.aio.connect()
-    lease = await client.lock(name, ttl=5).acquire()
+    lease = await client.lock(name, ttl=600).acquire()
     print("held", lease.is_held(), flush=True)
     child = os.fork()
     if child == 0:
@@ -241,7 +241,7 @@ import fencelock.aio
 
 async def main():
     client = await fencelock.aio.connect()
-    lock = client.lock(sys.argv[1], ttl=60)
+    lock = client.lock(sys.argv[1], ttl=600)
     globals()["kept"] = await lock.acquire()
     globals()["waiting"] = asyncio.create_task(lock.acquire())
     await asyncio.sleep(0)

@@ -15,7 +15,7 @@ import redis
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Run, Server, assert_within
+from conftest import HANG_LIMIT, SHORT_TTL, Run, Server, eventually
 from fencelock.aio import lease as lease_module
 from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio.lock import OnLoss
@@ -27,12 +27,16 @@ def current_task() -> asyncio.Task[object]:
     return task
 
 
+def block_until_lost(lease: fencelock.aio.Lease) -> None:
+    eventually(lambda: not lease.is_held(), "the loss")
+
+
 async def forever() -> None:
-    await asyncio.sleep(LIMIT)
+    await asyncio.sleep(HANG_LIMIT)
     pytest.fail("nothing ended the body")
 
 
-# These tests lose a lease by deleting its Redis key.
+# These tests read the lock's Redis key.
 pytestmark = pytest.mark.server
 
 
@@ -51,12 +55,13 @@ class LosableLock:
     @contextlib.asynccontextmanager
     async def open(self, on_loss: OnLoss = "cancel") -> AsyncIterator[fencelock.aio.Lock]:
         async with fencelock.aio.connect(self.url) as client:
-            yield client.lock(self.name, ttl=1, on_loss=on_loss)
+            yield client.lock(self.name, ttl=600, on_loss=on_loss)
         self.raw.close()
 
     def lose(self) -> None:
-        """Deletes the key. The client notices the loss at its next renewal."""
-        self.raw.delete(self.name)
+        """Ends the lease from another client, without letting the event loop run."""
+        with fencelock.connect(self.url) as other:
+            other.force_release(self.name)
 
 
 async def scope_of(
@@ -66,7 +71,7 @@ async def scope_of(
         case "lock":
             return lock
         case "acquire":
-            return lock.acquire(5)
+            return lock.acquire(HANG_LIMIT)
         case _:
             return await lock.acquire()
 
@@ -113,18 +118,18 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
         async with fencelock.aio.connect(url) as client:
             lock = client.lock(
                 name,
-                max_hold=0.05,
+                max_hold=SHORT_TTL,
                 linger=0.02,
                 on_loss="event",
                 on_lost=lambda lease: notified.set(),
             )
             with pytest.raises(fencelock.LockLostError):
                 async with lock as lease:
-                    while lease.is_held():
-                        pass  # Block the loop, so that the callback can't run yet.
+                    # Block the loop, so that the callback can't run yet.
+                    block_until_lost(lease)
             del lease
             gc.collect()
-            await asyncio.wait_for(notified.wait(), LIMIT)
+            await asyncio.wait_for(notified.wait(), HANG_LIMIT)
 
     run(main())
 
@@ -204,7 +209,7 @@ def test_a_cancel_from_outside_wins(
 def test_a_loss_and_a_timeout_can_be_nested(run: Run, lock: LosableLock) -> None:
     async def main() -> None:
         async with lock.open() as aio_lock:
-            async with asyncio.timeout(LIMIT) as outer:
+            async with asyncio.timeout(HANG_LIMIT) as outer:
                 with pytest.raises(fencelock.LockLostError):
                     async with aio_lock:
                         lock.lose()
@@ -287,12 +292,14 @@ def test_a_loss_cancels_a_task_group(run: Run, lock: LosableLock) -> None:
 
 def test_two_simultaneous_losses_raise_the_outer_one(run: Run, url: str, name: str) -> None:
     async def main() -> None:
-        with redis.Redis.from_url(url) as raw:
+        with fencelock.connect(url) as other:
             async with fencelock.aio.connect(url) as client:
-                outer, inner = (client.lock(f"{name}{n}", ttl=1) for n in "12")
+                outer, inner = (client.lock(f"{name}{n}", ttl=600) for n in "12")
                 with pytest.raises(fencelock.LockLostError) as caught:
-                    async with outer, inner:
-                        raw.delete(outer.name, inner.name)
+                    async with outer as first, inner as second:
+                        for lease in (first, second):
+                            other.force_release(lease.name)
+                            block_until_lost(lease)
                         await forever()
                 assert caught.value.lock == outer.name
                 assert current_task().cancelling() == 0
@@ -324,7 +331,7 @@ def test_the_release_survives_repeated_cancels(
 
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            lock = client.lock(name, ttl=60)
+            lock = client.lock(name, ttl=600)
             for again in range(3):
                 entered = asyncio.Event()
                 task = asyncio.create_task(body(lock, entered))
@@ -343,17 +350,23 @@ def test_the_release_survives_repeated_cancels(
 
 @pytest.mark.unix("signals")
 def test_an_unconfirmed_release_waits_one_second(
-    run: Run, own_server: Server, name: str, caplog: pytest.LogCaptureFixture
+    run: Run,
+    own_server: Server,
+    name: str,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.undo()  # Restores the limit that `_wait_for_releases` has lifted.
+
     async def main() -> None:
-        client = await fencelock.aio.connect(own_server.url)
+        client = await fencelock.aio.connect(own_server.url, response_timeout=600)
         loop = asyncio.get_running_loop()
-        async with client.lock(name, ttl=30):
+        async with client.lock(name, ttl=600):
             os.kill(own_server.process.pid, signal.SIGSTOP)
             begun = loop.time()
         took = loop.time() - begun
-        assert took >= lease_module.RELEASE_LIMIT
-        assert_within(took, LIMIT, "the release")
+        # uvloop's clock has a resolution of 1 ms.
+        assert lease_module.RELEASE_LIMIT - 0.002 <= took < HANG_LIMIT
         os.kill(own_server.process.pid, signal.SIGCONT)
         await client.close()
 

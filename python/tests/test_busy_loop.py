@@ -8,7 +8,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, Program, eventually, waiters
+from conftest import HANG_LIMIT, Program, eventually, waiters
 
 COMMON = """
 import os, sys
@@ -37,11 +37,11 @@ async def main():
 anyio.run(main, backend="{backend}")
 """
 OWN = """async with fencelock.aio.connect() as client:
-        async with client.lock(name, ttl=1, renew=False) as lease:
+        async with client.lock(name, ttl=SHORT_TTL, renew=False) as lease:
             print(lease.fence)"""
 DROP_IN = """import redis.asyncio
     async with redis.asyncio.from_url(url) as r:
-        async with fencelock.redis.asyncio.Lock(r, name, timeout=1) as lock:
+        async with fencelock.redis.asyncio.Lock(r, name, timeout=SHORT_TTL) as lock:
             print(lock.fence)"""
 GREEN = """
 import gevent, redis
@@ -70,8 +70,8 @@ def green(lock: str, name: str) -> object:
         pytest.param(ANYIO.format(acquire=OWN, backend="asyncio"), id="asyncio"),
         pytest.param(ANYIO.format(acquire=OWN, backend="trio"), id="trio"),
         pytest.param(ANYIO.format(acquire=DROP_IN, backend="asyncio"), id="asyncio drop-in"),
-        green("client.lock(name, ttl=1, renew=False)", "gevent"),
-        green("fencelock.redis.Lock(r, name, timeout=1)", "gevent drop-in"),
+        green("client.lock(name, ttl=SHORT_TTL, renew=False)", "gevent"),
+        green("fencelock.redis.Lock(r, name, timeout=SHORT_TTL)", "gevent drop-in"),
     ],
 )
 def test_the_waiter_queues_again(
@@ -84,7 +84,7 @@ def test_the_waiter_queues_again(
     with client.lock(name):
         waiter = program(COMMON + code)
         waiter.expect("busy")
-    with client.lock(name).acquire(LIMIT) as third:
+    with client.lock(name).acquire(HANG_LIMIT) as third:
         print(file=waiter.process.stdin, flush=True)
         eventually(lambda: waiters(raw, name) or waiter.process.poll() is not None)
         assert waiter.process.poll() is None, f"[broken promise] it got in: {waiter.end()}"

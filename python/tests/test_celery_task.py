@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import fencelock
-from conftest import LIMIT, eventually
+from conftest import HANG_LIMIT, eventually
 
 if sys.platform == "win32":
     pytest.skip("Celery does not support Windows", allow_module_level=True)
@@ -141,7 +141,7 @@ def test_an_eager_task_waits(app: Any, client: fencelock.Client, when: str) -> N
 
 
 def test_each_thread_has_its_lease(app: Any) -> None:
-    both = threading.Barrier(2, timeout=LIMIT)
+    both = threading.Barrier(2, timeout=HANG_LIMIT)
     task = define(app, lambda task: (both.wait(), task.lease.name)[1], lock_name="c{customer}")
     with ThreadPoolExecutor(2) as pool:
         assert list(pool.map(task, [1, 2])) == ["c1", "c2"]

@@ -10,7 +10,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Program, Run, eventually
+from conftest import HANG_LIMIT, SHORT_TTL, Program, Run, eventually, wait_for_renewal
 
 
 def has_waiter(client: fencelock.Client, name: str) -> Callable[[], bool]:
@@ -19,22 +19,20 @@ def has_waiter(client: fencelock.Client, name: str) -> Callable[[], bool]:
 
 def test_grace_lets_running_work_finish(url: str, client: fencelock.Client, name: str) -> None:
     closing = fencelock.connect(url)
-    lock = closing.lock(name, ttl=0.5)
+    lock = closing.lock(name, ttl=SHORT_TTL)
     lease = lock.acquire()
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(lock.acquire)
         eventually(has_waiter(client, name), "the wait")
-        closed = pool.submit(closing.close, grace=LIMIT)
+        closed = pool.submit(closing.close, grace=600)
         with pytest.raises(fencelock.ClosedError):
-            waiting.result(LIMIT)
+            waiting.result(HANG_LIMIT)
         with pytest.raises(fencelock.ClosedError):
             lock.try_acquire()
-        # The lease is still renewed, so it outlives its TTL.
-        with pytest.raises(fencelock.AcquireTimeoutError):
-            client.lock(name).acquire(timeout=1)
+        wait_for_renewal(lease)
         assert not closed.done()
         lease.release()
-        closed.result(LIMIT)
+        closed.result(HANG_LIMIT)
 
 
 def test_a_lease_that_outlasts_the_grace_is_released(url: str, name: str) -> None:
@@ -50,7 +48,7 @@ def test_grace_lets_running_tasks_finish(run: Run, url: str, name: str) -> None:
     async def main() -> None:
         client = await fencelock.aio.connect(url)
         lease = await client.lock(name).acquire()
-        cancelled = asyncio.create_task(client.close(grace=LIMIT))
+        cancelled = asyncio.create_task(client.close(grace=600))
         with pytest.raises(fencelock.ClosedError):
             while True:
                 async with client.lock(f"{name}-free"):
@@ -59,7 +57,7 @@ def test_grace_lets_running_tasks_finish(run: Run, url: str, name: str) -> None:
         with pytest.raises(asyncio.CancelledError):
             await cancelled
         # The client keeps closing although the call was cancelled.
-        closed = asyncio.create_task(client.close(grace=LIMIT))
+        closed = asyncio.create_task(client.close(grace=600))
         await asyncio.sleep(0.05)
         assert lease.is_held()
         assert not closed.done()
@@ -70,15 +68,21 @@ def test_grace_lets_running_tasks_finish(run: Run, url: str, name: str) -> None:
 
 
 INTERRUPTED = """
-import os, signal, sys, threading
+import signal, sys, threading, time
 import fencelock
 
 client = fencelock.connect()
-lease = client.lock(sys.argv[1], ttl=60).acquire()
-if sys.platform == "win32":
-    threading.Timer(0.2, signal.raise_signal, (signal.SIGINT,)).start()
-else:
-    threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT)).start()
+lease = client.lock(sys.argv[1], ttl=600).acquire()
+
+def interrupt_the_close():
+    try:
+        while True:
+            client.lock(sys.argv[1]).try_acquire()
+            time.sleep(0.01)
+    except fencelock.ClosedError:
+        signal.raise_signal(signal.SIGINT)
+
+threading.Thread(target=interrupt_the_close).start()
 try:
     client.close(grace=600)
 except KeyboardInterrupt:
@@ -90,7 +94,7 @@ def test_ctrl_c_ends_the_wait_for_running_work(
     program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
     assert program(INTERRUPTED).end() == (0, "True\n")
-    client.lock(name).acquire(timeout=0).release()
+    client.lock(name).acquire(timeout=HANG_LIMIT).release()
 
 
 TERMINATED = """
@@ -117,12 +121,12 @@ import fencelock
 """
     + TERMINATED
     + """
-for options in ({"ttl": 0.5}, {"max_hold": 500}):
+for options in ({"ttl": 600}, {"max_hold": 500}):
     client = fencelock.connect()
     terminated.clear()
     with client.lock(sys.argv[1], **options) as lease:
         terminate()
-        time.sleep(1)
+        time.sleep(0.1)
         lease.check()
     try:
         client.lock(sys.argv[1]).acquire()
@@ -211,7 +215,13 @@ asyncio.run(main())
 
 @pytest.mark.parametrize(
     "code",
-    [IN_THE_HOLDER, BY_A_PLAIN_LEASE, GREEN, IN_ANOTHER_THREAD, IN_A_LOOP],
+    [
+        IN_THE_HOLDER,
+        BY_A_PLAIN_LEASE,
+        pytest.param(GREEN, marks=pytest.mark.ci),
+        IN_ANOTHER_THREAD,
+        IN_A_LOOP,
+    ],
     ids=["the holder", "a plain lease", "gevent", "another thread", "asyncio"],
 )
 @pytest.mark.unix("signals")
@@ -233,7 +243,7 @@ def stop(*_):
 
 client = fencelock.connect()
 signal.signal(signal.SIGTERM, stop)
-lock = fencelock.DistributedLock(sys.argv[1], client=client)
+lock = fencelock.DistributedLock(sys.argv[1], client=client, ttl=600)
 lock.acquire()
 signal.raise_signal(signal.SIGTERM)
 """
@@ -243,7 +253,7 @@ def test_exit_does_not_wait_for_the_main_thread(
     program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
     assert program(FOR_THE_PROCESS).end() == (3, "")
-    client.lock(name).acquire(timeout=0).release()
+    client.lock(name).acquire(timeout=HANG_LIMIT).release()
 
 
 SERVICE = """
@@ -252,7 +262,7 @@ import signal
 import fencelock
 
 client = fencelock.connect()
-signal.signal(signal.SIGTERM, lambda *_: client.close(grace=20))
+signal.signal(signal.SIGTERM, lambda *_: client.close(grace=600))
 try:
     while True:
         with client.lock("nightly-report") as lease:

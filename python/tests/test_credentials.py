@@ -19,7 +19,7 @@ import redis.asyncio
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Program, Server, eventually
+from conftest import HANG_LIMIT, Program, Server, eventually
 from test_fenced import needs_cluster, start_node
 from test_redis_clients import CLIENTS, HOST, Sentinel, every_library
 
@@ -56,7 +56,7 @@ def account(own_server: Server) -> Iterator[Account]:
 def assert_survives(client: fencelock.Client, rotate: Callable[[], object]) -> None:
     with client, client.lock("a", ttl=600) as lease:
         rotate()
-        with client.lock("b").acquire(LIMIT):
+        with client.lock("b").acquire(HANG_LIMIT):
             assert lease.is_held()
 
 
@@ -163,7 +163,7 @@ def test_an_async_function_runs_in_the_callers_loop(
         client = early if lazy else fencelock.aio.connect(account.url, credentials=credentials)
         async with client as locks, locks.lock("a", ttl=600):
             account.rotate()
-            async with locks.lock("b").acquire(LIMIT):
+            async with locks.lock("b").acquire(HANG_LIMIT):
                 assert threads == {threading.current_thread()}
 
     anyio.run(main, backend=backend)

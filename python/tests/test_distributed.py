@@ -5,6 +5,7 @@ import logging
 import pickle
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, nullcontext
@@ -15,7 +16,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, Program, Server, eventually, waiters
+from conftest import HANG_LIMIT, SHORT_TTL, Program, Server, eventually, wait_for_renewal, waiters
 from fencelock import DistributedLock, _distributed
 
 T = TypeVar("T")
@@ -25,22 +26,17 @@ pytestmark = pytest.mark.usefixtures("url")
 
 def in_thread(work: Callable[[], T]) -> T:
     with ThreadPoolExecutor(1) as pool:
-        return pool.submit(work).result(LIMIT)
+        return pool.submit(work).result(HANG_LIMIT)
 
 
 def test_acquire_holds_and_renews_until_release(name: str, raw: redis.Redis) -> None:
-    lock = DistributedLock(name, ttl=2)
+    lock = DistributedLock(name, ttl=SHORT_TTL)
     assert lock.acquire() is True
     token = raw.get(name)
     lease = lock.lease
     assert lease is not None
-    # The lease is renewed in the background.
-    fence, first = lease.fence, lease.remaining()
-    for _ in range(3):
-        while lease.remaining() <= first:
-            assert lease.is_held()
-            first = lease.remaining()
-        first = lease.remaining()
+    fence = lease.fence
+    wait_for_renewal(lease)
     assert raw.get(name) == token
     assert lease.fence == fence
     assert lock.release() is True
@@ -48,11 +44,12 @@ def test_acquire_holds_and_renews_until_release(name: str, raw: redis.Redis) -> 
     assert lock.lease is None
 
 
+@pytest.mark.ci
 def test_the_lock_outlasts_its_object(name: str, client: fencelock.Client) -> None:
-    assert DistributedLock(name, ttl=0.6).acquire()
+    assert DistributedLock(name, ttl=SHORT_TTL).acquire()
     gc.collect()
-    with pytest.raises(fencelock.AcquireTimeoutError):
-        in_thread(lambda: client.lock(name).acquire(timeout=1))
+    time.sleep(SHORT_TTL)
+    assert client.lock(name).try_acquire() is None
     assert DistributedLock(name).release()
     assert not client.inspect(name).holders
     assert all(key[2] != name for key in _distributed._acquired)
@@ -75,6 +72,7 @@ def test_only_its_holder_releases_a_lock_whose_object_is_gone(name: str) -> None
     assert in_thread(DistributedLock(name, thread_local=False).release)
 
 
+@pytest.mark.file
 def test_acquire_raises_after_the_blocking_timeout(name: str) -> None:
     holder = DistributedLock(name)
     waiter = DistributedLock(name, blocking_timeout=0.05)
@@ -86,6 +84,7 @@ def test_acquire_raises_after_the_blocking_timeout(name: str) -> None:
     assert waiter.release()
 
 
+@pytest.mark.file
 def test_acquire_takes_a_timeout(name: str) -> None:
     """The timeout may be given as in `threading`, as in redis-py, or as in `Lock.acquire`."""
     holder, waiter = DistributedLock(name), DistributedLock(name, blocking_timeout=None)
@@ -144,19 +143,21 @@ def test_fence_is_available_only_while_held(name: str) -> None:
 
 
 def test_reacquire_renews(name: str, raw: redis.Redis) -> None:
-    lock = DistributedLock(name, ttl=30)
+    lock = DistributedLock(name, ttl=600)
     with pytest.raises(fencelock.NotHeldError):
         lock.reacquire()
     with lock:
-        raw.pexpire(name, 5000)
+        raw.pexpire(name, 300_000)
         assert lock.reacquire() is True
         left = raw.pttl(name)
         assert isinstance(left, int)
-        assert left > 5000
+        assert left > 300_000
 
 
 def test_the_default_blocking_timeout_is_8_s() -> None:
     assert DistributedLock("a")._limit == 8.0
+    # So a waiter outlasts the lease of a killed holder.
+    assert DistributedLock("a")._lock.ttl == 4.0
     assert DistributedLock("a", blocking_timeout=None)._limit is None
 
 
@@ -167,17 +168,18 @@ import fencelock
 lock = fencelock.DistributedLock(sys.argv[1])
 lock.acquire()
 print("ready", flush=True)
-time.sleep(60)
+time.sleep(600)
 """
 
 
+@pytest.mark.ci
 def test_successor_of_a_killed_holder_acquires(
     program: Callable[[str], Program], name: str
 ) -> None:
     holder = program(KILLED)
     holder.expect("ready")
     holder.process.kill()
-    with DistributedLock(name):
+    with DistributedLock(name, blocking_timeout=HANG_LIMIT):
         pass
 
 
@@ -191,11 +193,12 @@ def test_acquire_without_blocking_returns_a_bool(name: str, raw: redis.Redis) ->
     assert holder.release()
 
 
+@pytest.mark.file
 def test_release_by_another_thread_after_its_time_out_frees_nothing(
-    name: str, raw: redis.Redis
+    name: str, client: fencelock.Client
 ) -> None:
     lock = DistributedLock(name, blocking_timeout=0.05)
-    assert lock.acquire()
+    assert lock.acquire(timeout=HANG_LIMIT)
 
     def contend() -> list[str]:
         caught = []
@@ -212,20 +215,21 @@ def test_release_by_another_thread_after_its_time_out_frees_nothing(
         return caught
 
     assert in_thread(contend) == ["acquire_timeout", "not_held"]
-    assert raw.exists(name)
+    assert client.inspect(name).holders
     assert lock.lease is not None
     assert lock.lease.is_held()
     assert lock.release()
 
 
-def test_any_thread_releases_if_it_is_not_thread_local(name: str, raw: redis.Redis) -> None:
+@pytest.mark.file
+def test_any_thread_releases_if_it_is_not_thread_local(name: str, client: fencelock.Client) -> None:
     lock = DistributedLock(name, thread_local=False, blocking_timeout=0.1)
-    assert lock.acquire()
+    assert lock.acquire(timeout=HANG_LIMIT)
     # This waits instead of raising `WouldDeadlockError`, as any thread may release meanwhile.
     with pytest.raises(fencelock.AcquireTimeoutError):
         in_thread(lock.acquire)
     assert in_thread(lock.release)
-    assert not raw.exists(name)
+    assert not client.inspect(name).holders
     with pytest.raises(fencelock.NotHeldError):
         lock.release()
 
@@ -294,16 +298,16 @@ def test_with_releases_in_whatever_thread_it_ends(name: str, raw: redis.Redis) -
             return thread.submit(copy_context().run, step, *args)
 
         first, second = dependency(lock), dependency(lock)
-        in_request(one, next, first).result(LIMIT)
+        in_request(one, next, first).result(HANG_LIMIT)
         with pytest.raises(fencelock.NotHeldError):
-            in_request(other, lock.release).result(LIMIT)
+            in_request(other, lock.release).result(HANG_LIMIT)
         # The second request waits on the same thread that entered for the first.
         waiting = in_request(one, next, second)
         eventually(lambda: waiters(raw, name) == 1, "the second request's wait")
-        in_request(other, next, first, None).result(LIMIT)
-        waiting.result(LIMIT)
+        in_request(other, next, first, None).result(HANG_LIMIT)
+        waiting.result(HANG_LIMIT)
         assert raw.exists(name)
-        in_request(other, next, second, None).result(LIMIT)
+        in_request(other, next, second, None).result(HANG_LIMIT)
         assert not raw.exists(name)
 
 
@@ -346,7 +350,7 @@ class Counting(DistributedLock):
     """A typical user's subclass."""
 
     def __init__(self, lock_name: str, owner: str) -> None:
-        super().__init__(lock_name, ttl=3)
+        super().__init__(lock_name, ttl=600)
         self.owner = owner
         self.taken = 0
 
@@ -414,8 +418,10 @@ def test_without_a_url_localhost_is_used_lazily_with_one_warning(
     assert [record.levelno for record in warnings] == [logging.WARNING]
 
 
-def test_thread_that_ends_without_release_frees_nothing(name: str, raw: redis.Redis) -> None:
-    lock = DistributedLock(name, ttl=1.5)
+def test_thread_that_ends_without_release_frees_nothing(
+    name: str, client: fencelock.Client
+) -> None:
+    lock = DistributedLock(name, ttl=600)
     # Free-threaded Python catches warnings by context, and the thread's context has ended by then.
     by_context = getattr(sys.flags, "context_aware_warnings", False)
     with nullcontext() if by_context else pytest.warns(ResourceWarning, match=name):
@@ -424,11 +430,13 @@ def test_thread_that_ends_without_release_frees_nothing(name: str, raw: redis.Re
         thread.join()
         del thread
     assert lock.acquire(blocking=False) is False
-    assert raw.exists(name)
+    assert client.inspect(name).holders
+    client.force_release(name)
     assert lock.acquire()
     assert lock.release()
 
 
+@pytest.mark.file
 def test_zero_and_one_mean_false_and_true(client: fencelock.Client, name: str) -> None:
     lock: Any = DistributedLock(name, client=client, blocking_timeout=0.05)
     for number in (0, 1):

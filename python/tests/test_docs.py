@@ -13,13 +13,13 @@ import fencelock.aio
 
 README = Path(__file__).parents[1] / "README.md"
 MODULES = ["", ".client", ".lock", ".lease", "._distributed"]
-MODULES += [".aio", ".aio.client", ".aio.lock", ".aio.lease", ".measurements", ".otel"]
+MODULES += [".aio", ".aio.client", ".aio.lock", ".aio.lease", ".measurements"]
 MODULES += [".recipes", ".aio.recipes", "._fenced_file", ".aio._fenced_file"]
 
 pytestmark = pytest.mark.usefixtures("url")
 
 
-@pytest.mark.parametrize("module", MODULES)
+@pytest.mark.parametrize("module", [*MODULES, pytest.param(".otel", marks=pytest.mark.ci)])
 def test_examples_in_docstrings(module: str) -> None:
     outcome = doctest.testmod(
         importlib.import_module(f"fencelock{module}"), optionflags=doctest.ELLIPSIS

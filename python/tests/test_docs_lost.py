@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from conftest import HANG_LIMIT
+
 FILE = re.compile(r"^<!-- (\S+) -->\n```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PAGE = Path(__file__).parents[2] / "docs/frameworks.md"
 
@@ -73,6 +75,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.file
 @pytest.mark.parametrize("service", [DJANGO, FASTAPI], ids=["django", "fastapi"])
 def test_a_payment_is_confirmed_although_the_lease_is_lost(
     service: str, url: str, tmp_path: Path
@@ -86,6 +89,7 @@ def test_a_payment_is_confirmed_although_the_lease_is_lost(
         env=os.environ | {"FENCELOCK_URL": url, "PYTHONPATH": path(tmp_path)},
         capture_output=True,
         text=True,
+        timeout=HANG_LIMIT,
         check=False,
     )
     assert result.stdout == "200 True\n", result.stderr

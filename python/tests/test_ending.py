@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from conftest import LIMIT, Program, eventually
+from conftest import HANG_LIMIT, Program, eventually
 from fencelock._no_gil import NO_GIL
+
+pytestmark = pytest.mark.ci
 
 BEGIN = """
 import asyncio, signal, sys, threading, time
@@ -21,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 import fencelock, fencelock.aio
 
 client = fencelock.connect()
-lock = client.lock(sys.argv[1], ttl=60)
+lock = client.lock(sys.argv[1], ttl=600)
 
 def work(lock=lock):
     try:
@@ -67,7 +69,7 @@ ThreadPoolExecutor().submit(work)
 """,
     "a thread, after a task": """
 async def main():
-    return await (await fencelock.aio.connect()).lock(sys.argv[1], ttl=60).acquire()
+    return await (await fencelock.aio.connect()).lock(sys.argv[1], ttl=600).acquire()
 
 lease = asyncio.run(main())
 threading.Thread(target=work).start()
@@ -135,6 +137,7 @@ beside(uvloop.run, awork())
 NEEDS_FRAMES = ("join", "future", "group", "trio", "its loop")
 
 
+@pytest.mark.server
 @pytest.mark.parametrize("waits", DEADLOCKED_WAITERS)
 def test_wait_for_the_lock_of_an_ended_thread_fails(
     program: Callable[[str], Program], client: fencelock.Client, name: str, waits: str
@@ -339,6 +342,7 @@ def test_wait_for_the_slot_of_another_process_continues(
 
 
 STORED_DEEP = """
+fencelock._ending.DAEMON_GRACE = 600
 state = {"a": {"b": {"c": {"d": {"e": [lock.acquire()]}}}}}
 
 def keep():
@@ -358,7 +362,7 @@ def test_lease_of_a_daemon_thread_is_kept_wherever_it_is_stored(
     eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
     # Give the watcher time for several checks.
     time.sleep(2)
-    output = running.process.communicate("\n", timeout=LIMIT)[0]
+    output = running.process.communicate("\n", timeout=HANG_LIMIT)[0]
     assert output == "held True\nworked\n", "[broken promise] released under a working thread"
 
 
@@ -377,7 +381,7 @@ def test_wait_beside_a_running_thread_is_logged(
 ) -> None:
     running = program(BEGIN + BESIDE_A_RUNNING_THREAD)
     assert running.line().startswith(f"lock {name!r}: a thread waits for it")
-    assert running.process.communicate("\n", timeout=LIMIT)[0] == "worked\n"
+    assert running.process.communicate("\n", timeout=HANG_LIMIT)[0] == "worked\n"
 
 
 IN_USE_BY_A_THREAD = """
@@ -401,7 +405,7 @@ def test_lease_in_use_by_another_thread_is_kept(
     eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
     # Give the watcher time for several checks.
     time.sleep(1.5)
-    assert running.process.communicate("\n", timeout=LIMIT)[0] == "held True\nworked\n"
+    assert running.process.communicate("\n", timeout=HANG_LIMIT)[0] == "held True\nworked\n"
 
 
 PASSED_ON = {
@@ -414,6 +418,8 @@ def keep(lease):
 threading.Thread(target=keep, args=[lock.acquire()]).start()
 """,
     "to a daemon thread": """
+fencelock._ending.DAEMON_GRACE = 600
+
 def keep(order):
     with client.lock(sys.argv[1] + "-2"):
         print("held", order.lease.is_held(), flush=True)
@@ -443,7 +449,7 @@ INTERRUPTED = """
 ThreadPoolExecutor().submit(work)
 threading.Thread(target=work).start()
 with client.lock(sys.argv[1] + "-own"):
-    time.sleep(60)
+    time.sleep(600)
 """
 
 
@@ -478,7 +484,7 @@ def work(name):
 started = threading.Event()
 
 def main(name):
-    started.lease = fencelock.connect().lock(name + "-left", ttl=60).acquire()
+    started.lease = fencelock.connect().lock(name + "-left", ttl=600).acquire()
     threading.Thread(target=work, args=[name]).start()
     started.wait()
 

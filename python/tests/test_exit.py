@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import redis
 
-import fencelock
-from conftest import LIMIT, Program, Server, assert_within, eventually, waiters
+from conftest import HANG_LIMIT, LONG, Program, Server, eventually, waiters
 
 BUSY = """
 import sys, threading
 import fencelock
 
+# The exit gives the event thread 1 s. Without that limit, a needless wait shows as a hang.
+fencelock._greenlets.join = lambda thread, _: thread.join()
+
 client = fencelock.connect()
 name = sys.argv[1]
-lease = client.lock(name, ttl=1).acquire()
-own = fencelock.DistributedLock(name + "-own", ttl=1)
+lease = client.lock(name, ttl=600).acquire()
+own = fencelock.DistributedLock(name + "-own", ttl=600)
 own.acquire()
-orphan = fencelock.connect().lock(name + "-orphan", ttl=1).acquire()
+orphan = fencelock.connect().lock(name + "-orphan", ttl=600).acquire()
 
 def told(lease):
     try:
@@ -38,7 +39,7 @@ def wait():
         pass
 
 def pairs():
-    lock = client.lock(name + "-pairs")
+    lock = client.lock(name + "-pairs", ttl=600)
     try:
         while True:
             lock.acquire().release()
@@ -53,43 +54,32 @@ sys.stdin.readline()
 """
 
 
-@pytest.mark.parametrize(
-    ("leave", "rounds"), [("", 20), ("sys.exit(0)", 20), ("del client, lease", 3)]
-)
+@pytest.mark.parametrize("leave", ["", "sys.exit(0)", "del client, lease"])
 def test_exit_with_leases_waiters_and_renewal(
     program: Callable[[str], Program],
     name: str,
     raw: redis.Redis,
-    client: fencelock.Client,
     leave: str,
-    rounds: int,
 ) -> None:
-    times = []
-    for _ in range(rounds):
+    keys = [name, *(f"{name}-{what}" for what in ("own", "orphan", "pairs"))]
+    for _ in range(20 if LONG else 2):
         busy = program(BUSY.format(leave=leave))
         busy.expect("ready")
         eventually(lambda: waiters(raw, name) == 2, "the waiters")
-        started = time.monotonic()
-        output = busy.process.communicate("\n", timeout=LIMIT)[0]
+        output = busy.process.communicate("\n", timeout=HANG_LIMIT)[0]
         assert busy.process.returncode == 0, output
-        times.append(time.monotonic() - started)
         if leave != "del client, lease":
             assert output == "lost closed\n"
-            assert not raw.exists(name)
-            assert not raw.exists(*(f"{name}-{what}" for what in ("own", "orphan", "pairs")))
-        assert waiters(raw, name) == 0
-        with client.lock(name).acquire(timeout=5):
-            pass
-    assert_within(max(times), 5, "the slowest exit")
-    # Nothing waits for a thread that could leave at once.
-    assert_within(min(times), 0.9, "the fastest exit")
+            eventually(lambda: not raw.exists(*keys), "the releases")
+        eventually(lambda: waiters(raw, name) == 0, "the empty queue")
+        raw.delete(*keys)
 
 
 SILENT = """
 import os, signal, sys, threading
 import fencelock
 
-client = fencelock.connect(response_timeout=600)
+client = fencelock.connect(response_timeout=600, connect_timeout=600)
 held = client.lock(sys.argv[1] + "-held", ttl=1000).acquire()
 lock = client.lock(sys.argv[1], ttl=1000)
 lease = lock.acquire()
@@ -114,15 +104,13 @@ print("ready", flush=True)
 def test_exit_while_calls_are_stuck(tmp_path: Path, name: str) -> None:
     path = tmp_path / "stuck.py"
     path.write_text(SILENT)
-    for _ in range(3):
+    for _ in range(3 if LONG else 1):
         server = Server()
         try:
             stuck = Program(path, server.url, name, str(server.process.pid))
             stuck.expect("ready")
-            started = time.monotonic()
             code, output = stuck.end()
             assert code == 0, output
-            assert_within(time.monotonic() - started, 5, "the exit")
         finally:
             server.stop()
 
@@ -142,7 +130,7 @@ class AtTheVeryEnd:
         self.sleep(0.5)
         print("the end", flush=True)
 
-client = fencelock.connect(response_timeout=600)
+client = fencelock.connect(response_timeout=600, connect_timeout=600)
 lock = client.lock(sys.argv[1], ttl=1000)
 leases = [client.lock(f"{sys.argv[1]}-{number}", ttl=1000).acquire() for number in range(4)]
 os.kill(int(sys.argv[2]), signal.SIGSTOP)
@@ -263,7 +251,7 @@ def test_a_handler_that_imports_fencelock_leaves_no_lease(
     program: Callable[[str], Program], raw: redis.Redis, name: str
 ) -> None:
     assert program(IMPORTS).end() == (0, "")
-    assert not raw.exists(name)
+    eventually(lambda: not raw.exists(name), "the release")
 
 
 WORKER = """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import importlib
-import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -16,8 +15,8 @@ import redis
 import fencelock
 from conftest import Program
 
-# The environments of other Python versions lack these packages. In CI the main one must have them.
-IS_REQUIRED = os.environ.get("CI") == "true" and Path(sys.prefix).name == ".venv"
+# The environments of other Python versions lack these packages. The main one must have them.
+IS_REQUIRED = Path(sys.prefix).name == ".venv"
 load: Callable[[str], Any] = importlib.import_module if IS_REQUIRED else pytest.importorskip
 load("lupa")
 fakeredis = load("fakeredis")

@@ -10,7 +10,7 @@ import pytest
 from fastapi import APIRouter, Depends, FastAPI
 
 import fencelock
-from conftest import LIMIT, Server
+from conftest import HANG_LIMIT, Server
 from fencelock import aio
 from fencelock.fastapi import Lease, locked
 
@@ -144,7 +144,7 @@ def test_names_and_options_are_validated(client: fencelock.Client) -> None:
     def name(user: str) -> str:
         return user.lower()
 
-    twice = [locked("a"), locked("a", timeout=LIMIT)]
+    twice = [locked("a"), locked("a", timeout=HANG_LIMIT)]
     app.get("/twice", dependencies=twice)(lambda: None)
     app.get("/typo/{user}", dependencies=[locked("{usr}")])(lambda: None)
     app.get("/{user}", dependencies=[locked(name, timeout=0, status_code=423)])(lambda: None)

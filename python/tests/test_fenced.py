@@ -20,8 +20,8 @@ import redis.asyncio
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Server, eventually
-from test_redis_clients import CLIENTS, HOST, Prefixed, every_library, free_port
+from conftest import HANG_LIMIT, Server, eventually, reserve_port
+from test_redis_clients import CLIENTS, HOST, Prefixed, every_library
 
 needs_cluster = pytest.mark.unix("a cluster, which is not started under wine")
 
@@ -45,7 +45,7 @@ async def opened(library: str, port: int, *, cluster: bool = False, **options: A
 
 
 def start_node() -> Server:
-    options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+    options = ["--cluster-enabled", "yes", "--cluster-port", str(reserve_port())]
     return Server(*options, "--cluster-announce-ip", HOST, binary="redis-server")
 
 
@@ -196,7 +196,7 @@ def test_a_cancelled_call_leaves_no_reply_behind(library: str, own_server: Serve
         async with opened(library, own_server.port, socket_timeout=None) as (theirs, fenced):
             data = fenced(theirs, name="a", fence=1, mark="mark")
             await data.run(("MSET", "first", 1, "second", 2))
-            admin.client_pause(int(LIMIT * 1000), all=False)
+            admin.client_pause(int(HANG_LIMIT * 1000), all=False)
             call = asyncio.create_task(data.run(("GET", "first")))
             await asyncio.to_thread(eventually, lambda: admin.info()["blocked_clients"])
             call.cancel()
@@ -217,7 +217,7 @@ def test_a_refusal_ends_a_lease_that_the_server_has_lost(
     raw.delete(name)
     with pytest.raises(fencelock.LockLostError):
         fencelock.fenced(raw, lease).run(("SET", f"{name}:n", 1))
-    assert lost.wait(LIMIT)
+    assert lost.wait(HANG_LIMIT)
     assert not raw.exists(f"{name}:n")
 
 

@@ -14,7 +14,7 @@ import filelock
 import pytest
 
 import fencelock
-from conftest import LIMIT, Program, eventually
+from conftest import HANG_LIMIT, Program, eventually
 from fencelock.filelock import AsyncFileLock, FileLock, _holds
 
 pytestmark = [pytest.mark.file, pytest.mark.usefixtures("url")]
@@ -30,7 +30,7 @@ def name_of(path: Path) -> str:
 
 
 def fence_of(path: Path) -> int:
-    with FileLock(path, timeout=LIMIT) as lock:
+    with FileLock(path, timeout=HANG_LIMIT) as lock:
         return lock.fence
 
 
@@ -165,10 +165,10 @@ def test_a_cancelled_task_leaves_nothing(path: Path, client: fencelock.Client) -
                     await asyncio.sleep(0.002)
                 waiter.cancel()
                 await asyncio.wait([waiter])
-            async with await lock.acquire(timeout=LIMIT), lock:
+            async with await lock.acquire(timeout=HANG_LIMIT), lock:
                 assert lock.lock_counter == 2
 
-    asyncio.run(asyncio.wait_for(main(), LIMIT))
+    asyncio.run(asyncio.wait_for(main(), HANG_LIMIT))
 
 
 @pytest.mark.parametrize("store", ["a.txt/locks.db", "a.txt", "."])
@@ -274,11 +274,11 @@ os.environ["RUST_MIN_STACK"] = str(2**60)
 from fencelock.filelock import AsyncFileLock, FileLock
 
 async def in_asyncio():
-    async with AsyncFileLock(PATH, timeout=2):
+    async with AsyncFileLock(PATH, timeout=HANG_LIMIT):
         print("held")
 
 for _ in range(5):
-    with FileLock(PATH, timeout=2):
+    with FileLock(PATH, timeout=HANG_LIMIT):
         print("held")
     asyncio.run(in_asyncio())
 """
@@ -299,7 +299,7 @@ logging.getLogger("fencelock").addHandler(logging.lastResort)
 threading.stack_size(2**60)
 from fencelock.filelock import FileLock, Timeout
 
-with FileLock(PATH, timeout=2):
+with FileLock(PATH, timeout=HANG_LIMIT):
     for _ in range(3):
         try:
             FileLock(PATH).acquire(timeout=0.05)

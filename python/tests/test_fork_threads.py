@@ -38,7 +38,7 @@ for number in range(forks):
     pid = os.fork()
     if pid == 0:
         # The alarm kills a child that hangs, which fails the test.
-        signal.alarm(30)
+        signal.alarm(int(HANG_LIMIT))
         status = 1
         try:
             with fencelock.connect() as client:
@@ -59,6 +59,7 @@ print("all forks", flush=True)
 """.replace("FORKS", str(FORKS))
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(NO_GIL, reason="a child can inherit a locked mutex of the interpreter itself")
 @pytest.mark.parametrize("part", range(ROUNDS))
 def test_no_child_of_a_busy_process_hangs(program: Callable[[str], Program], part: int) -> None:

@@ -42,10 +42,10 @@ client = fencelock.connect()
 client.lock(f"{{name}}-before", on_lost=print).acquire().release()
 child = {begin}
 if child == 0:
-    lease = client.lock(name, on_lost=lost.put).acquire(timeout=10)
+    lease = client.lock(name, on_lost=lost.put).acquire(timeout=HANG_LIMIT)
     client.force_release(name)
-    assert lost.get(timeout=10) is lease
-    while name not in logged.get(timeout=10):
+    assert lost.get(timeout=HANG_LIMIT) is lease
+    while name not in logged.get(timeout=HANG_LIMIT):
         pass
 
     async def main():
@@ -53,7 +53,7 @@ if child == 0:
             try:
                 async with other.lock(name):
                     await other.force_release(name)
-                    await asyncio.sleep(10)
+                    await asyncio.sleep(HANG_LIMIT)
             except fencelock.LockLostError:
                 print("told", flush=True)
 
@@ -68,6 +68,7 @@ def test_a_child_forked_in_c_is_notified_of_losses(program: Callable[[str], Prog
 
 
 # A file store is unusable once the process has closed SQLite's descriptors.
+@pytest.mark.ci
 @pytest.mark.server
 def test_a_process_that_closed_every_descriptor_is_notified_of_losses(
     program: Callable[[str], Program],

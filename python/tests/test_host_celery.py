@@ -24,7 +24,7 @@ app = celery.Celery("tasks", broker="filesystem://")
 options = {"data_folder_in": "queue", "data_folder_out": "queue", "control_folder": "control"}
 app.conf.broker_transport_options = options | {"polling_interval": 0.1}
 
-lock = fencelock.connect().lock(os.environ["LOCK"], ttl=60)
+lock = fencelock.connect().lock(os.environ["LOCK"], ttl=600)
 fences = []
 
 @app.task

@@ -8,15 +8,15 @@ import pytest
 
 from conftest import Program
 
-pytestmark = pytest.mark.unix("fork")
+pytestmark = [pytest.mark.ci, pytest.mark.unix("fork")]
 
 DAEMON = """
 import gc, os, socket, sys, threading, time, traceback
 import fencelock
 
 client = fencelock.connect()
-lock = client.lock(sys.argv[1], ttl=2)
-free = client.lock(sys.argv[1] + "-free", ttl=2)
+lock = client.lock(sys.argv[1], ttl=600)
+free = client.lock(sys.argv[1] + "-free", ttl=600)
 lease = lock.acquire()
 later = []
 waiter = threading.Thread(target=lambda: later.append(lock.acquire()))
@@ -43,7 +43,7 @@ def daemon():
         assert client.inspect(lock.name).holders[0].fence > 0
         try:
             lock.acquire(timeout=0.1)
-        except fencelock.AcquireTimeoutError:
+        except (fencelock.AcquireTimeoutError, fencelock.UnavailableError):  # Or a slow server.
             pass
         else:
             raise AssertionError
@@ -119,8 +119,8 @@ def others():
     own = str(threading.get_native_id())
     return [(task / "status").read_text() for task in tasks if task.name != own]
 
-client = fencelock.connect(response_timeout=20)
-lock = client.lock(sys.argv[1], ttl=1.5)
+client = fencelock.connect(response_timeout=HANG_LIMIT)
+lock = client.lock(sys.argv[1], ttl=SHORT_TTL)
 lease = lock.acquire()
 used = [int(number) for number in os.listdir("/proc/self/fd")]
 # A thread that is entering a system call can't notice that its descriptor was closed. So wait until
@@ -129,8 +129,9 @@ before, now = None, others()
 while (
     now != before
     or any("S (sleeping)" not in thread for thread in now)
-    or lease.remaining() < 1.3
+    or lease.remaining() < SHORT_TTL - 0.3
 ):
+    time.sleep(0.005)
     looked = time.monotonic()
     before, now = now, others()
 os.closerange(3, os.sysconf("SC_OPEN_MAX"))

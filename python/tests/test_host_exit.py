@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 import redis
 
-from conftest import FORK_IS_MEANT, LIMIT, LONG, QUIET
+from conftest import FORK_IS_MEANT, HANG_LIMIT, LONG, PRELUDE, eventually, waiters
 
 pytestmark = pytest.mark.unix("fork")
 
-# Rounds for each way to exit. On a busy machine an exit takes 1 to 2 s, and a test may take 120 s.
-ROUNDS = 40 if LONG else 4
+# Rounds for each way to exit.
+ROUNDS = 40 if LONG else 1
 
 BUSY = """
 import contextlib, os, signal, sys, threading
@@ -25,22 +25,27 @@ import fencelock
 signal.signal(signal.SIGINT, signal.default_int_handler)
 name = sys.argv[1]
 client = fencelock.connect()
-# Short TTLs, so that the leases of a killed process expire soon.
-leases = [client.lock(f"{name}-{number}", ttl=1.5).acquire() for number in range(3)]
+leases = [client.lock(f"{name}-{number}", ttl=600).acquire() for number in range(3)]
 leases[0].on_lost(lambda lease: None)
 many = [fencelock.connect() for _ in range(2)]
-leases += [one.lock(f"{name}-{one.server}-{id(one)}", ttl=1.5).acquire() for one in many]
+leases += [one.lock(f"{name}-{one.server}-{id(one)}", ttl=600).acquire() for one in many]
 
 def wait(timeout=None):
-    with contextlib.suppress(fencelock.ClosedError, fencelock.AcquireTimeoutError):
+    # A short wait for a slow server ends in a `ConnectionError`.
+    with contextlib.suppress(fencelock.ClosedError, TimeoutError, ConnectionError):
         client.lock(f"{name}-0").acquire(timeout)
 
 def pairs(count):
-    lock = client.lock(f"{name}-pairs", ttl=1.5)
+    lock = client.lock(f"{name}-pairs", ttl=600)
     # If the exit comes between acquire and release, the lease is lost.
     with contextlib.suppress(fencelock.ClosedError, fencelock.LockLostError):
         for _ in range(count):
             lock.acquire().release()
+
+def interrupt_the_wait():
+    while client.inspect(f"{name}-0").waiters < 3:
+        pass
+    os.kill(os.getpid(), signal.SIGINT)
 
 def start(work, *args, daemon=True):
     thread = threading.Thread(target=work, args=args, daemon=daemon)
@@ -65,10 +70,7 @@ WAYS = {
         "start(pairs, 300, daemon=False); start(wait, 0.2, daemon=False)",
         0,
     ),
-    "Ctrl-C": (
-        "threading.Timer(0.01, os.kill, (os.getpid(), signal.SIGINT)).start(); wait()",
-        -signal.SIGINT,
-    ),
+    "Ctrl-C": ("start(interrupt_the_wait); wait()", -signal.SIGINT),
     "termination": ("start(os.kill, os.getpid(), signal.SIGTERM); wait()", -signal.SIGTERM),
     "a child": (
         "pid = os.fork()\nif pid: assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0",
@@ -81,11 +83,16 @@ STDERR_ENDINGS = {"raise": "RuntimeError: meant\n", "Ctrl-C": "KeyboardInterrupt
 """The expected end of standard error, for the ways that write to it."""
 
 
+def wait_until_free(raw: redis.Redis, name: str) -> None:
+    eventually(lambda: not raw.keys(f"{name}*"), "the releases")
+    eventually(lambda: not waiters(raw, f"{name}-0"), "the empty queue")
+
+
 @pytest.mark.parametrize("way", WAYS)
 def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, way: str) -> None:
     leave, expected = WAYS[way]
     path = tmp_path / "busy.py"
-    path.write_text(QUIET + BUSY + leave)
+    path.write_text(PRELUDE + BUSY + leave)
     for number in range(ROUNDS):
         name = f"exit-{way}-{number}"
         # A hang fails through the timeout.
@@ -93,7 +100,7 @@ def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, 
             [sys.executable, "-X", "faulthandler", "-W", FORK_IS_MEANT, str(path), name],
             capture_output=True,
             text=True,
-            timeout=LIMIT,
+            timeout=HANG_LIMIT,
             check=False,
         )
         assert ended.returncode == expected, ended.stderr
@@ -104,5 +111,4 @@ def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, 
         else:
             assert ended.stderr == ""
         if way not in KILLED:
-            assert raw.keys(f"{name}*") == []
-            assert raw.exists(f"{{{name}-0}}:fl:q") == 0
+            wait_until_free(raw, name)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from conftest import Program
+from conftest import HANG_LIMIT, Program
 
 COUNT = """
 import contextlib, os, sys, threading
@@ -80,8 +80,11 @@ print("counted")
 )
 
 
+@pytest.mark.ci
 @pytest.mark.file
-@pytest.mark.parametrize(("host", "counts"), [(ANOTHER_SQLITE, 3), (ANOTHER_COPY, 4)])
+@pytest.mark.parametrize(
+    ("host", "counts"), [(ANOTHER_SQLITE, 3), (ANOTHER_COPY, 4)], ids=["sqlite", "copy"]
+)
 def test_the_store_excludes_while_another_library_opens_it(
     program: Callable[[str], Program], tmp_path: Path, host: str, counts: int
 ) -> None:
@@ -98,7 +101,7 @@ CLOSES_ALL = """
 import os, sys
 import fencelock
 
-lease = fencelock.connect().lock("x", ttl=5).acquire()
+lease = fencelock.connect().lock("x", ttl=600).acquire()
 # Silence the engine, which may report that its descriptors are gone.
 os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
 os.closerange(3, os.sysconf("SC_OPEN_MAX"))
@@ -108,6 +111,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.ci
 @pytest.mark.file
 @pytest.mark.unix("descriptors")
 def test_a_holder_that_has_closed_every_descriptor_is_not_dead(
@@ -119,5 +123,4 @@ def test_a_holder_that_has_closed_every_descriptor_is_not_dead(
     assert lock.try_acquire() is None
     holder.process.kill()
     holder.process.wait()
-    with lock:
-        pass
+    lock.acquire(HANG_LIMIT).release()

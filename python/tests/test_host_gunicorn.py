@@ -17,7 +17,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, eventually, waiters
+from conftest import HANG_LIMIT, eventually, waiters
 
 pytestmark = pytest.mark.unix("fork")
 
@@ -65,7 +65,7 @@ class Gunicorn:
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-m", "gunicorn", "--preload", "--workers", str(WORKERS)),
-                *("--worker-class", worker),
+                *("--worker-class", worker, "--timeout", "0"),
                 *("--bind", "127.0.0.1:0", "--worker-tmp-dir", str(folder), "app:app"),
             ],
             cwd=folder,
@@ -96,13 +96,13 @@ class Gunicorn:
 
     def get(self, path: str) -> list[str]:
         address = re.findall(r"Listening at: (\S+)", self.log)[0]
-        with urllib.request.urlopen(address + path, timeout=LIMIT) as answer:
+        with urllib.request.urlopen(address + path, timeout=HANG_LIMIT) as answer:
             return bytes(answer.read()).decode().split()
 
     def end(self) -> int:
         self.process.terminate()
-        code = self.process.wait(LIMIT)
-        self.reader.join(LIMIT)
+        code = self.process.wait(HANG_LIMIT)
+        self.reader.join(HANG_LIMIT)
         return code
 
 
@@ -114,7 +114,7 @@ def gunicorn(
     yield gunicorn
     gunicorn.process.kill()
     gunicorn.process.wait()
-    gunicorn.reader.join(LIMIT)
+    gunicorn.reader.join(HANG_LIMIT)
     for pid in gunicorn.booted:
         # Workers notice their master's death only after a while.
         try:
@@ -127,10 +127,15 @@ def connections(raw: redis.Redis) -> set[str]:
     return {one["id"] for one in raw.client_list()}
 
 
+@pytest.fixture
+def before(client: fencelock.Client, raw: redis.Redis) -> set[str]:
+    """The server's connections before gunicorn starts."""
+    return connections(raw)
+
+
 def test_preloaded_client_serves_master_and_workers(
-    gunicorn: Gunicorn, client: fencelock.Client, raw: redis.Redis, name: str
+    before: set[str], gunicorn: Gunicorn, client: fencelock.Client, raw: redis.Redis, name: str
 ) -> None:
-    before = connections(raw)
     gunicorn.wait_for("Worker ready", WORKERS)
     started = time.monotonic()
     # The workers have had no request yet, so the new connections are the master's.

@@ -18,7 +18,7 @@ warnings.filterwarnings("ignore", "Module globals is missing a __spec__.loader")
 name, method, path = sys.argv[1], {method!r}, __file__ + ".count"
 # A spawned worker creates its own client, and a forked worker inherits this one.
 client = fencelock.connect()
-lock = client.lock(name, ttl=5)
+lock = client.lock(name, ttl=600)
 
 def count(_):
     with lock as lease:
@@ -29,7 +29,7 @@ def count(_):
         return os.getpid(), lease.fence
 
 def fail():
-    client.lock(name + "-held").acquire(timeout=0.05)
+    client.lock(name + "-held").acquire(timeout=0)
 
 def one(results):
     results.put(count(None))
@@ -37,7 +37,7 @@ def one(results):
 def main():
     with open(path, "w") as file:
         file.write("0")
-    lease = client.lock(name + "-held", ttl=2).acquire()
+    lease = client.lock(name + "-held", ttl=600).acquire()
     waiter = threading.Thread(target=lambda: client.lock(lease.name).acquire().release())
     waiter.start()
     lock.acquire().release()
@@ -78,6 +78,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("method", get_all_start_methods())
 def test_workers_share_a_lock_and_do_not_disturb_the_parents_lease(
     program: Callable[[str], Program], method: str
@@ -94,9 +95,9 @@ import fencelock
 def work():
     client = fencelock.connect()
     # The first lock lingers in the client, and the second is never released.
-    with client.lock(sys.argv[1], ttl=60, linger=1):
+    with client.lock(sys.argv[1], ttl=600, linger=1):
         pass
-    kept.append(client.lock(sys.argv[1] + "-held", ttl=60).acquire())
+    kept.append(client.lock(sys.argv[1] + "-held", ttl=600).acquire())
 
 kept = []
 if __name__ == "__main__":
@@ -105,12 +106,13 @@ if __name__ == "__main__":
     worker.join()
     with fencelock.connect() as client:
         for name in (sys.argv[1], sys.argv[1] + "-held"):
-            with client.lock(name).acquire(timeout=0):
+            with client.lock(name).acquire(timeout=HANG_LIMIT):
                 pass
     print("free", flush=True)
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("method", get_all_start_methods())
 def test_a_worker_that_ends_leaves_no_lock_behind(
     program: Callable[[str], Program], method: str

@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 import pytest
 
 import fencelock
-from conftest import FORK_IS_MEANT
+from conftest import FORK_IS_MEANT, HANG_LIMIT, LONG
 
 pytestmark = [pytest.mark.file, pytest.mark.unix("fork")]
-ROUNDS = 40
+ROUNDS = 40 if LONG else 10
 PROCESSES = 8
 
 
-def take(store: Path, at: float) -> int:
-    """Acquires a lock in a forked child at the time `at`. Returns the child's exit status."""
-    while time.monotonic() < at:
-        pass
+def take(store: Path, gate: int) -> int:
+    """Acquires a lock in a forked child once the pipe `gate` closes. Returns its exit status."""
+    os.read(gate, 1)
     try:
-        with fencelock.connect(f"file:{store}") as client:
-            client.lock("a").acquire(timeout=60).release()
+        with fencelock.connect(f"file:{store}", connect_timeout=HANG_LIMIT) as client:
+            client.lock("a").acquire(timeout=HANG_LIMIT).release()
     except fencelock.FencelockError as error:
         os.write(2, f"{error}\n".encode())
         return 1
@@ -32,11 +30,15 @@ def take(store: Path, at: float) -> int:
 @pytest.mark.filterwarnings(FORK_IS_MEANT)
 def test_concurrent_creation_of_a_store_succeeds(tmp_path: Path) -> None:
     for number in range(ROUNDS):
-        store, at = tmp_path / f"{number}.db", time.monotonic() + 0.01
+        store = tmp_path / f"{number}.db"
+        gate, opener = os.pipe()
         children = []
         for _ in range(PROCESSES):
             child = os.fork()
             if child == 0:
-                os._exit(take(store, at))
+                os.close(opener)
+                os._exit(take(store, gate))
             children.append(child)
+        os.close(opener)
+        os.close(gate)
         assert [os.waitpid(child, 0)[1] for child in children] == [0] * PROCESSES

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, suppress
@@ -12,6 +13,7 @@ from types import FrameType
 import pytest
 
 import fencelock
+from conftest import HANG_LIMIT, LONG, eventually
 
 
 class AlarmError(Exception):
@@ -30,18 +32,20 @@ def _time_limits() -> Iterator[None]:
 
 
 KINDS: dict[str, Callable[[fencelock.Client, str], AbstractContextManager[object]]] = {
-    "lock": lambda client, name: client.lock(name),
-    "lease": lambda client, name: client.lock(name).acquire(),
-    "distributed": lambda client, name: fencelock.DistributedLock(name, client=client, ttl=10),
+    "lock": lambda client, name: client.lock(name, ttl=600),
+    "lease": lambda client, name: client.lock(name, ttl=600).acquire(),
+    "distributed": lambda client, name: fencelock.DistributedLock(name, client=client, ttl=600),
 }
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("_time_limits")
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.unix("signals")
 def test_a_time_limit_leaves_no_lock_taken(client: fencelock.Client, name: str, kind: str) -> None:
-    interrupted = 0
-    for number in range(2000):
+    interrupted = number = 0
+    while number < (2000 if LONG else 300) or interrupted < 100:
+        number += 1
         with suppress(AlarmError):
             with KINDS[kind](client, name):
                 # Vary the delay in steps of 1 µs, to hit every step of `__exit__`.
@@ -52,14 +56,13 @@ def test_a_time_limit_leaves_no_lock_taken(client: fencelock.Client, name: str, 
             continue
         interrupted += 1
         # The timeout is below the TTL, after which the lock would be free anyway.
-        client.lock(name).acquire(timeout=5).release()
-    assert interrupted > 100
+        client.lock(name, ttl=600).acquire(timeout=HANG_LIMIT).release()
 
 
 def test_a_full_stack_leaves_no_lock_taken(client: fencelock.Client, name: str) -> None:
     def deeper(depth: int) -> None:
         if depth == 0:
-            with client.lock(name):
+            with client.lock(name, ttl=600):
                 use_up_the_stack()
         else:
             deeper(depth - 1)
@@ -71,7 +74,7 @@ def test_a_full_stack_leaves_no_lock_taken(client: fencelock.Client, name: str) 
     for depth in range(limit - 120, limit):
         with suppress(RecursionError):
             deeper(depth - 60)
-        client.lock(name).acquire(timeout=5).release()
+        client.lock(name, ttl=600).acquire(timeout=HANG_LIMIT).release()
 
 
 @pytest.mark.unix("signals")
@@ -79,18 +82,23 @@ def test_a_handler_does_not_wait_behind_the_wait_that_it_interrupted(
     client: fencelock.Client, name: str
 ) -> None:
     def work(_signal: int, _frame: FrameType | None) -> None:
-        with client.lock(f"{name}-other"), client.lock(name):
+        with client.lock(f"{name}-other"), client.lock(name, ttl=600):
             pass
 
-    held = client.lock(name).acquire()
+    def interrupt_the_wait() -> None:
+        eventually(lambda: client.inspect(name).waiters, "the wait")
+        signal.raise_signal(signal.SIGALRM)
+
+    sender = threading.Thread(target=interrupt_the_wait)
+    held = client.lock(name, ttl=600).acquire()
     before = signal.signal(signal.SIGALRM, work)
     try:
-        signal.setitimer(signal.ITIMER_REAL, 0.05)
+        sender.start()
         with pytest.raises(fencelock.WouldDeadlockError, match="signal handler"):
-            client.lock(name).acquire()
+            client.lock(name, ttl=600).acquire()
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
+        sender.join()
         signal.signal(signal.SIGALRM, before)
     held.release()
     # Neither of the two waits is left in the queue.
-    client.lock(name).acquire(timeout=5).release()
+    client.lock(name, ttl=600).acquire(timeout=HANG_LIMIT).release()

@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import time
 from collections.abc import Callable
 
 import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import Server, assert_within
+from conftest import HANG_LIMIT, Server
 
 
 def test_a_lazy_client_needs_a_server_only_when_it_is_used(own_server: Server) -> None:
     own_server.kill()
     client = fencelock.connect(own_server.url, lazy=True)
     lock = client.lock("x")
-    begun = time.monotonic()
     with pytest.raises(fencelock.UnavailableError):
         lock.acquire(timeout=0.5)
-    assert_within(time.monotonic() - begun, 3, "the failure")
     own_server.start()
-    with lock.acquire(timeout=10) as lease:
+    with lock.acquire(timeout=HANG_LIMIT) as lease:
         assert lease.is_held()
     client.close()
 

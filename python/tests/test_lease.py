@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, Server, eventually
+from conftest import HANG_LIMIT, SHORT_TTL, Server, eventually, wait_for_renewal
 
 
 def test_check_distinguishes_released_from_lost(
@@ -45,60 +45,57 @@ def test_lease_without_renewal_expires(client: fencelock.Client, name: str) -> N
     assert lease.lost_reason() is fencelock.LossReason.EXPIRED
 
 
-def test_renewal_outlasts_the_ttl_up_to_max_hold(client: fencelock.Client, name: str) -> None:
+def test_max_hold_ends_a_lease(client: fencelock.Client, name: str) -> None:
     lost: queue.Queue[fencelock.Lease] = queue.Queue()
-    lock = client.lock(name, ttl=1, max_hold=1.5, on_lost=lost.put)
+    lock = client.lock(name, ttl=600, max_hold=0.05, on_lost=lost.put)
     lease = lock.acquire()
     fence = lease.fence
-    assert lost.get(timeout=LIMIT) is lease
+    assert lost.get(timeout=HANG_LIMIT) is lease
     assert lease.lost_reason() is fencelock.LossReason.MAX_HOLD
-    with lock as lease:
+    with client.lock(name).acquire(HANG_LIMIT) as lease:
         assert lease.fence > fence
 
 
 def test_renew_gives_the_full_ttl(client: fencelock.Client, name: str, raw: redis.Redis) -> None:
-    with client.lock(name, ttl=20, renew=False) as lease:
-        raw.pexpire(name, 10_000)
+    with client.lock(name, ttl=600, renew=False) as lease:
+        raw.pexpire(name, 300_000)
         lease.renew()
         left = raw.pttl(name)
         assert isinstance(left, int)
-        assert left > 15_000
+        assert left > 300_000
 
 
-def test_on_lost_is_called_once_on_a_thread_of_its_own(
-    client: fencelock.Client, name: str, raw: redis.Redis
-) -> None:
+def test_on_lost_is_called_once_on_a_thread_of_its_own(client: fencelock.Client, name: str) -> None:
     calls: queue.Queue[tuple[fencelock.Lease, str]] = queue.Queue()
 
     def on_lost(lease: fencelock.Lease) -> None:
         calls.put((lease, threading.current_thread().name))
 
-    lease = client.lock(name, ttl=1).acquire()
+    lease = client.lock(name, ttl=600).acquire()
     lease.on_lost(on_lost)
-    raw.delete(name)
-    assert calls.get(timeout=LIMIT) == (lease, "fencelock-events")
+    client.force_release(name)
+    assert calls.get(timeout=HANG_LIMIT) == (lease, "fencelock-events")
     # A callback that is registered after the loss is called too.
     lease.on_lost(on_lost)
-    assert calls.get(timeout=LIMIT)[0] is lease
+    assert calls.get(timeout=HANG_LIMIT)[0] is lease
     assert calls.empty()
 
 
-def test_on_lost_is_not_called_for_a_release(
-    client: fencelock.Client, name: str, raw: redis.Redis
-) -> None:
+def test_on_lost_is_not_called_for_a_release(client: fencelock.Client, name: str) -> None:
     calls: queue.Queue[fencelock.Lease] = queue.Queue()
-    lock = client.lock(name, ttl=1, on_lost=calls.put)
+    lock = client.lock(name, ttl=600, on_lost=calls.put)
     lock.acquire().release()
     lease = lock.acquire()
-    raw.delete(name)
+    client.force_release(name)
     # Events are ordered, so a callback for the first lease would have arrived first.
-    assert calls.get(timeout=LIMIT) is lease
+    assert calls.get(timeout=HANG_LIMIT) is lease
     assert calls.empty()
 
 
-def hold_too_long(lock: fencelock.Lock) -> int:
+def lose_in_a_scope(client: fencelock.Client, lock: fencelock.Lock) -> int:
     with pytest.raises(fencelock.LockLostError), lock as lease:
-        eventually(lambda: not lease.is_held(), "the end of the TTL")
+        client.force_release(lock.name)
+        eventually(lambda: not lease.is_held(), "the loss")
     return lease.fence
 
 
@@ -109,19 +106,19 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
 
     def block_event_thread(_lease: fencelock.Lease) -> None:
         busy.set()
-        go_on.wait(LIMIT)
+        go_on.wait(HANG_LIMIT)
 
     first = client.lock(
         name + "-first", ttl=0.05, renew=False, on_lost=block_event_thread
     ).acquire()
-    assert busy.wait(LIMIT)
+    assert busy.wait(HANG_LIMIT)
     assert not first.is_held()
     lost: queue.Queue[fencelock.Lease] = queue.Queue()
-    lock = client.lock(name, ttl=0.05, renew=False, on_lost=lost.put)
-    fence = hold_too_long(lock)
+    lock = client.lock(name, ttl=600, on_lost=lost.put)
+    fence = lose_in_a_scope(client, lock)
     gc.collect()
     go_on.set()
-    assert lost.get(timeout=LIMIT).fence == fence
+    assert lost.get(timeout=HANG_LIMIT).fence == fence
 
 
 def test_invalid_callbacks_are_rejected_at_once(client: fencelock.Client, name: str) -> None:
@@ -137,18 +134,18 @@ class AsyncCallable:
 
 
 def test_failing_callback_is_logged_and_others_run(
-    client: fencelock.Client, name: str, raw: redis.Redis, caplog: pytest.LogCaptureFixture
+    client: fencelock.Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     called = threading.Event()
 
     def fail(lease: fencelock.Lease) -> None:
         raise KeyError("callback")
 
-    lease = client.lock(name, ttl=1).acquire()
+    lease = client.lock(name, ttl=600).acquire()
     lease.on_lost(fail)
     lease.on_lost(lambda _: called.set())
-    raw.delete(name)
-    assert called.wait(LIMIT)
+    client.force_release(name)
+    assert called.wait(HANG_LIMIT)
     assert any(record.exc_info and name in record.message for record in caplog.records)
 
 
@@ -172,7 +169,7 @@ def test_discarded_lease_warns_and_does_not_unlock(
     drop: Callable[[fencelock.Lock], None],
 ) -> None:
     with pytest.warns(ResourceWarning, match=name):
-        drop(client.lock(name, ttl=1.5))
+        drop(client.lock(name, ttl=SHORT_TTL))
     assert raw.exists(name)
     assert client.lock(name).try_acquire() is None
     eventually(lambda: not raw.exists(name), "the end of the discarded lease")
@@ -185,7 +182,7 @@ def test_discarded_lease_warns_and_does_not_unlock(
 def test_discarding_a_lease_does_not_replace_the_pending_exception(
     client: fencelock.Client, name: str
 ) -> None:
-    lock = client.lock(name, ttl=1.5)
+    lock = client.lock(name, ttl=600)
     with pytest.warns(ResourceWarning, match=name), pytest.raises(ZeroDivisionError):
         print(lock.acquire(), 1 / 0)
 
@@ -204,11 +201,10 @@ def test_released_or_lost_lease_is_collected_without_a_warning(
 
 
 def test_lease_keeps_its_client_alive(url: str, name: str, raw: redis.Redis) -> None:
-    lease = fencelock.connect(url).lock(name, ttl=1.5).acquire()
+    lease = fencelock.connect(url).lock(name, ttl=SHORT_TTL).acquire()
     gc.collect()
     first = raw.get(name)
-    until = lease.remaining()
-    eventually(lambda: lease.remaining() > until, "a renewal")
+    wait_for_renewal(lease)
     assert raw.get(name) == first
     lease.release()
 
@@ -222,8 +218,8 @@ def test_lease_works_from_any_thread(client: fencelock.Client, name: str) -> Non
 
 
 def test_unreachable_server_is_a_connection_error(own_server: Server, name: str) -> None:
-    client = fencelock.connect(own_server.url, connect_timeout=1, response_timeout=1)
-    lease = client.lock(name, ttl=1).acquire()
+    client = fencelock.connect(own_server.url)
+    lease = client.lock(name, ttl=600).acquire()
     own_server.kill()
     with pytest.raises(ConnectionError, match=name) as caught:
         lease.release()

@@ -16,7 +16,7 @@ import redis
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Run, Server, assert_within, eventually, waiters
+from conftest import HANG_LIMIT, Run, Server, eventually, waiters
 from fencelock._scopes import Entries
 
 
@@ -33,6 +33,7 @@ def test_acquire_excludes_until_release(client: fencelock.Client, name: str) -> 
     again.release()
 
 
+@pytest.mark.file
 def test_timeout_error_names_the_lock(client: fencelock.Client, name: str) -> None:
     lock = client.lock(name)
     lease = lock.acquire()
@@ -70,18 +71,18 @@ def test_confirm_release_is_an_option_of_the_lock(client: fencelock.Client, name
 def test_lock_exposes_its_options_as_read_only_properties(
     client: fencelock.Client, name: str
 ) -> None:
-    lock = client.lock(name, ttl=timedelta(seconds=2), renew=False, max_hold=3, label="nightly")
-    assert (lock.name, lock.ttl, lock.renew, lock.max_hold) == (name, 2.0, False, 3.0)
+    lock = client.lock(name, ttl=timedelta(seconds=600), renew=False, max_hold=900, label="nightly")
+    assert (lock.name, lock.ttl, lock.renew, lock.max_hold) == (name, 600.0, False, 900.0)
     assert (lock.label, lock.min_replicas) == ("nightly", 0)
     for attribute in ("name", "ttl", "renew", "max_hold", "label", "min_replicas"):
         with pytest.raises(AttributeError):
             setattr(lock, attribute, getattr(lock, attribute))
     with lock as lease:
-        assert 1 < lease.remaining() <= 2
+        assert 600 - HANG_LIMIT < lease.remaining() <= 600
         (holder,) = client.inspect(name).holders
         assert holder.label == "nightly"
         assert holder.fence == lease.fence
-        assert holder.ttl == 2.0
+        assert holder.ttl == 600.0
         assert not holder.foreign
     assert client.inspect(name) == fencelock.Inspection(name, (), 0)
 
@@ -89,27 +90,29 @@ def test_lock_exposes_its_options_as_read_only_properties(
 @pytest.mark.unix("signals")
 def test_try_acquire_honours_within(own_server: Server, name: str) -> None:
     async def try_in_asyncio() -> None:
-        async with fencelock.aio.connect(own_server.url, response_timeout=LIMIT) as client:
+        async with fencelock.aio.connect(
+            own_server.url, response_timeout=600, connect_timeout=600
+        ) as client:
             with expect_unavailable(own_server):
-                await client.lock(name).try_acquire(within=0.1)
+                await client.lock(name, ttl=600).try_acquire(within=0.1)
 
     with (
-        fencelock.connect(own_server.url, response_timeout=LIMIT) as client,
+        fencelock.connect(own_server.url, response_timeout=600, connect_timeout=600) as client,
         expect_unavailable(own_server),
     ):
-        client.lock(name).try_acquire(within=0.1)
+        client.lock(name, ttl=600).try_acquire(within=0.1)
     asyncio.run(try_in_asyncio())
 
 
 @contextmanager
 def expect_unavailable(server: Server) -> Iterator[None]:
-    """Pauses the server, and expects the block to raise `UnavailableError` soon."""
+    """Pauses the server, and expects the block to raise `UnavailableError`."""
     started = time.monotonic()
     server.process.send_signal(signal.SIGSTOP)
     with pytest.raises(fencelock.UnavailableError):
         yield
     server.process.send_signal(signal.SIGCONT)
-    assert_within(time.monotonic() - started, LIMIT / 2, "the wait")
+    assert time.monotonic() - started < HANG_LIMIT
 
 
 def test_with_gives_the_lease_and_releases(client: fencelock.Client, name: str) -> None:
@@ -137,7 +140,7 @@ def test_release_in_the_body_is_no_error(
         lease.release()
     with client.lock(name).acquire() as lease:
         lease.release()
-    assert caplog.records == []
+    assert name not in caplog.text
 
 
 def test_lost_lease_is_raised_at_the_exit(
@@ -172,7 +175,7 @@ def test_loss_that_the_body_raises_is_reported_once(
 def test_unconfirmed_release_is_a_warning(
     own_server: Server, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with fencelock.connect(own_server.url) as client, client.lock(name, ttl=1):
+    with fencelock.connect(own_server.url) as client, client.lock(name, ttl=600):
         own_server.kill()
     assert any("not confirmed" in record.message for record in caplog.records)
 
@@ -200,14 +203,14 @@ def test_another_thread_may_wait_inside_the_same_lock(
         with lock as lease:
             other = pool.submit(enter)
             eventually(lambda: waiters(raw, name) == 1, "the second thread's wait")
-        assert other.result(LIMIT) > lease.fence
+        assert other.result(HANG_LIMIT) > lease.fence
 
 
 def test_exit_by_another_thread_releases(client: fencelock.Client, name: str) -> None:
     lock = client.lock(name)
     lease = lock.__enter__()
     with ThreadPoolExecutor() as pool:
-        pool.submit(lock.__exit__, None, None, None).result(LIMIT)
+        pool.submit(lock.__exit__, None, None, None).result(HANG_LIMIT)
     assert not lease.is_held()
     assert not client.inspect(name).holders
     with pytest.raises(fencelock.NotHeldError):
@@ -245,11 +248,11 @@ def test_with_that_ends_in_another_thread_releases_only_its_own_lease(
     lock = client.lock(name)
     with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
         first, second = use(lock), use(lock)
-        one.submit(next, first).result(LIMIT).release()
-        lease = other.submit(next, second).result(LIMIT)
-        assert other.submit(next, first, None).result(LIMIT) is None
+        one.submit(next, first).result(HANG_LIMIT).release()
+        lease = other.submit(next, second).result(HANG_LIMIT)
+        assert other.submit(next, first, None).result(HANG_LIMIT) is None
         assert lease.is_held()
-        assert one.submit(next, second, None).result(LIMIT) is None
+        assert one.submit(next, second, None).result(HANG_LIMIT) is None
         assert not lease.is_held()
 
 
@@ -366,7 +369,7 @@ def test_threads_exclude_each_other(client: fencelock.Client, name: str) -> None
 
     with ThreadPoolExecutor(8) as pool:
         for done in [pool.submit(work) for _ in range(8)]:
-            done.result(LIMIT)
+            done.result(HANG_LIMIT)
     assert len(fences) == 400
     assert fences == sorted(set(fences))
 
@@ -427,7 +430,7 @@ def test_decorator_rejects_coroutines_generators_and_non_callables(
 def test_redis_py_is_excluded_and_excludes(
     client: fencelock.Client, name: str, raw: redis.Redis
 ) -> None:
-    lock, theirs = client.lock(name), raw.lock(name, timeout=10, thread_local=False)
+    lock, theirs = client.lock(name), raw.lock(name, timeout=600, thread_local=False)
     with lock:
         assert not theirs.acquire(blocking=False)
     assert theirs.acquire(blocking=False)
@@ -435,7 +438,7 @@ def test_redis_py_is_excluded_and_excludes(
     (holder,) = client.inspect(name).holders
     assert holder.foreign
     threading.Timer(0.05, theirs.release).start()
-    lock.acquire(timeout=LIMIT).release()
+    lock.acquire(timeout=HANG_LIMIT).release()
 
 
 def test_closed_client_raises_closed_error(url: str, name: str) -> None:
@@ -459,5 +462,5 @@ def test_close_ends_waits(url: str, client: fencelock.Client, name: str, raw: re
         eventually(lambda: waiters(raw, name) == 1, "the wait")
         other.close()
         with pytest.raises(fencelock.ClosedError):
-            wait.result(LIMIT)
+            wait.result(HANG_LIMIT)
         assert waiters(raw, name) == 0

@@ -15,11 +15,11 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT
+from conftest import HANG_LIMIT
 
 
 def test_the_arguments_name_the_lock(client: fencelock.Client) -> None:
-    @client.locked("{kind}-{order.id}-{row[0]}", ttl=30)
+    @client.locked("{kind}-{order.id}-{row[0]}", ttl=600)
     def name(order: object, row: list[str], kind: str = "invoice") -> str:
         return fencelock.current_lease().name
 
@@ -90,7 +90,7 @@ def test_tasks_lose_no_update_and_a_loss_cancels_the_call(url: str, name: str) -
         await asyncio.sleep(0)
         totals[key] = total + 1
 
-    @client.locked("{key}", ttl=1)
+    @client.locked("{key}", ttl=600)
     async def lose(key: str) -> None:
         await client.force_release(fencelock.aio.current_lease().name)
         await asyncio.Event().wait()
@@ -152,7 +152,7 @@ def test_a_scheduled_coroutine_is_refused_and_cancelled(
         with pytest.raises(TypeError, match="would run without the lock"):
             start()
         with pytest.raises(asyncio.CancelledError):
-            await asyncio.wait_for(asyncio.wrap_future(scheduled[0]), LIMIT)
+            await asyncio.wait_for(asyncio.wrap_future(scheduled[0]), HANG_LIMIT)
 
     asyncio.run(main())
 

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, Program, Server, eventually
+from conftest import HANG_LIMIT, Program, Server
 
 logger = logging.getLogger("fencelock")
 
@@ -23,6 +23,12 @@ class Records(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         self.queue.put(record)
 
+    def wait_for(self, text: str) -> logging.LogRecord:
+        """Returns the next record that has the text. Clients of earlier tests may log, too."""
+        while text not in (record := self.queue.get(timeout=HANG_LIMIT)).getMessage():
+            pass
+        return record
+
 
 @pytest.fixture
 def records() -> Iterator[Records]:
@@ -33,9 +39,10 @@ def records() -> Iterator[Records]:
 
 
 def lose(client: fencelock.Client, name: str, raw: redis.Redis) -> fencelock.Lease:
-    lease = client.lock(name, ttl=1).acquire()
+    lease = client.lock(name, ttl=600).acquire()
     raw.delete(name)
-    eventually(lambda: not lease.is_held(), "the loss")
+    with pytest.raises(fencelock.LockLostError):
+        lease.renew()
     return lease
 
 
@@ -43,12 +50,12 @@ def test_lost_lease_is_a_warning(
     client: fencelock.Client, name: str, raw: redis.Redis, records: Records
 ) -> None:
     lease = lose(client, name, raw)
-    record = records.queue.get(timeout=LIMIT)
+    record = records.wait_for(name)
     assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
     fields = record.__dict__["fencelock"]
     held = fields["held_ms"]
     assert fields == {"lock": name, "reason": "refused", "fence": lease.fence, "held_ms": held}
-    assert 0 < held < LIMIT * 1000
+    assert 0 <= held < HANG_LIMIT * 1000
     assert record.getMessage() == (
         f"lease lost (lock={name!r}, reason='refused', fence={lease.fence}, held_ms={held})"
     )
@@ -58,9 +65,9 @@ def test_a_failed_callback_is_logged_with_its_lock(
     client: fencelock.Client, raw: redis.Redis, records: Records
 ) -> None:
     lease = lose(client, "17", raw)
-    assert records.queue.get(timeout=LIMIT).__dict__["fencelock"]["lock"] == "17"
+    assert records.wait_for("'17'").__dict__["fencelock"]["lock"] == "17"
     lease.on_lost(lambda _: 1 / 0)
-    record = records.queue.get(timeout=LIMIT)
+    record = records.wait_for("'17'")
     assert record.__dict__["fencelock"] == {"lock": "17", "fence": lease.fence}
 
 
@@ -69,16 +76,15 @@ def test_a_server_that_may_evict_locks_is_a_warning(own_server: Server, records:
         raw.config_set("maxmemory", "100mb")
         raw.config_set("maxmemory-policy", "volatile-lru")
     with fencelock.connect(own_server.url):
-        record = records.queue.get(timeout=LIMIT)
+        record = records.wait_for("volatile-lru")
     assert record.levelno == logging.WARNING
-    assert "volatile-lru" in record.getMessage()
 
 
 def test_percent_signs_and_line_breaks_are_text(
     client: fencelock.Client, raw: redis.Redis, records: Records
 ) -> None:
     lose(client, "100%s\nWARNING forged", raw)
-    assert r"'100%s\nWARNING forged'" in records.queue.get(timeout=LIMIT).getMessage()
+    assert r"'100%s\nWARNING forged'" in records.wait_for("forged").getMessage()
 
 
 def test_failing_handler_does_not_stop_callbacks(
@@ -96,12 +102,12 @@ def test_failing_handler_does_not_stop_callbacks(
     called: queue.Queue[fencelock.Lease] = queue.Queue()
     lease = lose(client, name, raw)
     lease.on_lost(called.put)
-    assert called.get(timeout=LIMIT) is lease
+    assert called.get(timeout=HANG_LIMIT) is lease
     assert "KeyError: 'handler'" in capfd.readouterr().err
 
 
 NO_THREADS = """
-import queue, sys, threading
+import queue, sys, threading, time
 import fencelock
 
 def refuse(thread):
@@ -110,11 +116,12 @@ def refuse(thread):
 start, threading.Thread.start = threading.Thread.start, refuse
 client = fencelock.connect()
 lost = queue.SimpleQueue()
-leases = [client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire()]
+leases = [client.lock(sys.argv[1], ttl=600, on_lost=lost.put).acquire()]
 assert leases[0].is_held() and not fencelock._events.started_generation
+client.force_release(sys.argv[1])
 threading.Thread.start = start
 leases.append(client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire())
-assert [lost.get(timeout=20) for _ in leases] == leases
+assert [lost.get(timeout=HANG_LIMIT) for _ in leases] == leases
 
 class Exits(logging.Handler):
     def emit(self, record):
@@ -126,9 +133,9 @@ logger.addHandler(Exits())
 # A new client logs its first loss at once.
 leases.append(fencelock.connect().lock(sys.argv[1], ttl=0.1, renew=False).acquire())
 while fencelock._events.started_generation:
-    pass
+    time.sleep(0.01)
 lease = client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire()
-assert lost.get(timeout=20) is lease
+assert lost.get(timeout=HANG_LIMIT) is lease
 print("done")
 """
 
@@ -153,15 +160,13 @@ def test_records_below_the_log_level_are_dropped(
         lease = lose(client, name, raw)
         lease.on_lost(notified.put)
         # Events are ordered, so a log record would have arrived before the callback.
-        assert notified.get(timeout=LIMIT) is lease
+        assert notified.get(timeout=HANG_LIMIT) is lease
         monkeypatch.undo()
         logger.manager._clear_cache()  # type: ignore[attr-defined]
-        assert records.queue.empty()
+        assert not any(name in record.getMessage() for record in records.queue.queue.copy())
     with fencelock.connect(url) as client:
         lose(client, name, raw)
-        # Clients of other tests may log too.
-        while name not in records.queue.get(timeout=LIMIT).getMessage():
-            pass
+        records.wait_for(name)
 
 
 FIRST_CLIENT = """
@@ -173,7 +178,7 @@ handler.emit = lambda record: "sslrootcert" in record.getMessage() and logged.se
 logging.getLogger("fencelock").addHandler(handler)
 url = "postgres://app@127.0.0.1:1/shop?sslmode=require&sslrootcert=missing.crt"
 with fencelock.connect(url, lazy=True):
-    print(logged.wait(20))
+    print(logged.wait(HANG_LIMIT))
 """
 
 

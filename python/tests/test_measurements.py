@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import fencelock
-from conftest import LIMIT, Program, eventually
+from conftest import HANG_LIMIT, Program, eventually
 from fencelock import measurements
 from fencelock.measurements import Series
 from test_greenlets import EVENTLET, GEVENT
@@ -71,12 +71,12 @@ def test_a_wait_is_measured(client: fencelock.Client, name: str, collected: list
     lock = client.lock(name, group="waits")
     with ThreadPoolExecutor() as pool:
         with lock as first:
-            waiter = pool.submit(lock.acquire, LIMIT)
+            waiter = pool.submit(lock.acquire, HANG_LIMIT)
             # No `flush` here: the collector thread must report by itself.
             eventually(lambda: 1 in values(collected, "waiter.active", "waits"), "the waiter")
         with waiter.result() as second:
             measurements.flush()
-    assert first.waited == 0 < second.waited < LIMIT
+    assert first.waited == 0 < second.waited < HANG_LIMIT
     assert values(collected, "wait.duration", "waits") == [pytest.approx(second.waited)]
 
 
@@ -162,15 +162,21 @@ def listen(taken):
 
 fencelock.measurements.subscribe(listen)
 lease = fencelock.connect().lock(sys.argv[1]).acquire()
-assert acquired.wait(20)
+assert acquired.wait(HANG_LIMIT)
 if "gevent" in sys.modules:
-    assert gevent.wait(timeout=20)
+    assert gevent.wait(timeout=HANG_LIMIT)
 """
 
 
 @pytest.mark.parametrize(
     "host",
-    ["", *(pytest.param(host, marks=pytest.mark.unix("greenlets")) for host in (GEVENT, EVENTLET))],
+    [
+        "",
+        *(
+            pytest.param(host, marks=[pytest.mark.ci, pytest.mark.unix("greenlets")])
+            for host in (GEVENT, EVENTLET)
+        ),
+    ],
     ids=["threads", "gevent", "eventlet"],
 )
 def test_the_collector_does_not_block_the_exit_and_the_exit_flushes(
@@ -196,6 +202,7 @@ def listen(taken):
             for series in taken if series.name == "fencelock.lease.active"
         )
 
+fencelock.measurements._LISTENER_TIMEOUT = HANG_LIMIT
 fencelock.measurements.subscribe(listen)
 client = fencelock.connect()
 with client.lock(sys.argv[1], group="parent"):
@@ -203,9 +210,8 @@ with client.lock(sys.argv[1], group="parent"):
     inside.wait()
     if os.fork() == 0:
         heard.clear()
-        end = time.monotonic() + 20
         with client.lock(sys.argv[1] + "2", group="child"):
-            while not heard and time.monotonic() < end:
+            while not heard:
                 time.sleep(0.01)
         print(set(heard), flush=True)
         os._exit(0)

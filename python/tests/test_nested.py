@@ -13,7 +13,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Program, Run
+from conftest import HANG_LIMIT, Program, Run, eventually
 
 Enter = Callable[[ExitStack, str], object]
 
@@ -38,13 +38,13 @@ def acquired(scope: ExitStack, name: str) -> None:
 
 SCOPES: dict[str, Enter] = {
     "with a lock": entered(lock),
-    "with a lease": entered(lambda name: lock(name).acquire(timeout=5)),
+    "with a lease": entered(lambda name: lock(name).acquire(timeout=HANG_LIMIT)),
     "with a DistributedLock": entered(fencelock.DistributedLock),
     "a DistributedLock": acquired,
 }
 WAITS: dict[str, Callable[[str], object]] = {
     "acquire": lambda name: lock(name).acquire(),
-    "acquire with a timeout": lambda name: lock(name).acquire(timeout=LIMIT),
+    "acquire with a timeout": lambda name: lock(name).acquire(timeout=HANG_LIMIT),
     "with": lambda name: lock(name).__enter__(),
     "decorated": lambda name: decorated(name)(),
     "DistributedLock": lambda name: fencelock.DistributedLock(name).acquire(),
@@ -67,6 +67,7 @@ def test_wait_inside_ones_own_scope_is_refused(enter: Enter, name: str) -> None:
             pass
 
 
+@pytest.mark.file
 @pytest.mark.usefixtures("url")
 def test_wait_is_allowed_if_another_caller_can_release(name: str) -> None:
     def times_out(wait: Callable[..., object]) -> None:
@@ -83,12 +84,12 @@ def test_wait_is_allowed_if_another_caller_can_release(name: str) -> None:
     shared.release()
     # The scope belongs to another thread.
     with lock(name) as lease, ThreadPoolExecutor(1) as pool:
-        pool.submit(times_out, lock(name).acquire).result(LIMIT)
+        pool.submit(times_out, lock(name).acquire).result(HANG_LIMIT)
         # A web framework's thread enters for one request, and then serves the next.
         lease.release()
         entered = lock(name)
-        pool.submit(copy_context().run, entered.__enter__).result(LIMIT)
-        pool.submit(times_out, lock(name).acquire).result(LIMIT)
+        pool.submit(copy_context().run, entered.__enter__).result(HANG_LIMIT)
+        pool.submit(times_out, lock(name).acquire).result(HANG_LIMIT)
         entered.__exit__(None, None, None)
     # The scope's lease is already released, or expires by itself.
     with lock(name) as lease:
@@ -97,7 +98,7 @@ def test_wait_is_allowed_if_another_caller_can_release(name: str) -> None:
             pass
     for options in ({"renew": False}, {"max_hold": 0.2}):
         with pytest.raises(fencelock.LockLostError), lock(name, ttl=0.2, **options):
-            lock(name).acquire(timeout=LIMIT).release()
+            lock(name).acquire(timeout=HANG_LIMIT).release()
     with lock(name):
         pass
 
@@ -113,10 +114,10 @@ def test_a_thread_that_entered_for_another_request_may_wait(name: str) -> None:
 
     first = dependency()
     with ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1) as other:
-        pool.submit(first.__enter__).result(LIMIT)
-        waiting = pool.submit(lock(name).acquire, LIMIT)
-        other.submit(first.__exit__, None, None, None).result(LIMIT)
-        waiting.result(LIMIT).release()
+        pool.submit(first.__enter__).result(HANG_LIMIT)
+        waiting = pool.submit(lock(name).acquire, HANG_LIMIT)
+        other.submit(first.__exit__, None, None, None).result(HANG_LIMIT)
+        waiting.result(HANG_LIMIT).release()
 
 
 FORK = """
@@ -143,6 +144,7 @@ def test_forked_child_waits_for_its_parent(program: Callable[[str], Program]) ->
     assert program(FORK).end() == (0, "child\n")
 
 
+@pytest.mark.file
 @pytest.mark.usefixtures("url")
 def test_in_asyncio_a_scope_belongs_to_its_task(run: Run, name: str) -> None:
     async def main() -> None:
@@ -153,7 +155,7 @@ def test_in_asyncio_a_scope_belongs_to_its_task(run: Run, name: str) -> None:
         async def decorated() -> None: ...
 
         async def refused() -> None:
-            for wait in (inner.acquire, lambda: inner.acquire(timeout=LIMIT), decorated):
+            for wait in (inner.acquire, lambda: inner.acquire(timeout=HANG_LIMIT), decorated):
                 with pytest.raises(fencelock.WouldDeadlockError, match=name):
                     await wait()
             with pytest.raises(fencelock.WouldDeadlockError):
@@ -166,7 +168,7 @@ def test_in_asyncio_a_scope_belongs_to_its_task(run: Run, name: str) -> None:
             with pytest.raises(fencelock.AcquireTimeoutError):
                 # Another task may wait.
                 await asyncio.create_task(inner.acquire(timeout=0.05))
-        async with first.lock(name).acquire(timeout=LIMIT):
+        async with first.lock(name).acquire(timeout=HANG_LIMIT):
             await refused()
         async with first.lock(name) as lease:
             await lease.release()
@@ -235,9 +237,8 @@ def test_a_reader_may_read_again_unless_a_writer_waits(name: str) -> None:
     reading = lock(name, shared=True)
     with ThreadPoolExecutor() as pool:
         with reading, reading:
-            writing = pool.submit(lambda: lock(name).acquire(timeout=LIMIT).release())
-            while not fencelock.connect().inspect(name).waiters:
-                pass
+            writing = pool.submit(lambda: lock(name).acquire(timeout=HANG_LIMIT).release())
+            eventually(lambda: fencelock.connect().inspect(name).waiters, "the writer")
             with pytest.raises(fencelock.WouldDeadlockError, match=name):
                 reading.acquire()
         writing.result()

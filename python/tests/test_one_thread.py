@@ -14,7 +14,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, eventually
+from conftest import HANG_LIMIT, eventually
 
 pytestmark = pytest.mark.usefixtures("url")
 
@@ -23,6 +23,7 @@ def lock(name: str) -> fencelock.Lock:
     return fencelock.connect().lock(name)
 
 
+@pytest.mark.file
 def test_a_wait_that_blocks_its_own_release_logs_a_warning(
     name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -38,12 +39,13 @@ def test_a_wait_that_blocks_its_own_release_logs_a_warning(
         with pytest.raises(fencelock.AcquireTimeoutError, match="thread_sensitive=False"):
             await sync_to_async(lock(name).acquire)(timeout=0.05)
         await sync_to_async(second.release)()
-        await sync_to_async(lock(name).acquire(LIMIT).release)()
+        await sync_to_async(lock(name).acquire(HANG_LIMIT).release)()
 
     with caplog.at_level(logging.WARNING, "fencelock"):
         asyncio.run(main())
 
 
+@pytest.mark.file
 def test_the_advice_depends_on_the_kind_of_thread(name: str) -> None:
     held = lock(name).acquire()
     with pytest.raises(fencelock.AcquireTimeoutError, match="release it before"):
@@ -114,6 +116,7 @@ def test_a_scope_entered_on_a_pool_thread_does_not_affect_its_next_job(name: str
     asyncio.run(main())
 
 
+@pytest.mark.file
 def test_a_later_task_or_thread_is_not_taken_for_an_earlier_one(name: str) -> None:
     """Python and the system reuse the ids of ended tasks and threads at once."""
 

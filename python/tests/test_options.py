@@ -12,6 +12,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
+from conftest import HANG_LIMIT
 
 BAD_TIMES = [-1, -0.001, timedelta(seconds=-1), math.nan, math.inf, True, "5", Decimal(5), 10**400]
 
@@ -33,14 +34,14 @@ def test_bad_durations_are_refused(client: fencelock.Client, name: str, time: An
     assert not client.inspect(name).holders
 
 
-@pytest.mark.parametrize("time", [5, 5.0, timedelta(seconds=5)], ids=repr)
+@pytest.mark.parametrize("time", [600, 600.0, timedelta(seconds=600)], ids=repr)
 def test_durations_are_seconds_or_timedelta(
     client: fencelock.Client, name: str, time: fencelock.Duration
 ) -> None:
     lock = client.lock(name, ttl=time)
-    assert lock.ttl == 5.0
+    assert lock.ttl == 600.0
     with lock.acquire(timeout=time) as lease:
-        assert 4 < lease.remaining() < 5
+        assert 600 - HANG_LIMIT < lease.remaining() < 600
 
 
 def test_a_huge_timeout_is_accepted(client: fencelock.Client, name: str) -> None:

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -19,10 +20,10 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import SpanKind, StatusCode, get_current_span
 
 import fencelock
-from conftest import LIMIT, Program, eventually
+from conftest import HANG_LIMIT, Program, eventually
 from fencelock import otel
 
-pytestmark = pytest.mark.server
+pytestmark = pytest.mark.file
 
 
 class Sdk:
@@ -137,7 +138,7 @@ def test_each_acquire_of_asyncio_has_one_span(url: str, name: str, sdk: Sdk) -> 
         async with fencelock.aio.connect(url) as client:
             lock = client.lock(name, group="asyncio")
             lease = await lock.acquire()
-            assert await lock.try_acquire(within=LIMIT) is None
+            assert await lock.try_acquire(within=HANG_LIMIT) is None
             for limit in (0, 0.2):
                 with pytest.raises(fencelock.AcquireTimeoutError):
                     await lock.acquire(limit)
@@ -164,9 +165,11 @@ def test_each_acquire_of_asyncio_has_one_span(url: str, name: str, sdk: Sdk) -> 
 
 
 def test_a_span_covers_the_wait(client: fencelock.Client, name: str, sdk: Sdk) -> None:
-    first = client.lock(name, ttl=0.5, renew=False).acquire()
-    with client.lock(name).acquire() as second:
-        assert not first.is_held()
+    with ThreadPoolExecutor() as pool, client.lock(name):
+        waiting = pool.submit(client.lock(name).acquire)
+        eventually(lambda: client.inspect(name).waiters, "the wait")
+    second = waiting.result()
+    second.release()
     span = sdk.exporter.get_finished_spans()[1]
     assert (span.attributes or {})["fencelock.wait.duration"] == second.waited
     assert 0 < second.waited <= ((span.end_time or 0) - (span.start_time or 0)) / 1e9
@@ -273,6 +276,6 @@ def test_opentelemetry_instrument_finds_the_entry_point() -> None:
         env={name: text for name, text in os.environ.items() if not name.startswith("OTEL_")},
         capture_output=True,
         text=True,
-        timeout=LIMIT,
+        timeout=HANG_LIMIT,
     )
     assert '"name": "fencelock.acquire"' in done.stdout, done.stderr

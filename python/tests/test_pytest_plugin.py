@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from conftest import LIMIT
+from conftest import HANG_LIMIT
 
 pytestmark = pytest.mark.unix("the entry point, and the package is only copied under wine")
 
@@ -79,16 +79,18 @@ def passed(folder: Path, first: str = "pass", **files: str) -> str:
         env=os.environ | {"FENCELOCK_URL": OUTSIDE, "TMPDIR": str(temporary)},
         capture_output=True,
         text=True,
-        timeout=4 * LIMIT,
+        timeout=HANG_LIMIT,
     )
     assert not list(temporary.iterdir())
     return done.stdout + done.stderr
 
 
+@pytest.mark.ci
 def test_only_tests_that_request_the_fixture_get_the_store(tmp_path: Path) -> None:
     assert "\n3 passed in" in passed(tmp_path, test_it=BY_NAME)
 
 
+@pytest.mark.ci
 def test_one_setting_covers_all_tests_and_imports(tmp_path: Path) -> None:
     # pytest warns of a plugin's package that was imported before it, unless the package opts out.
     files = {"ini": "fencelock_autouse = true", "conftest": AT_IMPORT, "test_it": FOR_ALL}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import pickle
-import socket
 import ssl
 import subprocess
 import sys
@@ -20,7 +19,7 @@ import valkey
 import valkey.asyncio
 
 import fencelock
-from conftest import LONG, Server, eventually
+from conftest import LONG, Server, eventually, reserve_port
 from test_tls import TlsServer
 
 HOST = "127.0.0.1"
@@ -39,12 +38,6 @@ def assert_locks_on(theirs: Any, raw: redis.Redis, **options: Any) -> None:
     """Checks that a client created from `theirs` stores its keys in the database of `raw`."""
     with raw, fencelock.connect(theirs, **options) as client, client.lock("where"):
         assert raw.exists("where")
-
-
-def free_port() -> int:
-    with socket.socket() as free:
-        free.bind((HOST, 0))
-        return int(free.getsockname()[1])
 
 
 @every_library
@@ -167,7 +160,7 @@ if LONG:  # A new cluster needs 2 s before it serves.
 
     @pytest.mark.unix("a cluster, which is not started under wine")
     def test_a_cluster_is_read(request: pytest.FixtureRequest) -> None:
-        options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+        options = ["--cluster-enabled", "yes", "--cluster-port", str(reserve_port())]
         options += ["--cluster-announce-ip", HOST, "--requirepass", ODD_PASSWORD]
         node = Server(*options, binary="redis-server")
         request.addfinalizer(node.stop)

@@ -22,7 +22,7 @@ import redis.asyncio
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, LONG, eventually, waiters
+from conftest import HANG_LIMIT, LONG, eventually, waiters
 
 SEQUENCES = 150 if LONG else 8
 STEPS = 40
@@ -73,7 +73,7 @@ class Side:
 
         self.raw.set(self.key, "other", nx=True)
         deletion = asyncio.get_running_loop().run_in_executor(None, delete)
-        result = await awaited(self.locks[index].acquire(blocking_timeout=LIMIT, token=token))
+        result = await awaited(self.locks[index].acquire(blocking_timeout=HANG_LIMIT, token=token))
         await deletion
         return result
 

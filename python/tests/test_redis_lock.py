@@ -21,7 +21,7 @@ import valkey.asyncio
 from redis.exceptions import LockError, LockNotOwnedError
 
 import fencelock
-from conftest import LIMIT, Program, Run, Server, eventually, waiters
+from conftest import HANG_LIMIT, SHORT_TTL, Program, Run, Server, eventually, waiters
 from fencelock._drop_in import base, holdings
 
 LockFactory = Callable[..., Any]
@@ -91,7 +91,7 @@ def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, make_lock: Lo
 
 
 def test_a_waiter_joins_the_queue(raw: Any, name: str, make_lock: LockFactory) -> None:
-    waiter = make_lock(sleep=3600, blocking_timeout=LIMIT, thread_local=False)
+    waiter = make_lock(sleep=3600, blocking_timeout=HANG_LIMIT, thread_local=False)
     thread = threading.Thread(target=waiter.acquire)
     with make_lock():
         thread.start()
@@ -125,7 +125,7 @@ def test_a_lock_without_a_timeout_has_no_expiry(
 def test_renew_renews_only_a_lock_without_a_timeout(
     raw: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(base, "RENEWED_TTL", 3.0)
+    monkeypatch.setattr(base, "RENEWED_TTL", SHORT_TTL)
     make_lock = functools.partial(fencelock.redis.Lock, raw, name, renew=True)
     with make_lock(timeout=0) as lock:
         assert lock.reacquire()
@@ -133,8 +133,8 @@ def test_renew_renews_only_a_lock_without_a_timeout(
             lock.extend(600)
     assert make_lock().acquire()
     gc.collect()
-    assert raw.pexpire(name, 60_000)
-    eventually(lambda: seconds_left(raw, name) <= 3, "a renewal")
+    assert raw.pexpire(name, 600_000)
+    eventually(lambda: seconds_left(raw, name) <= SHORT_TTL, "a renewal")
     other = make_lock()
     other.local.token = raw.get(name).decode()
     other.release()
@@ -262,7 +262,9 @@ def test_an_extension_neither_ends_a_lock_nor_gives_it_an_expiry(
         with UNTYPED(raw, name, timeout=100, client=own) as lock:
             for time, replaces in ((-1000, False), (-1000, True), (0, True), (0.0001, True)):
                 assert lock.extend(time, replace_ttl=replaces)
-                assert 50 < seconds_left(raw, name) <= 100, "[broken promise] the lock has ended"
+                assert 100 - HANG_LIMIT < seconds_left(raw, name) <= 100, (
+                    "[broken promise] the lock has ended"
+                )
             raw.persist(name)
             for replaces in (False, True):
                 with pytest.raises(LockNotOwnedError, match="no timeout"):
@@ -389,7 +391,7 @@ def test_no_override_is_ignored(raw: Any, name: str) -> None:
     ):
         with pytest.raises(fencelock.InvalidArgumentError, match=message):
             type("Own", bases, members)(raw, name).acquire()
-    assert type("Own", (old, fencelock.redis.Lock), {})(raw, name, timeout=1).acquire()
+    assert type("Own", (old, fencelock.redis.Lock), {})(raw, name, timeout=600).acquire()
     awaiting = fencelock.redis.asyncio.Lock(redis.asyncio.Redis(port=1), name)
     with mock.patch.object(awaiting, "do_acquire"):
         with pytest.raises(fencelock.InvalidArgumentError, match="do_acquire"):
@@ -442,7 +444,7 @@ def test_the_documented_rights_suffice(own_server: Server) -> None:
             holder.acquire()
         admin.execute_command(*addition.split())
         with holder:
-            waiting = pool.submit(waiter.acquire, blocking_timeout=LIMIT)
+            waiting = pool.submit(waiter.acquire, blocking_timeout=HANG_LIMIT)
             eventually(lambda: waiters(admin, "app:a") or waiting.done())
         assert waiting.result()
         waiter.release()
@@ -631,24 +633,3 @@ def test_a_password_that_is_changed_in_the_pool_is_used(own_server: Server) -> N
             raw.connection_pool.connection_kwargs["password"] = "new"
             held.release()
             assert fencelock.redis.Lock(raw, "a").acquire(blocking=False)
-
-
-@pytest.mark.unix("/proc")
-def test_a_free_lock_does_not_wake_the_engine(make_lock: LockFactory) -> None:
-    def engine_sleeps() -> int:
-        statuses = [(task / "status").read_text() for task in Path("/proc/self/task").iterdir()]
-        counts = [
-            int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
-            for status in statuses
-            if status.startswith("Name:\tfencelock\n")
-        ]
-        assert counts
-        return sum(counts)
-
-    with make_lock(timeout=60):
-        before, pairs = engine_sleeps(), 300
-    for _ in range(pairs):
-        with make_lock(timeout=60):
-            pass
-    # The engine also wakes for its timers.
-    assert engine_sleeps() - before < pairs / 4

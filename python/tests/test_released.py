@@ -15,7 +15,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, eventually
+from conftest import HANG_LIMIT, eventually
 from fencelock import Holder, Inspection
 
 HOLDER = Holder("1", False, 7, 10.0, 9.5, "billing")
@@ -69,7 +69,7 @@ def test_a_deadlock_with_a_timeout_is_also_a_timeout_error(name: str) -> None:
     with client.lock(name):
         for wait in (client.lock(name).acquire, distributed.acquire, acquire_all(client, name)):
             with pytest.raises(fencelock.AcquireTimeoutError) as caught:
-                wait(timeout=LIMIT)
+                wait(timeout=HANG_LIMIT)
             assert isinstance(caught.value, fencelock.WouldDeadlockError)
             assert isinstance(caught.value, TimeoutError)
             assert (caught.value.kind, caught.value.lock) == ("would_deadlock", name)
@@ -138,5 +138,5 @@ def test_a_lock_is_entered_and_left_by_two_functions(client: fencelock.Client, n
             if thread is None:
                 lock.__exit__(None, None, None)
             else:
-                thread.submit(lock.__exit__, None, None, None).result(LIMIT)
-            client.lock(name).acquire(LIMIT).release()
+                thread.submit(lock.__exit__, None, None, None).result(HANG_LIMIT)
+            client.lock(name).acquire(HANG_LIMIT).release()

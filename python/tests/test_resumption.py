@@ -27,7 +27,7 @@ def stand_still():
     libc.read(0, ctypes.create_string_buffer(1), 1)
 
 def lock(client):
-    return client.lock(sys.argv[1], ttl=0.5, renew=False)
+    return client.lock(sys.argv[1], ttl=SHORT_TTL, renew=False)
 """
 THREAD = """
 import threading
@@ -61,7 +61,11 @@ def send_line(program: Program) -> None:
     print(file=program.process.stdin, flush=True)
 
 
-@pytest.mark.parametrize("caller", [THREAD, TASK, GREENLET], ids=["thread", "task", "greenlet"])
+@pytest.mark.parametrize(
+    "caller",
+    [THREAD, TASK, pytest.param(GREENLET, marks=pytest.mark.ci)],
+    ids=["thread", "task", "greenlet"],
+)
 def test_a_stalled_caller_queues_again(
     caller: str,
     client: fencelock.Client,

@@ -33,7 +33,7 @@ def test_nothing_shows_password_or_token(
 
     raw = redis.Redis(port=server.port, password=CANARY)
     client = fencelock.connect(url)
-    lock = client.lock(name, ttl=1)
+    lock = client.lock(name, ttl=600)
     own = fencelock.DistributedLock(name, url=url, blocking_timeout=0)
     lease = lock.acquire()
     token = raw.get(name)
@@ -44,7 +44,7 @@ def test_nothing_shows_password_or_token(
     for bad in (f"{url}?x=1", f"redis://:{CANARY}@@h", f"redis://:{CANARY}@h/x", f"x://{CANARY}"):
         failing(lambda bad=bad: fencelock.connect(bad))  # type: ignore[misc]
     raw.delete(name)
-    eventually(lambda: not lease.is_held(), "the loss")
+    failing(lease.renew)
     failing(lease.check)
     lease = lock.acquire()
     server.kill()

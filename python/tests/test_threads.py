@@ -86,7 +86,7 @@ def work(_):
 expected = together(work)
 for lease in leases:
     client.force_release(lease.name)
-assert all(told.acquire(timeout=20) for _ in range(expected))
+assert all(told.acquire(timeout=HANG_LIMIT) for _ in range(expected))
 """,
     "every acquire is measured once": """
 counted = []

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import socket
 import ssl
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +13,7 @@ import trustme
 
 import fencelock
 import wine
-from conftest import Server
+from conftest import Server, reserve_port
 
 
 class TlsServer:
@@ -29,9 +28,7 @@ class TlsServer:
         own.private_key_pem.write_to_path(self.key)
         shown.cert_chain_pems[0].write_to_path(folder / "server.pem")
         shown.private_key_pem.write_to_path(folder / "server.key")
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port: int = free.getsockname()[1]
+        self.port = reserve_port()
         self.socket = folder / "socket"
         options = {
             "--tls-port": self.port,

@@ -18,7 +18,7 @@ import pytest
 from dogpile.cache import make_region  # type: ignore[import-not-found]
 
 import fencelock.redis
-from conftest import LIMIT, eventually, waiters
+from conftest import HANG_LIMIT, eventually, waiters
 
 LOCK = "redbeat::lock"
 
@@ -51,7 +51,7 @@ def test_redbeat_ticks_200_times_and_hands_over(url: str, raw: Any, tmp_path: Pa
         assert 1400 < raw.ttl(LOCK) <= 1500
         assert raw.llen("celery") > 1
         leader.terminate()
-        assert leader.wait(LIMIT) == 0
+        assert leader.wait(HANG_LIMIT) == 0
         while_running(lambda: fences(standby), standby)
         assert fences(standby)[0] > fences(leader)[-1], "[broken promise] the fencing token fell"
 
