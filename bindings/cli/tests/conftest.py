@@ -5,18 +5,40 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from shell import PROGRAM, Terminal
+from shell import HANG_LIMIT, PROGRAM, Terminal
+
+TIER = os.environ.get("FENCELOCK_TIER", "")
+"""`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run."""
+if TIER not in {"", "quick", "rest"}:
+    raise pytest.UsageError(f"FENCELOCK_TIER is {TIER!r}; set it to quick or rest, or unset it")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "ci: slow, or needs Linux or a program besides redis-server")
+
+
+def is_selected(item: pytest.Item) -> bool:
+    return TIER in {"", "rest" if item.get_closest_marker("ci") else "quick"}
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leaves out the tests of the other tier."""
+    config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
+    items[:] = filter(is_selected, items)
 
 
 @pytest.fixture(autouse=True)
-def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("FENCELOCK_URL", f"file:{tmp_path}/locks")
-    return tmp_path
+def workdir(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    # `tmp_path` can be too long for the path of a Unix socket.
+    with tempfile.TemporaryDirectory(prefix="fl-", ignore_cleanup_errors=True) as folder:
+        monkeypatch.chdir(folder)
+        monkeypatch.setenv("FENCELOCK_URL", f"file:{folder}/locks")
+        yield Path(folder)
 
 
 @pytest.fixture
@@ -33,7 +55,7 @@ def start() -> Iterator[Callable[..., subprocess.Popen[str]]]:
     yield begin
     for process in running:
         process.kill()
-        process.communicate()
+        process.communicate(timeout=HANG_LIMIT)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from shell import LIMIT, PROGRAM
+from shell import HANG_LIMIT, PROGRAM
 
 
 def samples(text: str) -> dict[str, float]:
@@ -20,7 +20,7 @@ def samples(text: str) -> dict[str, float]:
 
 def lint(text: str) -> None:
     command = ["promtool", "check", "metrics"]
-    done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=LIMIT)
+    done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=HANG_LIMIT)
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 

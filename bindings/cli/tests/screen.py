@@ -11,7 +11,7 @@ import time
 import unicodedata
 from collections.abc import Callable
 
-from shell import LIMIT, TIMING, Terminal
+from shell import HANG_LIMIT, Terminal
 
 # Matches an escape sequence, the start of an incomplete one, or a character.
 PIECE = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|(\x1b[\[0-9;?]*\Z)|(.)", re.DOTALL)
@@ -48,10 +48,10 @@ class Screen:
         return "\n".join(line.rstrip() for line in lines.values())
 
     def until(self, condition: Callable[[], object]) -> None:
-        end = time.monotonic() + LIMIT
+        end = time.monotonic() + HANG_LIMIT
         while not condition():
             ready, _, _ = select.select([self.terminal.terminal], [], [], 0.1)
-            assert time.monotonic() < end, f"{TIMING} never; the terminal shows\n{self.text()}"
+            assert time.monotonic() < end, f"never; the terminal shows\n{self.text()}"
             if ready:
                 self._interpret(self._decoder.decode(os.read(self.terminal.terminal, 65536)))
 

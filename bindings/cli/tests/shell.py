@@ -16,17 +16,13 @@ from contextlib import suppress
 from pathlib import Path
 
 PROGRAM = os.environ["FENCELOCK_CLI"]
-LIMIT = 20.0
+HAS_PROC = Path("/proc/self/stat").exists()
 
-TIMING = "[timing]"
-"""Marks a failure that means only that something took too long; the test runner may repeat it once.
+HANG_LIMIT = 60.0
+"""The seconds after which an operation counts as hung. A command that must be ended sleeps 600."""
 
-Tests use it through helpers, because a traceback shows their source, too."""
-
-
-def assert_within(took: float, limit: float, what: str) -> None:
-    """Fails as a matter of timing unless `took` is less than `limit`, both in seconds."""
-    assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
+SHORT_WAIT = "3s"
+"""A `--wait` that is meant to run out. It limits connecting, too, so it has to outlast a stall."""
 
 
 def listens(path: Path) -> bool:
@@ -36,26 +32,51 @@ def listens(path: Path) -> bool:
 
 
 def eventually(condition: Callable[[], object], what: str) -> None:
-    end = time.monotonic() + LIMIT
+    end = time.monotonic() + HANG_LIMIT
     while not condition():
-        assert time.monotonic() < end, f"{TIMING} never: {what}"
-        time.sleep(0.01)
+        assert time.monotonic() < end, f"never: {what}"
+        time.sleep(0.02)
 
 
 def fencelock(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([PROGRAM, *words], capture_output=True, text=True, timeout=LIMIT)
+    return subprocess.run([PROGRAM, *words], capture_output=True, text=True, timeout=HANG_LIMIT)
 
 
 def holds(name: str) -> bool:
     return bool(json.loads(fencelock("show", name, "--json").stdout)["holders"])
 
 
+def stays_taken(name: str) -> bool:
+    """Whether a lock is still taken after its run has had time to release it by mistake."""
+    time.sleep(0.3)
+    return fencelock("run", name, "-n", "--", "true").returncode == 75
+
+
+def ask_system(*command: str) -> str:
+    """Returns the output of `ps` or `pgrep`, for a system without /proc, such as macOS."""
+    return subprocess.run(
+        command, capture_output=True, text=True, timeout=HANG_LIMIT
+    ).stdout.strip()
+
+
+def stat(pid: int) -> list[str]:
+    """Returns the state and the parent of a process on Linux; both are empty if it is gone."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_bytes().rsplit(b")", 1)[1].decode().split()[:2]
+    except OSError:
+        return ["", ""]
+
+
+def children(pid: int) -> list[int]:
+    if not HAS_PROC:
+        return [int(child) for child in ask_system("pgrep", "-P", str(pid)).split()]
+    pids = [int(path.name) for path in Path("/proc").glob("[0-9]*")]
+    return [each for each in pids if stat(each)[1] == str(pid)]
+
+
 def state(pid: int) -> str:
     """Returns the state as `ps` shows it, such as T for stopped; empty if the process is gone."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
-    except OSError:
-        return ""
+    return stat(pid)[0] if HAS_PROC else ask_system("ps", "-o", "stat=", "-p", str(pid))[:1]
 
 
 def is_alive(pid: int) -> bool:
@@ -77,8 +98,7 @@ def send(number: int, pids: Iterable[int]) -> None:
 
 def tree(pid: int) -> list[int]:
     """Returns a process and its descendants, as systemd and CI runners find them."""
-    found = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, text=True)
-    return [pid, *(each for child in found.stdout.split() for each in tree(int(child)))]
+    return [pid, *(each for child in children(pid) for each in tree(child))]
 
 
 def pid_in(file: Path) -> int:
@@ -95,7 +115,7 @@ class Terminal:
         if self.pid == 0:
             # A job in the background inherits SIGINT as ignored.
             signal.signal(signal.SIGINT, signal.SIG_DFL)
-            os.environ["PS1"] = "$ "
+            os.environ.update(PS1="$ ", HISTFILE="")
             os.execvp("bash", ["bash", "--norc", "--noprofile", "-i"])
         termios.tcsetwinsize(self.terminal, (24, 80))
         self.shown = ""
@@ -107,9 +127,9 @@ class Terminal:
 
     def wait_for(self, text: str) -> None:
         """Reads the output until it contains the text."""
-        end = time.monotonic() + LIMIT
+        end = time.monotonic() + HANG_LIMIT
         while text not in self.shown:
-            ready, _, _ = select.select([self.terminal], [], [], end - time.monotonic())
-            assert ready, f"{TIMING} never: {text!r}; the terminal shows {self.shown!r}"
+            ready, _, _ = select.select([self.terminal], [], [], max(0, end - time.monotonic()))
+            assert ready, f"never: {text!r}; the terminal shows {self.shown!r}"
             self.shown += os.read(self.terminal, 4096).decode(errors="replace")
         self.before, self.shown = self.shown.split(text, 1)

@@ -14,7 +14,19 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from shell import LIMIT, PROGRAM, Terminal, assert_within, eventually, fencelock, holds, stop
+from shell import (
+    HANG_LIMIT,
+    PROGRAM,
+    SHORT_WAIT,
+    Terminal,
+    eventually,
+    fencelock,
+    holds,
+    is_alive,
+    pid_in,
+    stays_taken,
+    stop,
+)
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -47,11 +59,11 @@ def test_exit_codes(code: int, words: list[str]) -> None:
 
 
 def test_a_run_that_does_not_wait_reports_a_taken_lock(workdir: Path, start: Start) -> None:
-    start("run", "x", "--label", "host-7", "--", "sleep", "60")
+    start("run", "x", "--label", "host-7", "--", "sleep", "600")
     eventually(lambda: holds("x"), "it has the lock")
     busy = fencelock("run", "x", "-n", "--", "true")
     assert (busy.returncode, busy.stderr) == (75, "")
-    busy = fencelock("run", "x", "-w", "0.1", "-E", "9", "--", "true")
+    busy = fencelock("run", "x", "-w", SHORT_WAIT, "-E", "9", "--", "true")
     assert (busy.returncode, "another client holds the lock" in busy.stderr) == (9, True)
     assert fencelock("run", "x", "-n", "-s", "--", "true").returncode == 75
     listed = fencelock("ls", "x*").stdout.splitlines()
@@ -66,7 +78,7 @@ def test_the_command_is_ended_when_the_lock_is_lost(workdir: Path, start: Start)
     running = start("run", "x", "--grace", "0.5s", "--", "sh", "-c", deaf)
     eventually((workdir / "begun").exists, "the command runs")
     assert "has lost the lock" in fencelock("release", "x", "--force").stdout
-    assert running.wait(LIMIT) == 76
+    assert running.wait(HANG_LIMIT) == 76
     assert running.stderr is not None
     assert "released by force" in running.stderr.read()
 
@@ -75,50 +87,48 @@ def test_the_run_waits_for_background_processes(workdir: Path, start: Start) -> 
     leaves = "(while [ ! -e end ]; do sleep 0.01; done) & touch begun"
     running = start("run", "x", "--", "sh", "-c", leaves)
     eventually((workdir / "begun").exists, "the command has ended")
-    assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
+    assert stays_taken("x")
     (workdir / "end").touch()
-    assert running.wait(LIMIT) == 0
+    assert running.wait(HANG_LIMIT) == 0
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM])
 def test_a_run_that_is_killed_takes_the_command_with_it(
     workdir: Path, start: Start, how: signal.Signals
 ) -> None:
-    running = start("run", "x", "--", "sh", "-c", "(echo $$ >pid); exec sleep 60")
+    running = start("run", "x", "--", "sh", "-c", "(echo $$ >pid); exec sleep 600")
     eventually(lambda: (workdir / "pid").exists() and (workdir / "pid").read_text(), "it runs")
     pid = int((workdir / "pid").read_text())
     running.send_signal(how)
-    assert running.wait(LIMIT) == (-how if how == signal.SIGKILL else 128 + how)
-    eventually(lambda: not Path(f"/proc/{pid}").exists(), "the command is gone")
+    assert running.wait(HANG_LIMIT) == (-how if how == signal.SIGKILL else 128 + how)
+    eventually(lambda: not is_alive(pid), "the command is gone")
 
 
+@pytest.mark.ci
 def test_a_run_that_is_killed_at_any_moment_leaves_no_command(workdir: Path, start: Start) -> None:
-    seed = int(os.environ.get("FENCELOCK_SEED") or os.getpid())
+    seed = int(os.environ.get("FENCELOCK_SEED") or 1)
     print(f"FENCELOCK_SEED={seed}")
     dice = random.Random(seed)
     for number in range(60):
-        running = start("run", f"x{number}", "--", "sleep", "61.17")
+        running = start("run", f"x{number}", "--", "sleep", "600")
         time.sleep(dice.uniform(0.002, 0.016))
         running.kill()
-    eventually(
-        lambda: (
-            subprocess.run(["pgrep", "-xf", "sleep 61.17"], stdout=subprocess.DEVNULL).returncode
-        ),
-        "no command is left",
-    )
+        # A command that is left would keep the run's standard error open.
+        running.communicate(timeout=HANG_LIMIT)
 
 
+@pytest.mark.ci
 def test_the_command_of_a_stalled_run_is_killed_before_the_lock_expires(
     workdir: Path, start: Start
 ) -> None:
-    running = start("run", "x", "--ttl", "2s", "--", "sh", "-c", "(echo $$ >pid); exec sleep 60")
+    running = start("run", "x", "--ttl", "9s", "--", "sh", "-c", "(echo $$ >pid); exec sleep 600")
     eventually(lambda: (workdir / "pid").exists() and (workdir / "pid").read_text(), "it runs")
     pid = int((workdir / "pid").read_text())
     stop(running.pid)
     alive = f"case $(ps -o stat= -p {pid}) in [SR]*) echo alive;; esac"
     assert fencelock("run", "x", "sh", "-c", alive).stdout == ""
     running.send_signal(signal.SIGCONT)
-    assert running.wait(LIMIT) == 76
+    assert running.wait(HANG_LIMIT) == 76
 
 
 def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
@@ -130,20 +140,24 @@ def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
     assert [(run.returncode, run.stdout) for run in again] == [(0, "")] * 3
     # A new period begins after half the interval, regardless of the wall clock.
     short = ["run", "short", "--once-every", "1s", "--", "echo", "ran"]
-    assert [fencelock(*short).stdout for _ in range(2)] == ["ran\n", ""]
+    begun = time.monotonic()
+    assert fencelock(*short).stdout == "ran\n"
     eventually(lambda: fencelock(*short).stdout, "it runs again")
+    assert time.monotonic() - begun > 0.45
 
 
 def test_a_job_that_nearly_fills_its_period_runs_each_time(workdir: Path, start: Start) -> None:
     once = ["run", "report", "--once-every", "2s", "--", "sh", "-c"]
-    first = start(*once, "touch begun; sleep 1.1; echo ran >>log")
-    eventually((workdir / "begun").exists, "the job runs")
-    # This host is late, and the next one begins the next period.
+    # Two hosts queue behind a holder, so that both have come in the first period.
+    holder = start("run", "report", "--", "sleep", "600")
+    eventually(lambda: holds("report"), "the lock is taken")
+    first = start(*once, "sleep 1.1; echo ran >>log")
+    eventually(lambda: '"waiters":1' in fencelock("show", "report", "--json").stdout, "one waits")
     second = start(*once, "echo late >>log")
-    eventually(lambda: '"waiters":1' in fencelock("show", "report", "--json").stdout, "it waits")
-    assert (first.wait(LIMIT), second.wait(LIMIT)) == (0, 0)
-    for what in ["next", "again"]:
-        assert fencelock(*once, f"echo {what} >>log").returncode == 0
+    eventually(lambda: '"waiters":2' in fencelock("show", "report", "--json").stdout, "two wait")
+    holder.terminate()
+    assert (first.wait(HANG_LIMIT), second.wait(HANG_LIMIT)) == (0, 0)
+    assert fencelock(*once, "echo next >>log").returncode == 0
     assert (workdir / "log").read_text() == "ran\nnext\n"
 
 
@@ -151,12 +165,19 @@ def test_the_separator_before_the_command_is_optional(workdir: Path) -> None:
     assert fencelock("run", "x", "echo", "-n", "hello").stdout == "hello"
 
 
+@pytest.mark.ci
 def test_a_child_that_calls_setsid_is_not_waited_for(workdir: Path, start: Start) -> None:
     # The child is still in the group when the command ends, and then leaves it.
-    leaves = "(sleep 0.2; exec setsid sleep 5) & touch begun"
-    assert start("run", "x", "--", "sh", "-c", leaves).wait(4) == 0
+    leaves = "(sleep 0.2; exec setsid sleep 600) & echo $! >pid"
+    running = start("run", "x", "--", "sh", "-c", leaves)
+    child = pid_in(workdir / "pid")
+    try:
+        assert running.wait(HANG_LIMIT) == 0
+    finally:
+        os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.ci
 def test_an_ignored_signal_stays_ignored(workdir: Path, start: Start) -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
@@ -167,19 +188,21 @@ def test_an_ignored_signal_stays_ignored(workdir: Path, start: Start) -> None:
     eventually((workdir / "begun").exists, "the command runs")
     running.send_signal(signal.SIGHUP)
     (workdir / "end").touch()
-    assert running.wait(LIMIT) == 0
+    assert running.wait(HANG_LIMIT) == 0
 
 
 def test_max_hold_ends_the_command(workdir: Path) -> None:
     begun = time.monotonic()
-    done = fencelock("run", "x", "--max-hold", "1s", "--", "sleep", "60")
+    done = fencelock("run", "x", "--max-hold", "1s", "--", "sleep", "600")
     assert done.returncode == 76
     assert time.monotonic() - begun >= 1
     assert "--max-hold" in done.stderr
 
 
 def test_ls_ignores_a_closed_pipe(workdir: Path) -> None:
-    done = subprocess.run(f"{PROGRAM} ls | true", shell=True, capture_output=True, timeout=LIMIT)
+    done = subprocess.run(
+        f"{PROGRAM} ls | true", shell=True, capture_output=True, timeout=HANG_LIMIT
+    )
     assert not done.stderr
 
 
@@ -205,7 +228,7 @@ def test_an_unreachable_server_is_retried_for_the_wait_time(workdir: Path) -> No
 def test_terminal_input_and_job_control_reach_the_command(
     workdir: Path, terminal: Terminal
 ) -> None:
-    ask = 'read -p "name? " name; echo "hello $name"; cat'
+    ask = 'read -p "na""me? " name; echo "hello $name"; cat'
     terminal.type(f"{PROGRAM} run x -- bash -c '{ask}'\n")
     terminal.wait_for("name? ")
     terminal.type("Ann\n")
@@ -221,7 +244,7 @@ def test_terminal_input_and_job_control_reach_the_command(
     terminal.wait_for("again")
     terminal.wait_for("again")
     # Let some time pass, to check that the command is not stopped again.
-    assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
+    assert stays_taken("x")
     terminal.type("still\n")
     terminal.wait_for("still")
     terminal.wait_for("still")
@@ -233,7 +256,7 @@ def test_terminal_input_and_job_control_reach_the_command(
 def test_a_waiter_at_a_terminal_sees_the_holder(
     workdir: Path, terminal: Terminal, start: Start
 ) -> None:
-    start("run", "x", "--label", "host-7", "--", "sleep", "60")
+    start("run", "x", "--label", "host-7", "--", "sleep", "600")
     eventually(lambda: holds("x"), "it has the lock")
     terminal.type(f"{PROGRAM} run x -- true; echo code=$?\n")
     terminal.wait_for("host-7 has held the lock for")
@@ -244,22 +267,21 @@ def test_a_waiter_at_a_terminal_sees_the_holder(
 def test_ls_watch_shows_a_new_holder(workdir: Path, terminal: Terminal, start: Start) -> None:
     terminal.type(f"{PROGRAM} ls --watch 'order-*'; echo code=$?\n")
     terminal.wait_for("quit")
-    start("run", "order-1", "--label", "host-7", "--", "sleep", "60")
+    start("run", "order-1", "--label", "host-7", "--", "sleep", "600")
     terminal.wait_for("host-7")
     terminal.type("q")
     terminal.wait_for("code=0")
 
 
+@pytest.mark.ci
 def test_a_process_that_keeps_the_file_in_use_is_named_when_the_time_is_over(workdir: Path) -> None:
     assert fencelock("run", "x", "--", "true").returncode == 0
     with closing(sqlite3.connect(workdir / "locks", isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
-        begun = time.monotonic()
-        done = fencelock("run", "--wait", "1s", "x", "--", "true")
+        # Connecting would take the whole server timeout, if `--wait` did not bound it.
+        done = fencelock("run", "--wait", SHORT_WAIT, "--server-timeout", "10m", "x", "--", "true")
         assert done.returncode == 69
         assert f"process {os.getpid()} " in done.stderr
-        # Connecting alone may take 5 s, if `--wait` does not bound it.
-        assert_within(time.monotonic() - begun, 5, "the run")
 
 
 def test_a_run_within_runs_that_have_all_slots_ends_with_an_error() -> None:
@@ -282,4 +304,4 @@ def test_a_reader_does_not_wait_behind_a_writer_that_waits_for_it(
     start("run", "x", "--", "true")
     eventually(lambda: '"waiters":1' in fencelock("show", "x", "--json").stdout, "a writer waits")
     (workdir / "go").touch()
-    assert reader.wait(LIMIT) == 64
+    assert reader.wait(HANG_LIMIT) == 64

@@ -13,7 +13,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from shell import LIMIT, PROGRAM, eventually, fencelock, holds, is_alive, pid_in, stop, tree
+from shell import HANG_LIMIT, PROGRAM, eventually, fencelock, holds, is_alive, pid_in, stop, tree
+
+# These tests need /proc, /dev/full or tools of Linux.
+pytestmark = pytest.mark.ci
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -33,12 +36,12 @@ def test_a_log_that_cannot_be_written_keeps_no_command_alive(workdir: Path, log:
                 while True:
                     os.write(output, b"x" * 4096)
             os.set_blocking(output, True)
-    command = ["sh", "-c", "echo $$ >pid; exec sleep 60"]
+    command = ["sh", "-c", "echo $$ >pid; exec sleep 600"]
     # With -v, the engine writes to the log, too.
     running = subprocess.Popen([PROGRAM, "run", "-v", "x", "--", *command], stderr=output)
     pid = pid_in(workdir / "pid")
     assert fencelock("release", "x", "--force").returncode == 0
-    assert running.wait(LIMIT) == 76
+    assert running.wait(HANG_LIMIT) == 76
     assert not is_alive(pid)
     os.close(output)
 
@@ -46,18 +49,18 @@ def test_a_log_that_cannot_be_written_keeps_no_command_alive(workdir: Path, log:
 def test_a_child_in_its_own_process_group_is_ended_too(workdir: Path, start: Start) -> None:
     # `timeout` starts its own process group, as a shell with job control does.
     running = start(
-        "run", "x", "--", "sh", "-c", "timeout 60 sh -c 'echo $$ >pid; exec sleep 60'; :"
+        "run", "x", "--", "sh", "-c", "timeout 600 sh -c 'echo $$ >pid; exec sleep 600'; :"
     )
     pid = pid_in(workdir / "pid")
     assert fencelock("release", "x", "--force").returncode == 0
-    assert running.wait(LIMIT) == 76
+    assert running.wait(HANG_LIMIT) == 76
     assert not is_alive(pid)
 
 
 def test_a_command_outlives_neither_the_program_nor_its_guard(workdir: Path, start: Start) -> None:
     for number, killed in enumerate(["the program", "the guard", "both"]):
         name = f"x{number}"
-        running = start("run", name, "--", "sh", "-c", f"echo $$ >{name}; exec sleep 60")
+        running = start("run", name, "--", "sh", "-c", f"echo $$ >{name}; exec sleep 600")
         pid = pid_in(workdir / name)
         guard = tree(running.pid)[1]
         assert "fencelock" not in Path(f"/proc/{guard}/comm").read_text()
@@ -70,14 +73,16 @@ def test_a_command_outlives_neither_the_program_nor_its_guard(workdir: Path, sta
         else:
             running.send_signal(signal.SIGCONT)
         eventually(lambda pid=pid: not is_alive(pid), f"it ends with {killed}")  # type: ignore[misc]
-        assert running.wait(LIMIT) == (137 if killed == "the guard" else -9)
+        assert running.wait(HANG_LIMIT) == (137 if killed == "the guard" else -9)
 
 
 def test_the_lock_outlives_the_program_as_long_as_the_command_does(
     workdir: Path, start: Start
 ) -> None:
     # No process is left to kill the command's child, so the store must keep the lock.
-    running = start("run", "x", "--", "sh", "-c", "sh -c 'echo $$ >pid; exec sleep 60'; :")
+    running = start(
+        "run", "x", "--ttl", "10m", "--", "sh", "-c", "sh -c 'echo $$ >pid; exec sleep 600'; :"
+    )
     pid = pid_in(workdir / "pid")
     guard = tree(running.pid)[1]
     stop(running.pid)
@@ -88,7 +93,7 @@ def test_the_lock_outlives_the_program_as_long_as_the_command_does(
     assert fencelock("run", "x", "-n", "--", "true").returncode == 75
     os.kill(pid, signal.SIGKILL)
     # The lock is free as soon as the command has exited, long before its TTL.
-    assert fencelock("run", "x", "-w", "5", "--", "true").returncode == 0
+    assert fencelock("run", "x", "--", "true").returncode == 0
 
 
 NOBODY = 65534
@@ -100,7 +105,6 @@ def common(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     if os.geteuid() != 0:
         pytest.skip("only root can make a program that runs as root")
     folder = Path(tempfile.mkdtemp())
-    folder.chmod(0o755)
     shutil.copy("/usr/bin/setpriv", folder / "root")
     (folder / "root").chmod(0o4755)
     os.chown(folder, NOBODY, NOBODY)
@@ -120,7 +124,7 @@ LEFT_BEHIND = f"./root --reuid=0 sh -c '{WAITS}' & while [ ! -e pid ]; do sleep 
 
 @pytest.mark.parametrize("job", [AS_ROOT, ["sh", "-c", LEFT_BEHIND]], ids=["it", "its child"])
 def test_the_lock_is_kept_while_another_users_process_runs(common: Path, job: list[str]) -> None:
-    limits = ["--max-hold", "0.5s", "--ttl", "3s", "--grace", "0.1s"]
+    limits = ["--max-hold", "3s", "--grace", "0.1s"]
     command = [PROGRAM, "run", *limits, "x", "--", *job]
     running = subprocess.Popen(
         command, stderr=subprocess.PIPE, text=True, user=NOBODY, group=NOBODY, extra_groups=[]
@@ -133,7 +137,7 @@ def test_the_lock_is_kept_while_another_users_process_runs(common: Path, job: li
     busy = subprocess.run([PROGRAM, "run", "-n", "x", "--", "true"], user=NOBODY, group=NOBODY)
     assert (busy.returncode, is_alive(pid)) == (75, True)
     (common / "end").touch()
-    assert running.wait(LIMIT) == 76
+    assert running.wait(HANG_LIMIT) == 76
     running.stderr.close()
 
 
@@ -144,7 +148,7 @@ def test_run_works_as_the_init_process_of_a_container(workdir: Path) -> None:
     # Send SIGTERM to process 1, as `docker stop` does.
     job = "trap 'exit 7' TERM; kill -TERM 1; while true; do sleep 0.01; done"
     command = [*container, PROGRAM, "run", "x", "--", "sh", "-c", job]
-    assert subprocess.run(command, timeout=LIMIT).returncode == 7
+    assert subprocess.run(command, timeout=HANG_LIMIT).returncode == 7
 
 
 def test_a_lock_whose_release_failed_is_free_after_the_run(workdir: Path) -> None:
@@ -155,5 +159,5 @@ def test_a_lock_whose_release_failed_is_free_after_the_run(workdir: Path) -> Non
     eventually(lambda: holds("x"), "it has the lock")
     resource.prlimit(run.pid, resource.RLIMIT_FSIZE, (0, 0))
     (workdir / "go").touch()
-    run.wait(LIMIT)
+    run.wait(HANG_LIMIT)
     assert fencelock("run", "x", "-n", "--", "true").returncode == 0

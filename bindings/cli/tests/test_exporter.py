@@ -11,13 +11,12 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from metrics import lint, samples, server
-from shell import LIMIT, PROGRAM, eventually, fencelock, holds, send, stop
+from shell import HANG_LIMIT, PROGRAM, eventually, fencelock, holds, send, stop
 
 Start = Callable[..., subprocess.Popen[str]]
 UP = "fencelock_server_up"
@@ -32,21 +31,23 @@ def exporter(*words: str) -> Iterator[str]:
         try:
             yield process.stdout.readline().strip()
             process.terminate()
-            assert process.wait(LIMIT) == 0
+            assert process.wait(HANG_LIMIT) == 0
         finally:
             process.kill()
 
 
-def page(address: str, limit: float = LIMIT) -> str:
+def page(address: str, limit: float = HANG_LIMIT) -> str:
     headers = {"X-Prometheus-Scrape-Timeout-Seconds": str(limit)}
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with direct.open(urllib.request.Request(address, headers=headers), timeout=LIMIT) as answer:
+    with direct.open(
+        urllib.request.Request(address, headers=headers), timeout=HANG_LIMIT
+    ) as answer:
         assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
         return str(answer.read().decode())
 
 
 def connect(address: str) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", urlsplit(address).port), timeout=LIMIT)
+    return socket.create_connection(("127.0.0.1", urlsplit(address).port), timeout=HANG_LIMIT)
 
 
 def redis(url: str, *words: str) -> str:
@@ -58,7 +59,7 @@ def pid_of(url: str) -> int:
 
 
 def hold(start: Start, name: str, *words: str) -> None:
-    start("run", name, *words, "--", "sleep", "120")
+    start("run", name, *words, "--", "sleep", "600")
     eventually(lambda: holds(name), f"{name} is held")
 
 
@@ -76,12 +77,13 @@ def backend(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
         yield
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("backend", ["file", "redis", "postgres", "zookeeper"], indirect=True)
 def test_holders_and_waiters_are_counted_by_group(backend: None, start: Start) -> None:
     begun = time.time()
     hold(start, "order-1")
     hold(start, "cart-1", "--shared")
-    start("run", "cart-1", "--shared", "--", "sleep", "120")
+    start("run", "cart-1", "--shared", "--", "sleep", "600")
     hold(start, "other")
     start("run", "order-1", "--", "true")
     groups = ["--group=shop=order-*", "--group=shop=cart-?", "--group=idle=*-1"]
@@ -105,6 +107,7 @@ def test_holders_and_waiters_are_counted_by_group(backend: None, start: Start) -
     assert seen["fencelock_lock_fence" + order] == shown["holders"][0]["fence"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("backend", ["file", "redis", "postgres"], indirect=True)
 def test_dead_waiters_are_neither_counted_nor_removed(backend: None, start: Start) -> None:
     def join(label: str, ttl: str) -> subprocess.Popen[str]:
@@ -119,7 +122,7 @@ def test_dead_waiters_are_neither_counted_nor_removed(backend: None, start: Star
 
     hold(start, "a")
     # The first waiter stays alive, so that no poll removes the others.
-    first, killed, stopped = join("first", "30s"), join("killed", "30s"), join("stopped", "3s")
+    first, killed, stopped = join("first", "10m"), join("killed", "10m"), join("stopped", "3s")
     eventually(lambda: shown() == (3, ["first", "killed", "stopped"]), "all are listed")
     with exporter() as address:
 
@@ -137,6 +140,7 @@ def test_dead_waiters_are_neither_counted_nor_removed(backend: None, start: Star
     assert waiters("a") == 3
 
 
+@pytest.mark.ci
 def test_a_lasting_short_queue_gets_its_own_series(start: Start) -> None:
     def look(address: str) -> tuple[bool, bool]:
         """Whether a lock with new clients has its own series, and whether its age would do."""
@@ -146,7 +150,7 @@ def test_a_lasting_short_queue_gets_its_own_series(start: Start) -> None:
         seen = samples(page(address))
         for process in queue:
             process.terminate()
-            process.wait(LIMIT)
+            process.wait(HANG_LIMIT)
         fencelock("release", "hot", "--force")
         age = seen['fencelock_server_oldest_holder_seconds{fencelock_group="default"}']
         return any('fencelock_lock="hot"' in name for name in seen), age >= 2
@@ -178,6 +182,7 @@ def test_a_file_that_does_not_exist_yet_is_read_once_it_does(
     assert "does not exist yet" in capfd.readouterr().err
 
 
+@pytest.mark.ci
 def test_series_of_locks_are_limited_and_their_names_escaped(start: Start) -> None:
     for name in ["z\n", "z\\n", '"} 1', "young"]:
         hold(start, name)
@@ -203,6 +208,7 @@ def test_a_server_that_is_down_gives_no_stale_numbers(workdir: Path) -> None:
                     running.kill()
 
 
+@pytest.mark.ci
 def test_eviction_is_reported_or_unknown() -> None:
     with server() as url, exporter("--url", url) as address:
         redis(url, "CONFIG", "SET", "maxmemory", "1gb")
@@ -213,28 +219,38 @@ def test_eviction_is_reported_or_unknown() -> None:
         assert (seen[UP], "fencelock_server_may_evict" in seen) == (1, False)
 
 
+@pytest.mark.ci
 def test_scrapes_share_a_survey_and_time_out_on_a_silent_server() -> None:
-    with server() as url, exporter("--url", url) as address, ThreadPoolExecutor(8) as pool:
+    with (
+        server() as url,
+        exporter("--url", url, "--server-timeout", "10m") as address,
+        contextlib.ExitStack() as stack,
+    ):
         assert samples(page(address))[UP] == 1
         pid = pid_of(url)
         stop(pid)
         try:
-            pages = [pool.submit(page, address) for _ in range(8)]
+            clients = [stack.enter_context(connect(address)) for _ in range(8)]
+            for client in clients:
+                client.sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
             seen = samples(page(address, 0.5))
             assert (seen[UP], seen["fencelock_server_scrape_duration_seconds"]) == (0, 0.45)
         finally:
             send(signal.SIGCONT, [pid])
+        pages = {stack.enter_context(client.makefile("rb")).read() for client in clients}
+        assert all(UP.encode() in each for each in pages)
         # Each survey's page has its own duration. A late thread may need another survey.
-        assert len({each.result() for each in pages}) <= 4
+        assert len(pages) <= 4
 
 
+@pytest.mark.ci
 def test_idle_connections_do_not_block_scrapes() -> None:
     with exporter() as address, contextlib.ExitStack() as stack:
         silent = [stack.enter_context(connect(address)) for _ in range(100)]
         silent[-1].sendall(b"GET /met")
         assert samples(page(address))[UP] == 1
         # The oldest connection was closed to make room, long before its timeout.
-        silent[0].settimeout(0.1)
+        silent[0].setblocking(False)
         assert silent[0].recv(1) == b""
         silent[-1].sendall(b"rics HTTP/1.1\r\n\r\n")
         assert silent[-1].recv(12) == b"HTTP/1.1 200"

@@ -9,6 +9,8 @@ import pytest
 from metrics import server
 from shell import eventually, fencelock, holds
 
+pytestmark = pytest.mark.ci
+
 
 def test_a_job_is_run_once_listed_and_forced(
     start: Callable[..., subprocess.Popen[str]], monkeypatch: pytest.MonkeyPatch
@@ -17,7 +19,7 @@ def test_a_job_is_run_once_listed_and_forced(
         monkeypatch.setenv("FENCELOCK_URL", url)
         job = ["run", "report", "--ttl", "60s", "--once-every", "1h", "--", "echo", "ran"]
         assert [fencelock(*job).stdout for _ in range(2)] == ["ran\n", ""]
-        holder = start("run", "leader", "--ttl", "9s", "--label", "pod-7", "--", "sleep", "120")
+        holder = start("run", "leader", "--ttl", "9s", "--label", "pod-7", "--", "sleep", "600")
         eventually(lambda: holds("leader"), "the lock is held")
         listed = fencelock("ls").stdout
         assert "leader" in listed and "pod-7" in listed and "report" not in listed

@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from shell import LIMIT, PROGRAM, eventually, fencelock, holds, listens
+from shell import HANG_LIMIT, PROGRAM, eventually, fencelock, holds, listens
 
 Start = Callable[..., subprocess.Popen[str]]
 
 
 def test_control_characters_in_names_are_escaped(workdir: Path, start: Start) -> None:
     name, label = "a b\n\x1b[31mred\x9b2J", "ann\r\x07"
-    start("run", name, "--label", label, "--", "sleep", "60")
+    start("run", name, "--label", label, "--", "sleep", "600")
     eventually(lambda: holds(name), "it has the lock")
     for shown in [fencelock("ls").stdout, fencelock("show", name).stdout]:
         assert re.search(r"ann\\r\\u\{7\}", shown)
@@ -36,7 +36,7 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
         return json.loads(fencelock("show", "a", "--json").stdout)
 
     def join(label: str, waiters: int) -> None:
-        start("run", "a", "--label", label, "--", "sleep", "60")
+        start("run", "a", "--label", label, "--", "sleep", "600")
         eventually(lambda: holds("a") and shown()["waiters"] == waiters, "it has come")
 
     for waiters, label in enumerate(["ann", "bob", "cy\x07"]):
@@ -49,11 +49,11 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
     lock = shown()
     bob, cy = lock["queue"]
     assert (bob["label"], cy["label"]) == ("bob", "cy\x07")
-    assert 60 > bob["waited"] > cy["waited"] > 0
-    assert 60 > lock["holders"][0]["held"] > cy["waited"]
+    assert HANG_LIMIT > bob["waited"] > cy["waited"] > 0
+    assert HANG_LIMIT > lock["holders"][0]["held"] > cy["waited"]
     assert fencelock("ls").stdout.split()[:6] == ["NAME", "HOLDER", "FOR", "FENCE", "WAIT", "a"]
     # An older fencelock's ticket is not a timestamp, which the client's id indicates.
-    with closing(sqlite3.connect("locks", isolation_level=None, timeout=LIMIT)) as store:
+    with closing(sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)) as store:
         store.executescript(
             """BEGIN IMMEDIATE;
             UPDATE client SET client = substr(client, 3)
@@ -66,7 +66,7 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
 
 def test_a_client_without_a_label_is_shown_by_the_id_of_its_acquire(start: Start) -> None:
     for _ in range(2):
-        start("run", "a", "--label", "", "--", "sleep", "60")
+        start("run", "a", "--label", "", "--", "sleep", "600")
     eventually(lambda: "1 wait" in fencelock("show", "a").stdout, "one holds, and one waits")
     shown = fencelock("show", "a").stdout
     assert re.fullmatch(r"lease \w{8} has held .*\n1 wait\n   1\. acquire \w{8}, in .*\n", shown)
@@ -79,6 +79,7 @@ def test_show_hints_at_ls_for_a_pattern() -> None:
     assert fencelock("show", "order-1").stderr == ""
 
 
+@pytest.mark.ci
 def test_ls_fails_if_its_output_cannot_be_written(workdir: Path) -> None:
     with Path("/dev/full").open("w") as full:
         done = subprocess.run([PROGRAM, "ls"], stdout=full, stderr=subprocess.PIPE, text=True)
@@ -120,6 +121,7 @@ def remedies(url: str) -> list[str]:
     return [line for finding in found for line in finding["remedy"].splitlines()]
 
 
+@pytest.mark.ci
 def test_the_remedies_of_doctor_can_be_run(redis: Callable[..., str]) -> None:
     url = redis("--maxmemory", "50mb", "--maxmemory-policy", "volatile-lru")
     commands = [line for line in remedies(url) if line.startswith("redis-cli")]

@@ -13,7 +13,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from screen import Screen
-from shell import PROGRAM, Terminal, fencelock
+from shell import PROGRAM, SHORT_WAIT, Terminal, fencelock
+
+pytestmark = pytest.mark.ci
 
 
 @pytest.fixture
@@ -70,7 +72,7 @@ def test_a_wait_behind_an_open_transaction_names_it(url: str) -> None:
         # This is the lock that `check` takes.
         print("BEGIN; SELECT name FROM fencelock.lock FOR KEY SHARE;", file=db.stdin, flush=True)
         assert db.stdout.readline() == "a\n"
-        waited = fencelock("run", "a", "--url", url, "-w", "1s", "--", "true")
+        waited = fencelock("run", "a", "--url", url, "-w", SHORT_WAIT, "--", "true")
     assert (waited.returncode, "transaction is still open" in waited.stderr) == (75, True)
 
 

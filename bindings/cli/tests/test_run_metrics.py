@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from metrics import lint, samples
-from shell import LIMIT, PROGRAM, eventually, fencelock, holds
+from shell import HANG_LIMIT, PROGRAM, SHORT_WAIT, eventually, fencelock, holds
 
 Start = Callable[..., subprocess.Popen[str]]
 FILE = Path("job.prom")
@@ -33,10 +33,11 @@ def has_ended(outcome: str, code: int) -> None:
     assert not list(Path().glob(".*"))
 
 
+@pytest.mark.ci
 def test_a_success_is_readable_and_outlives_later_runs() -> None:
     begun = time.time()
     job = ["sh", "-c", "echo $FENCELOCK_FENCE; sleep 0.1"]
-    fence = subprocess.check_output([PROGRAM, *RUN, "--", *job], umask=0o077, timeout=LIMIT)
+    fence = subprocess.check_output([PROGRAM, *RUN, "--", *job], umask=0o077, timeout=HANG_LIMIT)
     has_ended("success", 0)
     assert FILE.stat().st_mode & 0o777 == 0o644
     assert value("last_fence") == int(fence)
@@ -57,8 +58,8 @@ def test_a_success_is_readable_and_outlives_later_runs() -> None:
         (["--", "sh", "-c", "exit 75"], "failure", 75),
         (["--", "no-such-command"], "failure", 127),
         (["--", "sh", "-c", "kill $$"], "signal", 143),
-        (["--", "sh", "-c", f"{PROGRAM} release a --force; sleep 60"], "lost", 76),
-        (["--max-hold", "50ms", "--", "sleep", "60"], "lost", 76),
+        (["--", "sh", "-c", f"{PROGRAM} release a --force; sleep 600"], "lost", 76),
+        (["--max-hold", "50ms", "--", "sleep", "600"], "lost", 76),
         (["--grace", "1h", "--", "true"], "error", 64),
     ],
 )
@@ -82,20 +83,21 @@ def test_a_job_that_was_done_elsewhere_is_no_success_here() -> None:
     assert value("last_success_timestamp_seconds") is None
 
 
+@pytest.mark.ci
 def test_skipped_runs_leave_the_running_one_visible(start: Start) -> None:
     first = start(*RUN, "--", "sh", "-c", "until [ -e end ]; do sleep 0.02; done")
     eventually(lambda: value("running") == 1, "it runs")
     since = value("running_since_timestamp_seconds")
     skipped = [start(*RUN, "-n", "-E", "0", "--", "true") for _ in range(12)]
-    assert [run.wait(LIMIT) for run in skipped] == [0] * 12
-    assert fencelock(*RUN, "-w", "100ms", "--", "true").returncode == 75
+    assert [run.wait(HANG_LIMIT) for run in skipped] == [0] * 12
+    assert fencelock(*RUN, "-w", SHORT_WAIT, "--", "true").returncode == 75
     assert (value("outcomes_total", "busy"), value("last_outcome", "timeout")) == (12, 1)
-    assert (value("last_wait_seconds") or 0) >= 0.1
+    assert (value("last_wait_seconds") or 0) >= 3
     assert (value("running"), value("running_since_timestamp_seconds")) == (1, since)
     assert value("last_success_timestamp_seconds") is None
     lint(FILE.read_text())
     Path("end").touch()
-    first.wait(LIMIT)
+    first.wait(HANG_LIMIT)
     has_ended("success", 0)
 
 
@@ -107,28 +109,28 @@ def test_runs_take_turns_at_the_file(start: Start) -> None:
         run.wait(0.3)
     assert not FILE.exists()
     os.close(folder)
-    run.wait(LIMIT)
+    run.wait(HANG_LIMIT)
     has_ended("success", 0)
 
 
 @pytest.mark.parametrize("phase", ["waiting", "running"])
 def test_a_signal_to_the_process_group_is_recorded(start: Start, phase: str) -> None:
     if phase == "waiting":
-        start("run", "a", "--", "sleep", "60")
+        start("run", "a", "--", "sleep", "600")
         eventually(lambda: holds("a"), "the lock is held")
-    run = start(*RUN, "--", "sh", "-c", "touch running; exec sleep 60")
+    run = start(*RUN, "--", "sh", "-c", "touch running; exec sleep 600")
     eventually(lambda: value(phase) == 1 and (phase == "waiting" or Path(phase).exists()), phase)
     assert value(f"{phase}_since_timestamp_seconds")
     os.killpg(run.pid, signal.SIGTERM)
-    run.wait(LIMIT)
+    run.wait(HANG_LIMIT)
     has_ended("signal", 143)
 
 
 def test_the_next_run_notices_a_killed_one(start: Start) -> None:
-    run = start(*RUN, "--", "sleep", "60")
+    run = start(*RUN, "--", "sleep", "600")
     eventually(lambda: value("running") == 1, "it runs")
     run.kill()
-    run.wait(LIMIT)
+    run.wait(HANG_LIMIT)
     fencelock(*RUN, "--", "true")
     has_ended("success", 0)
     assert value("outcomes_total", "killed") == 1
@@ -165,6 +167,7 @@ def test_a_later_failure_leaves_the_result_alone() -> None:
     assert (done.returncode, "can't write the metrics" in done.stderr) == (0, True)
 
 
+@pytest.mark.ci
 def test_odd_names_and_a_file_of_zeros_do_no_harm() -> None:
     file = Path('a"} 1\\\n,fencelock_outcome="busy.prom')
     file.write_bytes(bytes(100))

@@ -11,16 +11,16 @@ from pathlib import Path
 
 import pytest
 from shell import (
-    LIMIT,
+    HANG_LIMIT,
     PROGRAM,
     Terminal,
     eventually,
-    fencelock,
     holds,
     is_alive,
     pid_in,
     send,
     state,
+    stays_taken,
     stop,
     tree,
 )
@@ -36,40 +36,58 @@ while true; do sleep 0.01; done
 """
 
 
-@pytest.mark.parametrize("whom", ["all", "the program", "its child", "the program and its group"])
+def terminate_all(run: int) -> None:
+    """Signals all processes of a run. It is stopped meanwhile, so it sees no delay between them."""
+    stop(run)
+    send(signal.SIGTERM, tree(run))
+    os.kill(run, signal.SIGCONT)
+
+
+@pytest.mark.parametrize(
+    "whom",
+    [
+        "all",
+        "the program",
+        "its child",
+        pytest.param("the program and its group", marks=pytest.mark.ci),
+    ],
+)
 def test_a_command_gets_each_signal_once(workdir: Path, start: Start, whom: str) -> None:
     # systemd signals all processes of a service, Docker only the first one.
     running = start("run", "x", "--", "sh", "-c", LISTENS)
     pid_in(workdir / "pid")
-    every = tree(running.pid)
-    send(signal.SIGTERM, {"all": every, "its child": every[1:2]}.get(whom, every[:1]))
+    if whom == "all":
+        terminate_all(running.pid)
+    else:
+        os.kill(tree(running.pid)[1] if whom == "its child" else running.pid, signal.SIGTERM)
     if "group" in whom:
         os.killpg(running.pid, signal.SIGTERM)  # As `timeout` does.
     eventually((workdir / "heard").exists, "it hears of it")
     # Signals are forwarded in order, so a duplicate SIGTERM would arrive before this one.
     running.send_signal(signal.SIGUSR1)
-    assert running.wait(LIMIT) == 0
+    assert running.wait(HANG_LIMIT) == 0
     assert (workdir / "heard").read_text() == "TERM\nUSR1\n"
 
 
 def test_a_run_dies_by_a_signal_that_all_its_processes_got(workdir: Path, start: Start) -> None:
     # systemd counts death by SIGTERM as a clean stop, and exit code 143 as a failure.
-    running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; exec sleep 60")
+    running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; exec sleep 600")
     pid_in(workdir / "pid")
-    send(signal.SIGTERM, tree(running.pid))
-    assert running.wait(LIMIT) == -signal.SIGTERM
+    terminate_all(running.pid)
+    assert running.wait(HANG_LIMIT) == -signal.SIGTERM
     assert not holds("x")
 
 
 def test_a_stopped_command_stays_stopped_and_keeps_the_lock(workdir: Path, start: Start) -> None:
-    running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; while [ ! -e end ]; do :; done")
+    os.mkfifo("end")
+    running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; read line <end")
     pid = pid_in(workdir / "pid")
     stop(pid)
-    assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
+    assert stays_taken("x")
     assert state(pid) == "T"
-    (workdir / "end").touch()
     os.kill(pid, signal.SIGCONT)
-    assert running.wait(LIMIT) == 0
+    (workdir / "end").write_text("\n")
+    assert running.wait(HANG_LIMIT) == 0
 
 
 def test_a_command_may_ask_at_the_terminal_while_it_reads_a_pipe(
@@ -109,7 +127,7 @@ def test_ctrl_c_ends_the_script_that_the_command_is_part_of(
     workdir: Path, terminal: Terminal, start: Start, waits: bool
 ) -> None:
     if waits:
-        start("run", "x", "--label", "host-7", "--", "sleep", "60")
+        start("run", "x", "--label", "host-7", "--", "sleep", "600")
         eventually(lambda: holds("x"), "it has the lock")
     (workdir / "deploy").write_text(
         f"{PROGRAM} run x -- {print_and_sleep('begun')}\necho next step\n"
@@ -123,6 +141,7 @@ def test_ctrl_c_ends_the_script_that_the_command_is_part_of(
     terminal.wait_for("code=130")
 
 
+@pytest.mark.ci
 def test_a_daemon_that_is_started_at_a_terminal_is_not_waited_for(
     workdir: Path, terminal: Terminal
 ) -> None:
@@ -133,4 +152,4 @@ def test_a_daemon_that_is_started_at_a_terminal_is_not_waited_for(
     assert not holds("x")
     assert is_alive(pid)
     (workdir / "end").touch()
-    eventually(lambda: not state(pid), "the daemon ends")
+    eventually(lambda: not is_alive(pid), "the daemon ends")

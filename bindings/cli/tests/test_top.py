@@ -38,7 +38,7 @@ class Server:
 
     def join(self, name: str, label: str) -> subprocess.Popen[str]:
         """Starts a client, and waits until it holds the lock or is in the queue."""
-        process = self.start("run", name, "--label", label, "--", "sleep", "100")
+        process = self.start("run", name, "--label", label, "--", "sleep", "600")
         eventually(lambda: label in clients(name), f"{label} has come")
         return process
 

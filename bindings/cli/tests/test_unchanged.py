@@ -16,7 +16,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from shell import LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
+from shell import HANG_LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
 
 
 @contextmanager
@@ -39,7 +39,8 @@ def exporter(url: str) -> Iterator[str]:
 
 
 def scrape(address: str) -> str:
-    with urllib.request.urlopen(address, timeout=LIMIT) as response:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(address, timeout=HANG_LIMIT) as response:
         return str(response.read().decode())
 
 
@@ -124,12 +125,14 @@ def test_the_exporter_does_not_bring_a_deleted_file_back(workdir: Path) -> None:
     assert not files(workdir)
 
 
+@pytest.mark.ci
 def test_redis_is_not_written_to(terminal: Terminal) -> None:
     with server() as url:
         look(url, terminal)
         assert "rdb_changes_since_last_save:0\n" in output("redis-cli", "-u", url, "INFO")
 
 
+@pytest.mark.ci
 def test_the_doctor_names_a_command_that_redis_forbids() -> None:
     with server() as url:
         output("redis-cli", "-u", url, "ACL", "SETUSER", "default", "-zadd")
@@ -137,12 +140,14 @@ def test_the_doctor_names_a_command_that_redis_forbids() -> None:
         assert (done.returncode, "+zadd" in done.stdout) == (1, True), done.stdout
 
 
+@pytest.mark.ci
 def test_postgres_gets_no_schema(terminal: Terminal) -> None:
     with server("postgres") as url:
         look(url, terminal)
         assert psql(url, "SELECT to_regnamespace('fencelock')") == "\n"
 
 
+@pytest.mark.ci
 def test_an_exporter_sees_the_locks_of_a_schema_that_comes_later() -> None:
     with server("postgres") as url, exporter(url) as address:
         scrape(address)
@@ -151,6 +156,7 @@ def test_an_exporter_sees_the_locks_of_a_schema_that_comes_later() -> None:
             eventually(lambda: held in scrape(address), "the exporter sees the holder")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("version", [1, 2])
 def test_postgres_keeps_its_rows_and_its_schema(version: int, terminal: Terminal) -> None:
     tables = ["lock", "client", "boot", "used", "tidying", "version()"]
@@ -167,6 +173,7 @@ def test_postgres_keeps_its_rows_and_its_schema(version: int, terminal: Terminal
         assert psql(url, rows) == before
 
 
+@pytest.mark.ci
 def test_the_doctor_finds_a_role_that_may_not_lock() -> None:
     with server("postgres") as url:
         psql(url, "CREATE ROLE app LOGIN")
@@ -178,13 +185,14 @@ def test_the_doctor_finds_a_role_that_may_not_lock() -> None:
             assert (done.returncode, "--grant" in done.stdout) == (code, code == 1), done.stdout
 
 
+@pytest.mark.ci
 def test_the_probe_takes_locks_and_keeps_the_pause_of_postgres() -> None:
     with server("postgres") as url:
-        take_a_lock(url, ttl="3s")
+        take_a_lock(url, ttl="9s")
         done = fencelock("doctor", "--probe", "--json", "--url", url)
         found = [json.loads(line)["what"] for line in done.stdout.splitlines()]
         assert any(what.startswith("a waiter gets the lock") for what in found), found
-        assert psql(url, "SELECT longest FROM fencelock.used") == "3000\n"
+        assert psql(url, "SELECT longest FROM fencelock.used") == "9000\n"
 
 
 def node_versions(url: str) -> tuple[int, ...]:
@@ -206,6 +214,7 @@ def node_versions(url: str) -> tuple[int, ...]:
         return tuple(stat(root or "/") + stat(f"{root}/fencelock%"))
 
 
+@pytest.mark.ci
 def test_zookeeper_gets_no_node(terminal: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     with server("zookeeper") as url:
         before = node_versions(url)

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 
 import pytest
-from shell import LIMIT, PROGRAM, eventually, holds
+from shell import HANG_LIMIT, PROGRAM, SHORT_WAIT, eventually, holds
 
 ADOPTER = """
 import ctypes, os, subprocess, sys
@@ -25,9 +25,9 @@ ENDINGS = {
     "failure": (["free", "--", "false"], 1),
     "no such command": (["free", "--", "./missing"], 127),
     "taken": (["-n", "taken", "--", "true"], 75),
-    "timeout": (["-w", "50ms", "taken", "--", "true"], 75),
+    "timeout": (["-w", SHORT_WAIT, "taken", "--", "true"], 75),
     "wrong URL": (["--url", "nothing:", "free", "--", "true"], 64),
-    "max hold": (["--max-hold", "100ms", "free", "--", "sleep", "60"], 76),
+    "max hold": (["--max-hold", "100ms", "free", "--", "sleep", "600"], 76),
     "killed guard": (["-n", "free", "--", "sh", "-c", "kill -KILL $PPID"], 137),
 }
 
@@ -37,8 +37,8 @@ ENDINGS = {
 def test_run_leaves_no_process(ending: str, start: Callable[..., object]) -> None:
     words, code = ENDINGS[ending]
     if "taken" in words:
-        start("run", "taken", "--", "sleep", "60")
+        start("run", "taken", "--", "sleep", "600")
         eventually(lambda: holds("taken"), "the lock is taken")
     command = [sys.executable, "-c", ADOPTER, PROGRAM, "run", *words]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_LIMIT)
     assert done.stdout == f"{code}\n", done.stderr

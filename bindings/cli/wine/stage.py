@@ -11,18 +11,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from shell import eventually
+from shell import HANG_LIMIT, eventually
 
 PROGRAMS = Path(os.environ["FENCELOCK_WINE_PROGRAMS"])
 WINE = ["wine", str(PROGRAMS / "fencelock.exe")]
-LIMIT = 60.0
 CTRL_C, CTRL_BREAK, CTRL_CLOSE = 0, 1, 2
 INTERRUPTED = 0xC000013A
 DETACHED, NEW_GROUP, BREAKAWAY = 0x8, 0x200, 0x01000000
 
 
 def fencelock(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([*WINE, *words], input="", capture_output=True, text=True, timeout=LIMIT)
+    return subprocess.run(
+        [*WINE, *words], input="", capture_output=True, text=True, timeout=HANG_LIMIT
+    )
 
 
 def show(name: str) -> Any:
@@ -35,7 +36,7 @@ def await_waiter(name: str) -> None:
 
 class Actor:
     def __init__(self, connection: socket.socket) -> None:
-        connection.settimeout(LIMIT)
+        connection.settimeout(HANG_LIMIT)
         self.connection = connection
         self.lines = connection.makefile("rb", buffering=0)
         self.name, pid = self.read().split()
@@ -75,7 +76,7 @@ class Actor:
 class Stage:
     def __init__(self) -> None:
         self.listener = socket.create_server(("127.0.0.1", 0))
-        self.listener.settimeout(LIMIT)
+        self.listener.settimeout(HANG_LIMIT)
         self.actors: list[Actor] = []
         self.processes: list[subprocess.Popen[bytes]] = []
 

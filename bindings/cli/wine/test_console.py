@@ -5,13 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from shell import Terminal, eventually
+from shell import HANG_LIMIT, Terminal, eventually
 from stage import (
     CTRL_BREAK,
     CTRL_C,
     CTRL_CLOSE,
     INTERRUPTED,
-    LIMIT,
     PROGRAMS,
     Actor,
     Stage,
@@ -94,13 +93,14 @@ def traced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("traced")
 def test_the_command_gets_ctrl_break_and_its_grace_time(stage: Stage) -> None:
-    run = stage.fencelock("run", "job", "--max-hold", "4s", "--grace", "10s", "--", "actor", "it")
+    limits = ["--max-hold", "4s", "--ttl", "30m", "--grace", "5m"]
+    run = stage.fencelock("run", "job", *limits, "--", "actor", "it")
     command = stage.meet("it")
     eventually(breaks, "Ctrl-Break is sent")
     assert f"(1, {command.number('parent'):x})" in Path("said").read_text()
     assert show("job")["holders"]
     command.send("exit 0")
-    assert run.wait(LIMIT) == 76
+    assert run.wait(HANG_LIMIT) == 76
 
 
 @pytest.mark.usefixtures("traced")

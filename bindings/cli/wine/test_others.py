@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from metrics import lint, samples
-from shell import Terminal, eventually
-from stage import LIMIT, WINE, Stage, await_waiter, fencelock
+from shell import HANG_LIMIT, Terminal, eventually
+from stage import WINE, Stage, await_waiter, fencelock
 
 on_each_store = pytest.mark.usefixtures("each_store")
 
@@ -29,13 +29,13 @@ def test_ls_show_doctor_and_exporter_see_a_holder(stage: Stage) -> None:
         [*WINE, "exporter", "--listen", "127.0.0.1:0", "--top-after", "0"], "url"
     )
     eventually(lambda: Path("url").read_text().endswith("\n"), "the exporter listens")
-    with urllib.request.urlopen(Path("url").read_text().strip(), timeout=LIMIT) as answer:
+    with urllib.request.urlopen(Path("url").read_text().strip(), timeout=HANG_LIMIT) as answer:
         page = answer.read().decode()
     lint(page)
     assert "Größe" in page
     # Wine turns SIGINT into Ctrl-C.
     exporter.send_signal(signal.SIGINT)
-    assert exporter.wait(LIMIT) == 0
+    assert exporter.wait(HANG_LIMIT) == 0
 
 
 def test_scripts_are_printed_and_unix_only_urls_are_refused() -> None:
@@ -52,7 +52,7 @@ def test_top_shows_a_holder_and_releases_its_lock(stage: Stage, terminal: Termin
     terminal.type(f"{' '.join(WINE)} top; echo code $?\n")
     terminal.wait_for("annabel")
     terminal.type("jfy")
-    assert run.wait(LIMIT) == 76
+    assert run.wait(HANG_LIMIT) == 76
     terminal.type("q")
     terminal.wait_for("code 0")
 
@@ -88,4 +88,4 @@ def test_metrics_wait_for_a_collector_that_reads_the_file(stage: Stage) -> None:
     command.send("exit 0")
     eventually(lambda: list(Path().glob(".job.prom*.new")), "the new file is written")
     collector.send("exit 0")
-    assert (run.wait(LIMIT), value("outcomes_total", "success")) == (0, 1)
+    assert (run.wait(HANG_LIMIT), value("outcomes_total", "success")) == (0, 1)

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from shell import stop
-from stage import BREAKAWAY, INTERRUPTED, LIMIT, Stage, await_waiter, fencelock, show
+from shell import HANG_LIMIT, stop
+from stage import BREAKAWAY, INTERRUPTED, Stage, await_waiter, fencelock, show
 
 on_each_store = pytest.mark.usefixtures("each_store")
 COMMAND = ("--", "actor", "command")
@@ -30,7 +30,7 @@ def test_the_next_run_waits_for_the_last_grandchild(stage: Stage) -> None:
     stage.fencelock("run", "job", "--", "actor", "next")
     await_waiter("job")
     grandchild.send("exit 0")
-    assert first.wait(LIMIT) == 3
+    assert first.wait(HANG_LIMIT) == 3
     assert int(stage.meet("next").request("variable:FENCELOCK_FENCE")) > fence
 
 
@@ -88,7 +88,7 @@ def test_a_run_without_the_lock_lets_a_slow_guard_end_by_itself(stage: Stage) ->
     with pytest.raises(subprocess.TimeoutExpired):
         run.wait(2)
     os.kill(guard, signal.SIGCONT)
-    run.wait(LIMIT)
+    run.wait(HANG_LIMIT)
 
 
 @on_each_store
@@ -101,15 +101,15 @@ def test_the_family_of_a_stalled_run_is_killed_before_the_lock_expires(stage: St
     stage.meet("next")
     assert all(actor.has_ended() for actor in family)
     os.kill(run.pid, signal.SIGCONT)
-    assert run.wait(LIMIT) == 76
+    assert run.wait(HANG_LIMIT) == 76
 
 
 @on_each_store
 def test_a_release_by_force_ends_the_family(stage: Stage) -> None:
-    run = stage.fencelock("run", "job", "--ttl", "9s", "--grace", "200ms", *COMMAND)
+    run = stage.fencelock("run", "job", "--ttl", "10m", "--grace", "200ms", *COMMAND)
     family = stage.family()
     assert fencelock("release", "job", "--force").returncode == 0
-    assert run.wait(LIMIT) == 76
+    assert run.wait(HANG_LIMIT) == 76
     assert all(actor.has_ended() for actor in family)
     assert "released by force" in Path("said").read_text()
 
@@ -117,7 +117,7 @@ def test_a_release_by_force_ends_the_family(stage: Stage) -> None:
 def test_max_hold_ends_the_command(stage: Stage) -> None:
     run = stage.fencelock("run", "job", "--max-hold", "4s", "--grace", "200ms", *COMMAND)
     command = stage.meet("command")
-    assert run.wait(LIMIT) == 76
+    assert run.wait(HANG_LIMIT) == 76
     assert command.has_ended()
     assert "--max-hold" in Path("said").read_text()
 
