@@ -4,11 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Client, type CredentialsFunction, connect, DistributedLock, type RedisClient } from "fencelock";
 import { createClient } from "redis";
-import { eventually, LIMIT, run, serve, server } from "./server.mjs";
+import { eventually, HANG_LIMIT, LONG_TTL, PATIENT, run, serve, server } from "./server.mjs";
 
 serve();
-
-const PATIENT = { connectTimeout: LIMIT, responseTimeout: LIMIT };
 
 /** Gives a user this password alone, and closes the user's connections. */
 async function rotate(username: string, password: string): Promise<void> {
@@ -24,7 +22,7 @@ async function assertSurvivesRotation(
     let password = "first";
     await rotate(username, password);
     await using client = await open(() => ({ username, password }));
-    const lease = await client.lock(username, { ttl: 10 * LIMIT }).acquire();
+    const lease = await client.lock(username, { ttl: LONG_TTL }).acquire();
     password = "second";
     await rotate(username, password);
     const renew = () =>
@@ -79,7 +77,7 @@ test("Redis clients share a client only if they have the same provider, or the s
     const login = { username: "sharing", password: "secret" };
     await rotate(login.username, login.password);
     const clientOf = async (redis: RedisClient) => {
-        const lock = new DistributedLock("sharing", { client: redis, ttl: LIMIT, timeout: LIMIT });
+        const lock = new DistributedLock("sharing", { client: redis, ttl: LONG_TTL, timeout: HANG_LIMIT });
         await lock.acquire();
         const client = lock.lease?.lock.client;
         await lock.release();
@@ -129,7 +127,7 @@ test("a function lives as long as its client, and keeps neither the client nor t
             await pause(1);
             gc();
         }
-        console.log((await kept.lock("collected", { ttl: ${LIMIT} }).acquire()).isHeld());`;
+        console.log((await kept.lock("collected", { ttl: ${LONG_TTL} }).acquire()).isHeld());`;
     const { code, output, errors } = await run(server.url, program, "--expose-gc");
     assert.deepEqual([code, output], [0, "true\n"], errors);
 });

@@ -11,7 +11,7 @@ import {
     LockLostError,
     WouldDeadlockError,
 } from "fencelock";
-import { client, serve, server } from "./server.mjs";
+import { aborted, block, client, LONG_WAIT, serve, server } from "./server.mjs";
 
 serve();
 const outside = AsyncLocalStorage.snapshot();
@@ -31,7 +31,7 @@ test("an acquire inside a using() of the same lock is refused at once", async ()
         for (const lock of [outer, client.lock("a:b"), other.lock("b")]) {
             await assertDeadlock(lock.using(() => undefined));
             await assertDeadlock(lock.acquire());
-            await assertDeadlock(lock.acquire({ timeout: 60_000 }));
+            await assertDeadlock(lock.acquire({ timeout: LONG_WAIT }));
             // These two calls don't wait, so they can't deadlock.
             assert.equal(await lock.tryAcquire(), null);
             await assert.rejects(lock.acquire({ timeout: 0 }), AcquireTimeoutError);
@@ -52,9 +52,9 @@ test("a body may wait for other locks, and for its own if the lease can end with
         { ttl: 500, maxHold: 600 },
     ]) {
         let inside: Promise<string> | undefined;
-        const outer = client.lock("c", options).using(() => {
+        const outer = client.lock("c", options).using(({ signal }) => {
             inside = client.lock("c").using(() => "inside");
-            return pause(2000);
+            return aborted(signal);
         });
         await assert.rejects(outer, { name: "LockLostError" });
         assert.equal(await inside, "inside");
@@ -98,7 +98,7 @@ test("a job that a queue starts in a body's context waits for the lock", async (
     await lock.using(async () => {
         void add(() => pause(5));
         // The queue starts the second job when the first one ends, and so in this body's context.
-        second = outside(() => add(() => lock.using({ timeout: 60_000 }, () => "second")));
+        second = outside(() => add(() => lock.using({ timeout: LONG_WAIT }, () => "second")));
         await pause(50);
     });
     assert.equal(await second, "second");
@@ -119,7 +119,7 @@ test("a deadlock error is also an AcquireTimeoutError if the wait had a timeout"
     await client.lock("t").using(async () => {
         const limited = await client
             .lock("t")
-            .acquire({ timeout: 60_000 })
+            .acquire({ timeout: LONG_WAIT })
             .catch((error) => error);
         assert.ok(limited instanceof WouldDeadlockError && limited instanceof AcquireTimeoutError);
         const unlimited = await client
@@ -136,7 +136,7 @@ test("a body that throws while its lease is lost gives an error of both classes"
     }
     const late = client.lock("o", { ttl: 500, renew: false }).using(async () => {
         // Block the event loop for longer than the lease lasts.
-        for (const until = Date.now() + 550; Date.now() < until; );
+        block(550);
         throw new OrderError("no such order");
     });
     const error = await late.catch((thrown) => thrown);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { type ChannelListener, subscribe, unsubscribe } from "node:diagnostics_channel";
 import { type TestContext, test } from "node:test";
 import { type AcquireMessage, type LossMessage, measurements, setLog } from "fencelock";
-import { client, eventually, serve, server } from "./server.mjs";
+import { client, eventually, memory, serve, server } from "./server.mjs";
 
 serve();
 setLog(() => undefined);
@@ -31,7 +31,7 @@ test("an acquire publishes the events of a tracing channel", async (t) => {
 test("the asyncEnd event carries the outcome of an acquire", async (t) => {
     const ended: AcquireMessage[] = [];
     listen<AcquireMessage>(t, "tracing:fencelock:acquire:asyncEnd", (message) => ended.push(message));
-    const lock = client.lock("b", { group: "orders" });
+    const lock = memory.lock("b", { group: "orders" });
     const lease = await lock.acquire();
     await lock.tryAcquire();
     const error = await lock.acquire({ timeout: 5 }).catch((thrown) => thrown);

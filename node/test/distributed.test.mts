@@ -6,9 +6,10 @@ import {
     DistributedLock,
     InvalidArgumentError,
     type Lease,
+    Lock,
     NotHeldError,
 } from "fencelock";
-import { assertWithin, client, run, serve, server } from "./server.mjs";
+import { client, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -23,25 +24,26 @@ test("acquire and release resolve to true", async () => {
     await assert.rejects(lock.release(), NotHeldError);
 });
 
-test("acquire rejects at the given timeout", async () => {
-    const holder = await client.lock("b").acquire();
-    const lock = new DistributedLock("b", { client, timeout: 30 });
+test("acquire rejects at the given timeout", async (t) => {
+    const holder = await memory.lock("b").acquire();
+    const lock = new DistributedLock("b", { client: memory, timeout: 30 });
+    const acquire = t.mock.method(Lock.prototype, "acquire");
     await assert.rejects(lock.acquire(), AcquireTimeoutError);
+    assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 30 }]);
     await holder.release();
 });
 
-test("the default timeout is 8 s", async () => {
-    const holder = await client.lock("c").acquire();
-    const begun = performance.now();
-    await assert.rejects(new DistributedLock("c", { client }).acquire(), AcquireTimeoutError);
-    const took = performance.now() - begun;
-    assert.ok(took > 7900, `${took}`);
-    assertWithin(took, 18_000);
-    await holder.release();
+test("the default timeout of 8 s outlasts the default TTL of a crashed holder", async (t) => {
+    const [create, acquire] = [t.mock.method(client, "lock"), t.mock.method(Lock.prototype, "acquire")];
+    const lock = new DistributedLock("c", { client });
+    await lock.acquire();
+    await lock.release();
+    assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000 }]);
+    assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 8000 }]);
 });
 
 test("a release after a timeout does not free what another function holds", async () => {
-    const lock = new DistributedLock("d", { client, timeout: 1000 });
+    const lock = new DistributedLock("d", { client: memory, timeout: 30 });
     let letGo = () => {};
     const holds = new Promise<void>((resolve) => {
         letGo = resolve;
@@ -65,7 +67,7 @@ test("a release after a timeout does not free what another function holds", asyn
 });
 
 test("many functions that share one object take turns", async () => {
-    const lock = new DistributedLock("e", { client });
+    const lock = new DistributedLock("e", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     let inside = 0;
     const section = async () => {
         await lock.acquire();
@@ -110,24 +112,12 @@ test("invalid names and options are refused", async () => {
 test("without a URL it falls back to localhost, and warns once", async () => {
     const result = await run(
         "",
-        `import net from "node:net";
-        // The WebAssembly module dials through node:net, so its connections can go to the test's server.
-        process.env.FENCELOCK_MODULE = "wasm";
-        const { connect } = net;
-        const dialed = new Set();
-        net.connect = (options) => {
-            dialed.add(options.host + ":" + options.port);
-            return connect({ ...options, host: "127.0.0.1", port: ${server.port} });
-        };
-        const { DistributedLock } = await import("fencelock");
-        for (const name of ["h", "i"]) {
-            const lock = new DistributedLock(name, { timeout: 0 });
-            await lock.acquire();
-            await lock.release();
-        }
-        console.log(...dialed);`,
+        `import { DistributedLock, Lock } from "fencelock";
+        // The stub keeps the test away from a Redis that may really run at the default address.
+        Lock.prototype.acquire = async function () { console.log(this.client.server); };
+        for (const name of ["h", "i"]) await new DistributedLock(name).acquire();`,
     );
-    assert.deepEqual([result.code, result.output], [0, "localhost:6379\n"], result.errors);
+    assert.deepEqual([result.code, result.output], [0, "redis://localhost:6379/0\n".repeat(2)], result.errors);
     assert.equal(
         result.errors.match(/FencelockWarning: DistributedLock uses redis:\/\/localhost:6379\/0/g)?.length,
         1,

@@ -7,7 +7,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import { join, relative } from "node:path";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
-import { PACKAGE, type Server, startServer } from "./server.mjs";
+import { HANG_LIMIT, PACKAGE, type Server, startServer } from "./server.mjs";
 
 const ROOT = join(PACKAGE, "..");
 const FOLDER = join(PACKAGE, "build/docs");
@@ -91,7 +91,7 @@ test("Client, Lock and Lease have examples with checked output", () => {
 for (const { name, program, output } of [...manualExamples, ...apiExamples]) {
     test(name, async () => {
         const env = { ...process.env, FENCELOCK_URL: server.url };
-        const options = { env, cwd: FOLDER, timeout: 60_000 };
+        const options = { env, cwd: FOLDER, timeout: HANG_LIMIT };
         const { stdout, stderr } = await promisify(execFile)(process.execPath, [`${program}.mjs`], options);
         assert.equal(
             stderr.replaceAll(/^.*FencelockWarning: lease lost.*\n|^\(Use `node --trace-warnings.*\n/gm, ""),

@@ -183,7 +183,7 @@ test("an edge worker gets an error for backends and sockets that it can't use", 
         assert.equal(refused.name, "UnsupportedError");
         assert.match(String(refused.message), /Edge workers have only Redis/);
     }
-    const socket = await fetchJson("?url=redis%2Bunix:///run/redis.sock");
+    const socket = await fetchJson(`?url=redis%2Bunix://${folder}/redis.sock`);
     assert.equal(socket.name, "UnavailableError");
     assert.match(String(socket.message), /edge workers have no Unix sockets/);
 });

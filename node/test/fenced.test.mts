@@ -11,7 +11,7 @@ import { BackendError, type Client, connect, FencedFile, fenced, type RedisClien
 import { Cluster, Redis } from "ioredis";
 import { Valkey, Cluster as ValkeyCluster } from "iovalkey";
 import { createClient, createClientPool, createCluster, createSentinel, RESP_TYPES } from "redis";
-import { aborted, client, LIMIT, LONG, sendCommand, serve, server, withServers } from "./server.mjs";
+import { aborted, client, HANG_LIMIT, LONG, LONG_TTL, sendCommand, serve, server, withServers } from "./server.mjs";
 
 serve();
 
@@ -30,7 +30,7 @@ function closing<T extends RedisClient>(t: TestContext, redis: T): T {
 /** Checks replies, binary data, a failed command and a refusal. */
 async function assertFences(redis: RedisClient, locks: Client, name: string): Promise<void> {
     const [text, bytes] = [`{${name}}:text`, Buffer.concat([Buffer.from(`{${name}}:`), BYTES])];
-    const lease = await locks.lock(name, { ttl: LIMIT }).acquire();
+    const lease = await locks.lock(name, { ttl: LONG_TTL }).acquire();
     const data = fenced(redis, lease);
     assert.deepEqual(await data.run(["GET", text], ["SET", text, 2n], ["INCRBY", text, 3]), [null, "OK", 5]);
     assert.deepEqual(await data.run(["SET", text, "\ufeffä"], ["MGET", text, bytes]), ["OK", ["\ufeffä", null]]);
@@ -72,7 +72,7 @@ for (const [name, create] of Object.entries(CLIENTS)) {
 test("fenced commands run by cluster clients, which follow a redirect", (t) =>
     withServers("cluster", async (ports) => {
         const nodes = ports.map((port) => ({ host: HOST, port }));
-        await using locks = await connect(`redis+cluster://${HOST}:${ports[0]}`, { responseTimeout: LIMIT });
+        await using locks = await connect(`redis+cluster://${HOST}:${ports[0]}`, { responseTimeout: HANG_LIMIT });
         await t.test("ioredis", (t) => assertFences(closing(t, new Cluster(nodes)), locks, "a"));
         await t.test("iovalkey", (t) => assertFences(closing(t, new ValkeyCluster(nodes)), locks, "b"));
         await t.test("node-redis", async (t) => {
@@ -84,7 +84,7 @@ test("fenced commands run by cluster clients, which follow a redirect", (t) =>
             await once(redis, "ready");
             const slot = await redis.cluster("KEYSLOT", "moved");
             redis.slots[slot] = [...(redis.slots.find(([node]) => node !== redis.slots[slot]?.[0]) as string[])];
-            await using lease = await locks.lock("moved", { ttl: LIMIT }).acquire();
+            await using lease = await locks.lock("moved", { ttl: LONG_TTL }).acquire();
             assert.deepEqual(await fenced(redis, lease).run(["INCR", "{moved}:count"]), [1]);
         });
     }));
@@ -110,7 +110,7 @@ test("the status is understood if a client returns numbers as strings", async (t
     const nodeRedis = closing(t, await createClient({ url: server.url }).connect());
     const ioredis = closing(t, new Redis(server.url, { stringNumbers: true }));
     for (const redis of [ioredis, nodeRedis.withTypeMapping({ [RESP_TYPES.NUMBER]: String })]) {
-        await using lease = await client.lock("strings", { ttl: LIMIT }).acquire();
+        await using lease = await client.lock("strings", { ttl: LONG_TTL }).acquire();
         assert.deepEqual(await fenced(redis, lease).run(["EXISTS", "nothing"]), ["0"]);
         await assert.rejects(fenced(redis, { name: "strings", fence: 1 }).run(["GET", "a"]), REFUSED);
     }
@@ -148,7 +148,7 @@ async function startBreakingProxy(t: TestContext): Promise<number> {
 test("ioredis and iovalkey don't repeat fenced commands whose reply was lost", async (t) => {
     const port = await startBreakingProxy(t);
     for (const [name, redis] of Object.entries({ ioredis: new Redis(port, HOST), iovalkey: new Valkey(port, HOST) })) {
-        await using lease = await client.lock("lost-reply", { ttl: LIMIT }).acquire();
+        await using lease = await client.lock("lost-reply", { ttl: LONG_TTL }).acquire();
         const data = fenced(closing(t, redis), lease);
         await data.run(["SET", name, 0]);
         await assert.rejects(data.run(["INCR", name]), { name: "UnavailableError", ambiguous: true });
@@ -193,7 +193,7 @@ test("a fenced file has bytes or text, and needs the native module", async (t) =
     const folder = realpathSync(mkdtempSync(join(tmpdir(), "fencelock-file-")));
     t.after(() => rmSync(folder, { recursive: true }));
     const path = join(folder, "report");
-    const lease = await client.lock("file", { ttl: LIMIT }).acquire();
+    const lease = await client.lock("file", { ttl: LONG_TTL }).acquire();
     await assert.rejects(FencedFile.open(path, lease.fence as never), INVALID);
     if (client.module === "wasm") {
         await assert.rejects(FencedFile.open(path, lease), { name: "UnsupportedError", lock: "file" });

@@ -4,13 +4,13 @@ import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { test } from "node:test";
 import { connect } from "fencelock";
-import { client, LIMIT, run, serve, server } from "./server.mjs";
+import { client, LONG_TTL, run, serve, server } from "./server.mjs";
 
 serve();
 
 test("a watch yields the present state, and then each change", async () => {
     const { signal } = new AbortController();
-    const election = client.election("followed", { label: "host-7", ttl: LIMIT, outlastOutage: true });
+    const election = client.election("followed", { label: "host-7", ttl: LONG_TTL, outlastOutage: true });
     const watch = election.watch({ signal });
     assert.deepEqual(await watch.next(), { value: null, done: false });
     const [{ value: leader }, lead] = await Promise.all([watch.next(), election.campaign()]);

@@ -1,16 +1,27 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
+import { setImmediate as turn } from "node:timers/promises";
 import { LockLostError } from "fencelock";
-import { aborted, block, client, eventually, onAbort, serve, server } from "./server.mjs";
+import {
+    aborted,
+    block,
+    client,
+    eventually,
+    GUARDED_TTL,
+    LONG_TTL,
+    onAbort,
+    RENEWED_TTL,
+    serve,
+    server,
+} from "./server.mjs";
 
 serve();
 
 test("a lease is renewed while JavaScript computes", async () => {
-    // The WebAssembly client starts its second thread within this TTL, which can take a busy machine a second.
-    const lease = await client.lock("a", { ttl: 3000 }).acquire();
-    block(6500);
-    assert.ok(lease.isHeld(), "[timing] the lease was not renewed in time");
+    const ttl = client.module === "wasm" ? GUARDED_TTL : RENEWED_TTL;
+    const lease = await client.lock("a", { ttl }).acquire();
+    block(ttl + 100);
+    assert.ok(lease.isHeld());
     assert.equal(lease.signal.aborted, false);
     await lease.release();
 });
@@ -56,7 +67,7 @@ test("a lock that was deleted on the server is lost at the next renewal", async 
 });
 
 test("a lease is held for maxHold at most", async () => {
-    const lease = await client.lock("e", { ttl: 300, maxHold: 100 }).acquire();
+    const lease = await client.lock("e", { ttl: LONG_TTL, maxHold: 100 }).acquire();
     await aborted(lease.signal);
     assert.equal(lease.lostReason(), "max_hold");
     assert.equal(lease.signal.reason.reason, "max_hold");
@@ -73,9 +84,9 @@ test("a signal does not fire when its lease is released", async () => {
 });
 
 test("using does not start its body with a lease that has already expired", async () => {
-    const work = client.lock("g", { ttl: 1000, renew: false }).using((lease) => lease.isHeld());
+    const work = client.lock("g", { ttl: 3000, renew: false }).using((lease) => lease.isHeld());
     // The request is sent at the end of this turn, and its response is read only after the TTL has passed.
-    queueMicrotask(() => queueMicrotask(() => block(1100)));
+    queueMicrotask(() => queueMicrotask(() => block(3100)));
     assert.equal(await work, true);
 });
 
@@ -91,8 +102,8 @@ test("using rejects at a loss without waiting for an unresponsive server", async
     });
     try {
         await aborts;
-        // A wait for the release's response would take 1 s, and so lose this race.
-        await assert.rejects(Promise.race([used, pause(700)]), LockLostError);
+        // A wait for the release's response would outlast this turn of the event loop.
+        await assert.rejects(Promise.race([used, turn()]), LockLostError);
     } finally {
         server.process.kill("SIGCONT");
     }

@@ -46,7 +46,7 @@ test("every subscriber gets all series until it unsubscribes, and nothing is mea
     first.unsubscribe();
     first.unsubscribe();
     await section("a");
-    assert.deepEqual([first.values(ACQUIRES, "a"), sum(second.values(ACQUIRES, "a"))], [[1], 2]);
+    assert.deepEqual([sum(first.values(ACQUIRES, "a")), sum(second.values(ACQUIRES, "a"))], [1, 2]);
     second.unsubscribe();
     const uncounted = await client.lock("a", { group: "a" }).acquire();
     const third = listen(t);
@@ -71,7 +71,7 @@ test("a subscriber that throws or flushes does not affect the others", async (t)
     t.after(unsubscribe);
     const { values } = listen(t);
     await section("c");
-    assert.deepEqual([values(ACQUIRES, "c"), values(ACQUIRES, "c")], [[1], [1]]);
+    assert.deepEqual([sum(values(ACQUIRES, "c")), sum(values(ACQUIRES, "c"))], [1, 1]);
     assert.equal(records.length, 1);
     assert.match(records[0]?.message ?? "", /a subscriber of measurements has thrown.*a typo/);
 });
@@ -88,14 +88,14 @@ test("jobs and elections have a group", async (t) => {
     const { values } = listen(t);
     await client.once("d", "1", { group: "d" }, () => undefined);
     await (await client.election("d", { group: "d" }).campaign()).release();
-    assert.deepEqual(values(ACQUIRES, "d"), [2]);
+    assert.equal(sum(values(ACQUIRES, "d")), 2);
 });
 
 test("the measurements of all clients are summed, including later and closed ones", async (t) => {
     const { values } = listen(t);
     const other = await connect(server.url);
     const leases = [await client.lock("e", { group: "e" }).acquire(), await other.lock("f", { group: "e" }).acquire()];
-    assert.deepEqual(values(LEASES, "e"), [2]);
+    assert.equal(values(LEASES, "e").at(-1), 2);
     await Promise.all(leases.map((lease) => lease.release()));
     await other.lock("f", { group: "f" }).using(() => measurements.flush());
     await other.close();

@@ -141,9 +141,10 @@ test("setLog sends the log to the given listener", async () => {
     assert.throws(() => setLog(undefined, "loud" as Any), refusal(/trace/));
     setLog(({ level, message, fields }) => records.push(`${level} ${message} ${fields.lock}`));
     try {
-        const lease = await client.lock("d", { ttl: 60, renew: false }).acquire();
+        const lease = await client.lock("d").acquire();
+        await client.forceRelease("d");
         await aborted(lease.signal);
-        // The signal may notice the expiry before the engine logs it.
+        // The signal may notice the loss before the engine logs it.
         await eventually(() => records.length > 0, "the record");
         assert.deepEqual(records, ["warn lease lost d"]);
     } finally {

@@ -16,7 +16,7 @@ import {
 import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
 import { connect, DistributedLock, LockLostError, type LogRecord, setLog, WouldDeadlockError } from "fencelock";
 import { FencelockInstrumentation } from "fencelock/otel";
-import { client, eventually, run, serve, server } from "./server.mjs";
+import { client, eventually, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
 
 serve();
 context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
@@ -108,7 +108,7 @@ test("each way to acquire has one span", async (t) => {
 });
 
 test("the spans of busy and cancelled acquires have no error status", async (t) => {
-    const [lock, closed] = [client.lock("c"), await connect(server.url)];
+    const [lock, closed] = [memory.lock("c"), await connect(server.url)];
     await closed.close();
     const lease = await lock.acquire();
     const { spans } = instrumented(t);
@@ -135,7 +135,7 @@ test("a deadlock is still found, and an error still shows its caller", async (t)
     const lock = client.lock("d");
     await lock.using(async function theCaller() {
         try {
-            await lock.using({ timeout: 5000 }, () => undefined);
+            await lock.using({ timeout: LONG_WAIT }, () => undefined);
             assert.fail("the lock is not reentrant");
         } catch (error) {
             assert.ok(error instanceof WouldDeadlockError, String(error));

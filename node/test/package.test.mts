@@ -7,7 +7,7 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { PACKAGE, type Server, startServer } from "./server.mjs";
+import { PACKAGE, reportProgress, type Server, startServer } from "./server.mjs";
 
 let server: Server;
 const folder = mkdtempSync(join(tmpdir(), "fencelock-package-"));
@@ -24,6 +24,9 @@ after(async () => {
 /** Runs npm without the `npm_*` variables that an enclosing `npm test` may have set. */
 function npm(cwd: string, ...args: string[]): string {
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("npm_")));
+    // npm runs `prepare` for a folder and for `pack`. With this setting, that script never calls cargo.
+    env.FENCELOCK_MODULE = "wasm";
+    reportProgress();
     const options = ["--offline", "--no-audit", "--no-fund", "--loglevel=error"];
     const npm = process.env.FENCELOCK_NPM?.split(" ") ?? ["npm"];
     const [program, ...first] = npm as [string, ...string[]];

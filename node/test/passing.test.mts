@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { client, LIMIT, serve } from "./server.mjs";
+import { client, LONG_TTL, serve } from "./server.mjs";
 
 serve();
 
-const ttl = LIMIT;
+const ttl = LONG_TTL;
 
 test("the end of a scope leaves a detached lease alone, and reports no loss", async () => {
     let signal: AbortSignal | undefined;

@@ -3,14 +3,14 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { setLog } from "fencelock";
+import { Client, setLog } from "fencelock";
 import { LostLockError, MultiSemaphore, Mutex, RedlockMutex, Semaphore, TimeoutError } from "fencelock/redis-semaphore";
 import { Redis } from "ioredis";
 import * as old from "redis-semaphore";
-import { assertWithin, client, eventually, LIMIT, run, serve, server } from "./server.mjs";
+import { client, eventually, LONG_TTL, LONG_WAIT, run, serve, server } from "./server.mjs";
 
-const ONCE = { acquireAttemptsLimit: 1, lockTimeout: LIMIT };
-const LONG_TIMEOUT = { acquireTimeout: LIMIT, lockTimeout: LIMIT };
+const ONCE = { acquireAttemptsLimit: 1, lockTimeout: LONG_TTL };
+const LONG_TIMEOUT = { acquireTimeout: LONG_WAIT, lockTimeout: LONG_TTL };
 
 serve();
 let redis: Redis;
@@ -138,14 +138,14 @@ test("a dropped mutex is renewed, a fixed expiry outlasts the process, and a los
     const program = `import { connect } from "fencelock";
         import { Mutex } from "fencelock/redis-semaphore";
         const client = await connect();
-        await new Mutex(client, "f", { refreshInterval: 0, lockTimeout: ${LIMIT} }).acquire();
+        await new Mutex(client, "f", { refreshInterval: 0, lockTimeout: ${LONG_TTL} }).acquire();
         await new Mutex(client, "g").acquire();
         for (let round = 0; round < 3; round++) {
             await client.inspect("mutex:g");
             gc();
         }
         await client.forceRelease("mutex:g");
-        setTimeout(() => undefined, 20_000);`;
+        setTimeout(() => undefined, ${LONG_WAIT});`;
     const { code, errors } = await run(server.url, program, "--expose-gc");
     assert.match(errors, /Lost mutex for key mutex:g/);
     assert.deepEqual([code, await redis.exists("mutex:f")], [1, 1]);
@@ -157,7 +157,7 @@ test("the end of the process, or of a client, releases a renewed lock without an
         const [closed, open] = [await connect(), await connect()];
         await new Mutex(closed, "l").acquire();
         await closed.close();
-        await new Mutex(open, "l", { lockTimeout: ${10 * LIMIT}, onLockLost: console.log }).acquire();`;
+        await new Mutex(open, "l", { lockTimeout: ${LONG_TTL}, onLockLost: console.log }).acquire();`;
     const { code, output, errors } = await run(server.url, program);
     assert.deepEqual([code, output, errors], [0, "", ""]);
     await eventually(async () => (await redis.exists("mutex:l")) === 0, "the release");
@@ -182,7 +182,7 @@ test("another object takes a lock over by its identifier", async () => {
         (options: object) => new MultiSemaphore(redis, "i", 3, 2, options),
     ];
     for (const make of kinds) {
-        const first = make({ refreshInterval: 0, lockTimeout: LIMIT });
+        const first = make({ refreshInterval: 0, lockTimeout: LONG_TTL });
         await first.acquire();
         const external = { identifier: first.identifier, acquiredExternally: true };
         const second = make(external);
@@ -195,10 +195,15 @@ test("another object takes a lock over by its identifier", async () => {
 });
 
 test("a lock that was taken over is renewed until it is lost", async () => {
-    const first = new Mutex(redis, "j", { refreshInterval: 0, lockTimeout: LIMIT });
+    const first = new Mutex(redis, "j", { refreshInterval: 0, lockTimeout: LONG_TTL });
     await first.acquire();
     const lost = new Promise((onLockLost) => {
-        const options = { externallyAcquiredIdentifier: first.identifier, lockTimeout: 300, onLockLost };
+        const options = {
+            externallyAcquiredIdentifier: first.identifier,
+            lockTimeout: LONG_TTL,
+            refreshInterval: 20,
+            onLockLost,
+        };
         new Mutex(redis, "j", options).acquire().then(() => redis.del("mutex:j"));
     });
     assert.ok((await lost) instanceof LostLockError);
@@ -222,15 +227,15 @@ test("an identifier that is given or read before the acquire is the key's value"
 });
 
 test("a mutex with a chosen identifier or a very long time is refreshed until it is lost", async () => {
-    for (const options of [{ identifier: "mine", lockTimeout: LIMIT }, { lockTimeout: 25 * 3_600_000 }]) {
+    for (const options of [{ identifier: "mine", lockTimeout: LONG_TTL }, { lockTimeout: 25 * 3_600_000 }]) {
         let loss: unknown;
         const onLockLost = (error: Error) => {
             loss = error;
         };
         await new Mutex(redis, "n", { ...options, refreshInterval: 20, onLockLost }).acquire();
         assert.ok((await redis.pttl("mutex:n")) > options.lockTimeout / 2);
-        await redis.pexpire("mutex:n", LIMIT / 4);
-        await eventually(async () => (await redis.pttl("mutex:n")) > LIMIT / 4, "a refresh");
+        await redis.pexpire("mutex:n", LONG_TTL / 4);
+        await eventually(async () => (await redis.pttl("mutex:n")) > LONG_TTL / 4, "a refresh");
         await redis.del("mutex:n");
         await eventually(() => loss instanceof LostLockError, "the loss");
     }
@@ -252,11 +257,11 @@ test("all permits without refresh have their full time after a wait", async () =
     const waiting = waiter.acquire();
     await eventually(async () => (await client.inspect("semaphore:p")).waiters > 0, "the wait");
     const left = async () => (await client.inspect("semaphore:p")).holders.map(({ remaining }) => remaining ?? 0);
-    await eventually(async () => Math.max(...(await left())) < LIMIT - 300, "the first permit's aging");
+    await eventually(async () => Math.max(...(await left())) < LONG_TTL - 300, "the first permit's aging");
     const released = performance.now();
     await holder.release();
     await waiting;
-    assert.ok(Math.min(...(await left())) > LIMIT - (performance.now() - released) - 100);
+    assert.ok(Math.min(...(await left())) > LONG_TTL - (performance.now() - released) - 100);
     await waiter.release();
     assert.equal(await holders("semaphore:p"), 0);
 });
@@ -277,8 +282,8 @@ test("unsafe and unsupported arguments are refused", async () => {
     assert.ok(await one.tryAcquire());
 });
 
-test("a lock without refresh has its full time after a wait, and a failed release can be repeated", async () => {
-    const options = { acquireTimeout: LIMIT, lockTimeout: 3_600_000, refreshInterval: 0 };
+test("a lock without refresh has its full time after a wait, and a failed release can be repeated", async (t) => {
+    const options = { acquireTimeout: LONG_WAIT, lockTimeout: 3_600_000, refreshInterval: 0 };
     const [holder, waiter] = [new Mutex(redis, "long", options), new Mutex(redis, "long", options)];
     await holder.acquire();
     const waiting = waiter.acquire();
@@ -287,10 +292,14 @@ test("a lock without refresh has its full time after a wait, and a failed releas
     await waiting;
     assert.ok(waiter.isAcquired && (await redis.ttl("mutex:long")) > 3000);
     await redis.acl("SETUSER", "default", "-evalsha", "-eval");
-    const begun = performance.now();
+    // A refusal is no outage. The time for which an outage is retried is raised beyond the hang limit.
+    const internals = Client.prototype as unknown as { tokenAction(...args: unknown[]): unknown };
+    const { tokenAction } = internals;
+    const { mock } = t.mock.method(internals, "tokenAction", function (this: Client, ...args: unknown[]) {
+        return tokenAction.apply(this, args.with(-1, LONG_WAIT));
+    });
     await assert.rejects(waiter.release()).finally(() => redis.acl("SETUSER", "default", "+@all"));
-    // A refusal is no outage, which would be retried for 30 s.
-    assertWithin(performance.now() - begun, 20_000);
+    assert.equal(mock.callCount(), 1);
     await waiter.release();
     assert.equal(await holders("mutex:long"), 0);
 });

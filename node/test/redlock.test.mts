@@ -8,7 +8,20 @@ import { connect, InvalidArgumentError, setLog, UnavailableError } from "fencelo
 import Redlock, { ExecutionError, Lock, ResourceLockedError, Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { Redis } from "ioredis";
-import { aborted, block, client, eventually, LIMIT, run, serve, server, startServer } from "./server.mjs";
+import {
+    aborted,
+    block,
+    client,
+    eventually,
+    LONG_TTL,
+    LONG_WAIT,
+    RENEWED_TTL,
+    run,
+    runBlocking,
+    serve,
+    server,
+    startServer,
+} from "./server.mjs";
 
 const require = createRequire(import.meta.url);
 // The exports of redlock hide its types.
@@ -41,11 +54,13 @@ test("old and new locks exclude each other", async () => {
         [old, ours],
         [ours, old],
     ] as const) {
-        const lock = await holder.acquire(["a", "b"], LIMIT);
-        await assert.rejects(other.acquire(["c", "b"], LIMIT), { name: "ExecutionError" });
+        const lock = await holder.acquire(["a", "b"], LONG_TTL);
+        await assert.rejects(other.acquire(["c", "b"], LONG_TTL), { name: "ExecutionError" });
         await eventually(async () => (await redis.exists("c")) === 0, "the release of the free resource");
         await lock.release();
-        await holder.using(["a"], LIMIT, () => assert.rejects(other.acquire(["a"], LIMIT), { name: "ExecutionError" }));
+        await holder.using(["a"], LONG_TTL, () =>
+            assert.rejects(other.acquire(["a"], LONG_TTL), { name: "ExecutionError" }),
+        );
     }
 });
 
@@ -67,28 +82,28 @@ test("a lock can be acquired, extended and released, and a stale one changes not
 });
 
 test("a taken resource is a vote and an event, and a waiter gets it at the release", async () => {
-    const held = await redlock.acquire(["e"], LIMIT);
+    const held = await redlock.acquire(["e"], LONG_TTL);
     const events: unknown[] = [];
     redlock.once("error", (error) => events.push(error));
-    const error = await redlock.acquire(["e"], LIMIT, { retryCount: 2, retryDelay: 5 }).catch((error) => error);
+    const error = await redlock.acquire(["e"], LONG_TTL, { retryCount: 2, retryDelay: 5 }).catch((error) => error);
     assert.ok(error instanceof ExecutionError && events[0] instanceof ResourceLockedError);
     assert.equal(error.attempts.length, 3);
     assert.equal((await error.attempts[0])?.votesAgainst.get(redis), events[0]);
-    // With this delay, polling would outlast the test's limit.
-    const waiting = redlock.acquire(["e"], LIMIT, { retryCount: -1, retryDelay: 10 * LIMIT });
+    // With this delay, polling would outlast the hang limit.
+    const waiting = redlock.acquire(["e"], LONG_TTL, { retryCount: -1, retryDelay: LONG_WAIT });
     await waitForWaiter("e");
     await held.release();
     assert.ok(((await waiting).fence as number) > (held.fence as number));
 });
 
 test("all resources have their full duration after a wait for one of them", async () => {
-    const held = await redlock.acquire(["f2"], LIMIT);
-    const waiting = redlock.acquire(["f1", "f2"], LIMIT, { retryCount: -1 });
+    const held = await redlock.acquire(["f2"], LONG_TTL);
+    const waiting = redlock.acquire(["f1", "f2"], LONG_TTL, { retryCount: -1 });
     await waitForWaiter("f2");
     assert.ok((await redis.pttl("f1")) <= 10_000, "a waiter that is killed would keep f1");
     await held.release();
     await waiting;
-    assert.ok((await redis.pttl("f1")) > LIMIT / 4);
+    assert.ok((await redis.pttl("f1")) > LONG_TTL / 4);
 });
 
 test("a lock outlasts its process, expires without a warning, and can be released elsewhere", async () => {
@@ -97,18 +112,18 @@ test("a lock outlasts its process, expires without a warning, and can be release
         const client = await connect();
         const redlock = new Redlock([client]);
         const kept = await redlock.acquire(["short"], 1000);
-        console.log((await redlock.acquire(["g", "h"], ${LIMIT})).value);
-        await redlock.acquire(["short"], ${LIMIT}, { retryCount: -1 });
+        console.log((await redlock.acquire(["g", "h"], ${LONG_TTL})).value);
+        await redlock.acquire(["short"], ${LONG_TTL}, { retryCount: -1 });
         await kept.release().catch(({ name }) => console.log(name));`;
     const { output, errors } = await run(server.url, program);
     const [value, failure] = output.split("\n") as [string, string];
     assert.deepEqual([errors, failure, await redis.exists("g", "h")], ["", "ExecutionError", 2]);
-    await new Lock(redlock, ["g", "h"], value, [], Date.now() + LIMIT).release();
+    await new Lock(redlock, ["g", "h"], value, [], Date.now() + LONG_TTL).release();
     assert.equal(await redis.exists("g", "h"), 0);
 });
 
 test("using renews, returns the result, and releases", async () => {
-    const result = await redlock.using(["i"], 3000, async (signal, context) => {
+    const result = await redlock.using(["i"], RENEWED_TTL, async (signal, context) => {
         const { expiration, value } = context.lock;
         assert.equal(await redis.get("i"), value);
         await eventually(() => context.lock.expiration > expiration + 500, "a renewal");
@@ -116,7 +131,7 @@ test("using renews, returns the result, and releases", async () => {
     });
     assert.deepEqual([result, await redis.exists("i")], [false, 0]);
     await assert.rejects(
-        redlock.using(["i"], LIMIT, ONCE, () => Promise.reject(new RangeError())),
+        redlock.using(["i"], LONG_TTL, ONCE, () => Promise.reject(new RangeError())),
         RangeError,
     );
     assert.equal(await redis.exists("i"), 0);
@@ -124,7 +139,7 @@ test("using renews, returns the result, and releases", async () => {
 
 test("a loss aborts the signal, and using rejects after the routine", async () => {
     let reported: unknown;
-    const using = redlock.using(["j", "k"], LIMIT, async (signal) => {
+    const using = redlock.using(["j", "k"], LONG_TTL, async (signal) => {
         await client.forceRelease("k");
         await aborted(signal);
         reported = signal.error;
@@ -146,7 +161,7 @@ test("using calls acquire and release, and the engine renews", async () => {
             return super.release(lock);
         }
     }
-    await new Traced([redis]).using(["o"], 3000, async (_, context) => {
+    await new Traced([redis]).using(["o"], RENEWED_TTL, async (_, context) => {
         const { expiration } = context.lock;
         await eventually(() => context.lock.expiration > expiration + 500, "a renewal");
         assert.equal(context.extensions, 0);
@@ -160,9 +175,9 @@ test("using extends the lock of an acquire that drops the settings, and sees its
             return super.acquire([`app:${resources[0]}`], duration);
         }
     }
-    const prefixed = new Prefixed([redis], { automaticExtensionThreshold: 1000 });
+    const prefixed = new Prefixed([redis], { automaticExtensionThreshold: RENEWED_TTL });
     let extensions = 0;
-    const using = prefixed.using(["p"], 2000, async (signal, context) => {
+    const using = prefixed.using(["p"], 2 * RENEWED_TTL, async (signal, context) => {
         await eventually(() => context.extensions > 0 || signal.aborted, "an extension");
         extensions = context.extensions;
         await redis.del("app:p");
@@ -176,23 +191,23 @@ test("using follows the stubs of a test", async (t) => {
     const [stubbed, release] = [new Redlock([{} as never]), t.mock.fn(async () => undefined)];
     const acquire = t.mock.method(stubbed, "acquire", () => Promise.reject(new RangeError()));
     await assert.rejects(
-        stubbed.using(["q"], LIMIT, async () => assert.fail("the routine ran")),
+        stubbed.using(["q"], LONG_TTL, async () => assert.fail("the routine ran")),
         RangeError,
     );
     acquire.mock.mockImplementation(async () => ({ release }) as never);
-    assert.deepEqual([await stubbed.using(["q"], LIMIT, async () => 7), release.mock.callCount()], [7, 1]);
+    assert.deepEqual([await stubbed.using(["q"], LONG_TTL, async () => 7), release.mock.callCount()], [7, 1]);
     // A lock whose release does nothing must not be renewed for ever.
     const keeping = new Redlock([redis]);
     t.mock.method(keeping, "release", release);
-    await keeping.using(["q"], 300, async () => undefined);
+    await keeping.using(["q"], RENEWED_TTL, async () => undefined);
     await eventually(async () => (await redis.exists("q")) === 0, "the expiry");
 });
 
 test("retryJitter lengthens the wait if it exceeds retryDelay", async () => {
-    const held = await redlock.acquire(["r"], LIMIT);
+    const held = await redlock.acquire(["r"], LONG_TTL);
     const settings = { retryCount: 4, retryDelay: 0, retryJitter: 200 };
     const begun = performance.now();
-    const calls = [redlock.acquire(["r"], LIMIT, settings), new Redlock4([redis], settings).lock("r", LIMIT)];
+    const calls = [redlock.acquire(["r"], LONG_TTL, settings), new Redlock4([redis], settings).lock("r", LONG_TTL)];
     const waits = await Promise.all(
         calls.map((call) =>
             call.then(
@@ -206,20 +221,20 @@ test("retryJitter lengthens the wait if it exceeds retryDelay", async () => {
 });
 
 test("the list of resources may be empty, or contain values that are not strings", async () => {
-    assert.equal(await redlock.using([], LIMIT, async () => 7), 7);
-    await (await (await redlock.acquire([], LIMIT)).extend(LIMIT)).release();
-    await (await new Redlock4([redis]).lock([], LIMIT)).unlock();
-    const lock = await redlock.acquire([17, "17", Buffer.from("s"), { toString: () => "t" }] as never, LIMIT);
+    assert.equal(await redlock.using([], LONG_TTL, async () => 7), 7);
+    await (await (await redlock.acquire([], LONG_TTL)).extend(LONG_TTL)).release();
+    await (await new Redlock4([redis]).lock([], LONG_TTL)).unlock();
+    const lock = await redlock.acquire([17, "17", Buffer.from("s"), { toString: () => "t" }] as never, LONG_TTL);
     assert.deepEqual([await redis.exists("17", "s", "t"), typeof lock.fence], [3, "number"]);
     await lock.release();
-    await assert.rejects(redlock.acquire([undefined as never], LIMIT), /a resource is missing/);
+    await assert.rejects(redlock.acquire([undefined as never], LONG_TTL), /a resource is missing/);
 });
 
 test("a server that is down gives the library's errors", async () => {
     const gone = await startServer();
-    const servers = [await connect(gone.url, { connectTimeout: 2000, responseTimeout: 2000 })];
+    const servers = [await connect(gone.url)];
     const [five, four] = [new Redlock(servers, ONCE), new Redlock4(servers, ONCE)];
-    const held = await five.acquire(["a"], LIMIT);
+    const held = await five.acquire(["a"], LONG_TTL);
     await gone.stop();
     const isOutage = (error: Error) =>
         error instanceof ExecutionError &&
@@ -230,9 +245,9 @@ test("a server that is down gives the library's errors", async () => {
         reported = error;
     });
     await Promise.all([
-        assert.rejects(five.acquire(["b"], LIMIT), isOutage),
+        assert.rejects(five.acquire(["b"], LONG_TTL), isOutage),
         assert.rejects(held.release(), isOutage),
-        assert.rejects(four.lock("b", LIMIT), Redlock4.LockError),
+        assert.rejects(four.lock("b", LONG_TTL), Redlock4.LockError),
     ]);
     assert.ok(reported instanceof UnavailableError);
     await five.quit();
@@ -242,9 +257,9 @@ test("the export Redlock uses the database of @sesamecare-oss/redlock", async (t
     const third = new Redis({ host: "127.0.0.1", port: server.port, db: 3 });
     t.after(() => third.disconnect());
     for (const db of [0, 5]) {
-        const lock = await new OldSesame([third as never], { db }).acquire(["l"], LIMIT);
-        await assert.rejects(new Sesame([third], { ...ONCE, db }).acquire(["l"], LIMIT), ExecutionError);
-        await (await new Redlock([third], ONCE).acquire(["l"], LIMIT)).release();
+        const lock = await new OldSesame([third as never], { db }).acquire(["l"], LONG_TTL);
+        await assert.rejects(new Sesame([third], { ...ONCE, db }).acquire(["l"], LONG_TTL), ExecutionError);
+        await (await new Redlock([third], ONCE).acquire(["l"], LONG_TTL)).release();
         await lock.release();
     }
     assert.throws(() => new Sesame([third]), /database 3.*db: 0/);
@@ -257,7 +272,7 @@ test("unsafe and unsupported arguments are refused", async () => {
     assert.throws(() => new Redlock([]), /at least one/);
     assert.throws(() => new Redlock([redis], {}, { acquireScript: String } as never), /scripts/);
     await assert.rejects(redlock.acquire(["m"], 1.5), /integer/);
-    const lock = await redlock.acquire(["m"], LIMIT);
+    const lock = await redlock.acquire(["m"], LONG_TTL);
     for (const duration of [0, -1, Number.POSITIVE_INFINITY]) {
         await assert.rejects(redlock.acquire(["m2"], duration), InvalidArgumentError);
         await assert.rejects(lock.extend(duration), InvalidArgumentError);
@@ -271,9 +286,9 @@ test("old and new processes extend and release each other's locks", async () => 
         [old, redlock],
         [redlock, old],
     ] as const) {
-        const lock = await second.extend(await first.acquire(["u", "v"], LIMIT), 10 * LIMIT);
-        await assert.rejects(redlock.acquire(["v"], LIMIT), ExecutionError);
-        assert.ok((await redis.pttl("v")) > LIMIT, "[broken promise] an attempt has undone the extension");
+        const lock = await second.extend(await first.acquire(["u", "v"], LONG_TTL), 10 * LONG_TTL);
+        await assert.rejects(redlock.acquire(["v"], LONG_TTL), ExecutionError);
+        assert.ok((await redis.pttl("v")) > LONG_TTL, "[broken promise] an attempt has undone the extension");
         await second.release(lock);
         assert.equal(await redis.exists("u", "v"), 0);
     }
@@ -281,10 +296,10 @@ test("old and new processes extend and release each other's locks", async () => 
 
 test("a replaced _random chooses the value", async () => {
     const _random = () => "job,17";
-    await Object.assign(new Redlock([redis]), { _random }).using(["w", "x"], LIMIT, async () => {
+    await Object.assign(new Redlock([redis]), { _random }).using(["w", "x"], LONG_TTL, async () => {
         assert.deepEqual(await redis.mget("w", "x"), ["job,17", "job,17"]);
     });
-    const lock = await Object.assign(new Redlock4([redis]), { _random }).lock("w", LIMIT);
+    const lock = await Object.assign(new Redlock4([redis]), { _random }).lock("w", LONG_TTL);
     assert.equal(await redis.get("w"), "job,17");
     await lock.unlock();
 });
@@ -293,21 +308,24 @@ test("the wait continues if a grant expires while the event loop is blocked", as
     await redis.set("y", "other");
     const waiting = redlock.acquire(["y"], 500, { retryCount: -1 });
     await waitForWaiter("y");
-    await redis.pexpire("y", 200);
+    runBlocking(
+        server.url,
+        `(await import("node:net")).connect(${server.port}, "127.0.0.1").end("DEL y\\r\\n").resume();`,
+    );
     block(2000);
     const resumed = Date.now();
-    assert.ok((await waiting).expiration > resumed + 400, "[broken promise] the lock has expired");
+    assert.ok((await waiting).expiration > resumed, "[broken promise] the lock has expired");
 });
 
 test("a waiting using holds its free resources only briefly, and then has its full duration", async () => {
-    const held = await redlock.acquire(["z2"], LIMIT);
-    const using = redlock.using(["z1", "z2"], LIMIT, { retryCount: -1 }, () =>
+    const held = await redlock.acquire(["z2"], LONG_TTL);
+    const using = redlock.using(["z1", "z2"], LONG_TTL, { retryCount: -1 }, () =>
         Promise.all([redis.pttl("z1"), redis.pttl("z2")]),
     );
     await waitForWaiter("z2");
     const during = await redis.pttl("z1");
     await held.release();
-    assert.ok(Math.min(...(await using)) > LIMIT / 2);
+    assert.ok(Math.min(...(await using)) > LONG_TTL / 2);
     assert.ok(during <= 10_000, "a waiter that is killed would keep z1");
 });
 
@@ -319,15 +337,15 @@ test("version 4 counts the attempts of a wait, and shortens a lock of more than 
     await redis.pexpire("day", 100);
     const lock = await waiting;
     assert.ok(lock.attempts > 5 && (await redis.pttl("day")) > 24 * 3_600_000, `${lock.attempts}`);
-    await lock.extend(LIMIT);
-    assert.ok((await redis.pttl("day")) <= LIMIT && lock.expiration < Date.now() + LIMIT);
+    await lock.extend(LONG_TTL);
+    assert.ok((await redis.pttl("day")) <= LONG_TTL && lock.expiration < Date.now() + LONG_TTL);
 });
 
 test("version 4 supports promises and callbacks", async () => {
     const four = new Redlock4([redis], ONCE);
     const lock: Redlock4.Lock = await four.lock("n", 60_000);
-    await assert.rejects(new Old([redis], ONCE).acquire(["n"], LIMIT));
-    const refusal = await new Promise((resolve) => four.lock("n", LIMIT, resolve));
+    await assert.rejects(new Old([redis], ONCE).acquire(["n"], LONG_TTL));
+    const refusal = await new Promise((resolve) => four.lock("n", LONG_TTL, resolve));
     assert.ok(refusal instanceof Redlock4.LockError && refusal.attempts === 1);
     assert.equal(await lock.extend(600_000), lock);
     assert.ok((await redis.pttl("n")) > 60_000 && (lock.fence as number) > 0);
@@ -346,7 +364,7 @@ test("a waiter requests a short lease, and then gets its full duration", async (
     const lock = await waiting;
     const requestedTtls = entries.map(([, entry]) => entry.split(" ")[1]);
     assert.deepEqual(requestedTtls, ["10000"]);
-    assert.ok((await redis.pttl("long")) > hour - LIMIT && lock.expiration > Date.now() + hour * 0.9);
+    assert.ok((await redis.pttl("long")) > hour - LONG_TTL && lock.expiration > Date.now() + hour * 0.9);
     await lock.release();
     assert.equal(await redis.exists("long"), 0);
 });

@@ -1,10 +1,9 @@
 // Tests that an acquire continues to wait if its lease has ended before its caller runs again.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { type AcquireOptions, connect, type Lease, setLog } from "fencelock";
-import { client, eventually, LIMIT, serve, server } from "./server.mjs";
+import { client, eventually, HANG_LIMIT, runBlocking, serve, server } from "./server.mjs";
 
 const FIXED = { ttl: 500, renew: false };
 
@@ -22,15 +21,14 @@ async function lapse<T>(name: string, wait: () => Promise<T>): Promise<[Promise<
     await server.command(`SET ${name} other`);
     const waiting = wait();
     await waiters(1);
-    const next = client.lock(name, { ttl: 5000 }).acquire();
+    const next = client.lock(name).acquire();
     await waiters(2);
-    await server.command(`PEXPIRE ${name} 200`);
     // The event loop is blocked until the key has the next waiter's long TTL.
-    const program = `const socket = require("node:net").connect(${server.port}, "127.0.0.1");
+    const program = `const socket = (await import("node:net")).connect(${server.port}, "127.0.0.1");
         const ask = () => socket.write("PTTL ${name}\\r\\n");
         socket.on("data", (reply) => (Number(String(reply).slice(1)) > ${FIXED.ttl} ? socket.destroy() : setTimeout(ask, 20)));
-        ask();`;
-    execFileSync(process.execPath, ["-e", program], { timeout: LIMIT });
+        socket.write("PEXPIRE ${name} 200\\r\\n");`;
+    runBlocking(server.url, program);
     return [waiting, next];
 }
 
@@ -48,7 +46,7 @@ const kinds: Record<string, (name: string, options: AcquireOptions) => Promise<L
 for (const [kind, acquire] of Object.entries(kinds)) {
     test(`an acquire of ${kind} does not return a lease that has lapsed`, async () => {
         const name = kind.replaceAll(" ", "-");
-        const [waiting, next] = await lapse(name, () => acquire(name, { timeout: LIMIT }));
+        const [waiting, next] = await lapse(name, () => acquire(name, { timeout: HANG_LIMIT }));
         const fence = next.then((lease) => lease.release().then(() => lease.fence));
         const [lease] = await waiting;
         assert.ok((lease as Lease).fence > (await fence), "[broken promise] the lease is older than the next holder's");

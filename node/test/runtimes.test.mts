@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
 import { TLSSocket } from "node:tls";
-import { client, closedPort, LIMIT, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
+import { client, closedPort, HANG_LIMIT, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
 
 serve();
 
@@ -57,7 +57,7 @@ async function runIn(runtime: Runtime, code: string, settings: Settings = {}): P
         DENO_DIR: file("deno"),
     };
     const env = { PATH: process.env.PATH, HOME: folder, NO_COLOR: "1", ...own, ...settings.env };
-    const child = spawn(program, [...options, ...allow, "-"], { env, timeout: LIMIT });
+    const child = spawn(program, [...options, ...allow, "-"], { env, timeout: HANG_LIMIT });
     child.stdin.end(`import process from "node:process";
         import { connect } from ${JSON.stringify(join(PACKAGE, "dist/index.mjs"))};
         const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
@@ -121,11 +121,11 @@ for (const runtime of ALL) {
     });
 
     test(`${runtime} reads the responses that arrived during a block before it judges timeouts`, async (t) => {
-        const program = `const client = await connect("${await delayResponses(t, 50)}", { responseTimeout: 1000 });
+        const program = `const client = await connect("${await delayResponses(t, 50)}", { responseTimeout: 4000 });
             // The server knows the script from here on.
             await client.forceRelease("read");
             const pending = client.forceRelease("read");
-            await new Promise((done) => setTimeout(() => setImmediate(() => done(block(1300))), 5));
+            await new Promise((done) => setTimeout(() => setImmediate(() => done(block(4300))), 5));
             await show(pending);`;
         assert.equal(await runIn(runtime, program), "ok\n");
     });
@@ -144,7 +144,7 @@ test("Deno finds the password in .pgpass", async (t) => {
         }),
     );
     const url = `postgres://app@127.0.0.1:${port}/shop?sslmode=disable`;
-    const output = await runIn("deno", connectTo(url, "{ connectTimeout: 2000 }"));
+    const output = await runIn("deno", connectTo(url));
     assert.match(received, /sesame/, output);
 });
 
@@ -170,7 +170,7 @@ test("an error at the top level or an unhandled rejection in Deno releases the l
     for (const crash of ['throw new Error("its own");', 'Promise.reject(new Error("its own"));']) {
         const program = `globalThis.lease = await (await connect()).lock("crash", { ttl: 600_000 }).acquire(); ${crash}`;
         assert.match(await runIn("deno", program), /its own/);
-        await (await client.lock("crash").acquire({ timeout: 5000 })).release();
+        await (await client.lock("crash").acquire()).release();
     }
 });
 

@@ -5,13 +5,14 @@ import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { AcquireTimeoutError, DistributedLock, LockLostError, NotHeldError, setLog } from "fencelock";
-import { client, eventually, serve } from "./server.mjs";
+import { eventually, memory, RENEWED_TTL, serve } from "./server.mjs";
 
 serve();
 setLog(() => undefined);
 
-const TTL = 1000;
-const isFree = async (name: string) => (await client.inspect(name)).holders.length === 0;
+/** Waits for longer than a lease lasts that a refused release has wrongly left to expire. */
+const outlastLease = () => pause(RENEWED_TTL + 100);
+const isFree = async (name: string) => (await memory.inspect(name)).holders.length === 0;
 
 async function acquireAndRelease(lock: DistributedLock): Promise<void> {
     try {
@@ -22,7 +23,7 @@ async function acquireAndRelease(lock: DistributedLock): Promise<void> {
 }
 
 test("the first lease ends after a refused release, and its holder is notified", async () => {
-    const lock = new DistributedLock("stranded", { client, ttl: TTL, timeout: 300 });
+    const lock = new DistributedLock("stranded", { client: memory, ttl: RENEWED_TTL, timeout: 30 });
     await lock.acquire();
     const { lease } = lock;
     assert.ok(lease);
@@ -35,26 +36,29 @@ test("the first lease ends after a refused release, and its holder is notified",
 });
 
 test("a holder that only catches the failure keeps its lease", async () => {
-    const lock = new DistributedLock("caught", { client, ttl: TTL, timeout: 300 });
+    const lock = new DistributedLock("caught", { client: memory, ttl: RENEWED_TTL, timeout: 30 });
     await lock.acquire();
     await assert.rejects(lock.acquire(), AcquireTimeoutError);
-    await pause(2 * TTL);
+    await outlastLease();
     assert.equal(await lock.release(), true);
 });
 
 for (const isFirstUse of [true, false]) {
     test(`a parallel function's failure does not end the holder's lease, in ${isFirstUse ? "the first" : "a later"} use`, async () => {
-        const lock = new DistributedLock(`shared:${isFirstUse}`, { client, ttl: TTL, timeout: 300 });
+        const lock = new DistributedLock(`shared:${isFirstUse}`, { client: memory, ttl: RENEWED_TTL, timeout: 30 });
         if (!isFirstUse) {
             await acquireAndRelease(lock);
         }
+        const letGo = new EventEmitter();
         const holder = (async () => {
             await lock.acquire();
-            await pause(2 * TTL);
+            await once(letGo, "now");
             return lock.release();
         })();
-        await eventually(async () => !(await isFree(lock.name)), "the holder");
+        await eventually(() => letGo.listenerCount("now") === 1, "the holder");
         await assert.rejects(acquireAndRelease(lock), NotHeldError);
+        await outlastLease();
+        letGo.emit("now");
         assert.equal(await holder, true);
     });
 }
@@ -62,8 +66,8 @@ for (const isFirstUse of [true, false]) {
 for (const count of [2, 3]) {
     test(`after ${count} calls at once, the last of ${count} releases frees the lease`, async () => {
         const lock = new DistributedLock(`at once:${count}`, {
-            client,
-            timeout: 300,
+            client: memory,
+            timeout: 30,
         });
         // The second round begins with the steps of the first.
         for (const _ of ["first", "second"]) {
@@ -84,7 +88,7 @@ for (const count of [2, 3]) {
 }
 
 test("a job with two failed calls and two releases leaves the lease to its holder", async () => {
-    const lock = new DistributedLock("twice", { client, timeout: 300 });
+    const lock = new DistributedLock("twice", { client: memory, timeout: 30 });
     const letGo = new EventEmitter();
     const holder = (async () => {
         await lock.acquire();
@@ -102,7 +106,7 @@ test("a job with two failed calls and two releases leaves the lease to its holde
 
 for (const pauses of [false, true]) {
     test(`a job that retries at once and releases ${pauses ? "later" : "at once"} leaves the lease to its holder`, async () => {
-        const lock = new DistributedLock(`retries:${pauses}`, { client, ttl: TTL, timeout: 300 });
+        const lock = new DistributedLock(`retries:${pauses}`, { client: memory, ttl: RENEWED_TTL, timeout: 30 });
         const letGo = new EventEmitter();
         const holder = (async () => {
             await lock.acquire();
@@ -121,14 +125,14 @@ for (const pauses of [false, true]) {
             await pause(1);
         }
         await assert.rejects(lock.release(), NotHeldError, "[broken promise] it has released the holder's lease");
-        await pause(1.5 * TTL);
+        await outlastLease();
         letGo.emit("now");
         assert.equal(await holder, true);
     });
 }
 
 test("after other work and a second acquire, each acquire pairs with one release", async () => {
-    const lock = new DistributedLock("paired", { client, timeout: 300 });
+    const lock = new DistributedLock("paired", { client: memory, timeout: 30 });
     await lock.acquire();
     await pause(1);
     await assert.rejects(acquireAndRelease(lock), {
@@ -142,15 +146,17 @@ test("after other work and a second acquire, each acquire pairs with one release
 
 test("jobs that start together and fail leave the lease to its holder", async () => {
     const lock = new DistributedLock("together", {
-        client,
-        ttl: TTL,
-        timeout: 300,
+        client: memory,
+        ttl: RENEWED_TTL,
+        timeout: 30,
     });
+    let finished = 0;
     const job = async (pauseBeforeRelease: number) => {
         let hasLock = false;
         try {
             hasLock = await lock.acquire();
-            await pause(2 * TTL);
+            await eventually(() => finished === 3, "the end of the other jobs");
+            await outlastLease();
             assert.ok(lock.lease?.isHeld(), "[broken promise] the holder has lost its lease");
         } catch (error) {
             assert.ok(error instanceof AcquireTimeoutError, String(error));
@@ -159,6 +165,7 @@ test("jobs that start together and fail leave the lease to its holder", async ()
             }
         }
         await (hasLock ? lock.release() : assert.rejects(lock.release(), NotHeldError));
+        finished += 1;
         return hasLock;
     };
     assert.deepEqual(await Promise.all([0, 0, 20, 0].map(job)), [true, false, false, false]);

@@ -1,16 +1,31 @@
 // Test helpers: a private Redis server, and child processes for tests that end a process.
 
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { join } from "node:path";
-import { after, before } from "node:test";
+import { after, before, beforeEach } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type Client, connect } from "fencelock";
 
-/** A time in ms that no operation of a test reaches unless it hangs. */
-export const LIMIT = 120_000;
+/** After how many ms without progress a test counts as hung. Tests have no other upper bound on time. */
+export const HANG_LIMIT = 60_000;
+
+/** A TTL that outlasts the hang limit, so that an expiry can neither end a lease nor pass for its release. */
+export const LONG_TTL = 5 * HANG_LIMIT;
+
+/** A timeout that outlasts the hang limit, for waits that something else has to end. */
+export const LONG_WAIT = 5 * HANG_LIMIT;
+
+/** The TTL in tests of real renewal. Renewal is due after a third of it, which leaves over 2 s for a stalled process. */
+export const RENEWED_TTL = 4000;
+
+/** The TTL in tests of the WebAssembly host's guard thread, which takes over only in the last third. */
+export const GUARDED_TTL = 9000;
+
+/** Options of a client whose own timeouts never end a call of a test. */
+export const PATIENT = { connectTimeout: LONG_WAIT, responseTimeout: LONG_WAIT };
 
 /** Whether repeated tests may take minutes, as in `make test-all`. */
 export const LONG = process.env.FENCELOCK_LONG === "1";
@@ -24,25 +39,31 @@ export const RUNTIMES = join(
     "tools/runtimes/node_modules/.bin",
 );
 
-/** Marks a failure that means only that something took too long; the test runner may repeat it once. */
-const TIMING = "[timing]";
+let runningTest = "the set-up";
+const awaitedConditions = new Set<string>();
+// Node 20 applies `--test-timeout` to a whole file, and a hung test's sockets would keep the process alive.
+const watchdog = setTimeout(() => {
+    console.error(`${runningTest} has made no progress for ${HANG_LIMIT} ms; it polls for`, [...awaitedConditions]);
+    process.exit(1);
+}, HANG_LIMIT).unref();
 
-/** Fails as a matter of timing unless `took` is less than `limit`, both in ms. */
-export function assertWithin(took: number, limit: number): void {
-    if (!(took < limit)) {
-        throw new Error(`${TIMING} took ${took} ms, and the limit is ${limit} ms`);
-    }
+/** Restarts the hang limit, for tests that have many rounds. */
+export function reportProgress(): void {
+    watchdog.refresh();
 }
+
+beforeEach(({ name }) => {
+    runningTest = `the test "${name}"`;
+    reportProgress();
+});
 
 /** Polls until a condition is true, for changes that have no event to await. */
 export async function eventually(condition: () => unknown, what: string): Promise<void> {
-    const until = Date.now() + LIMIT;
+    awaitedConditions.add(what);
     while (!(await condition())) {
-        if (Date.now() > until) {
-            throw new Error(`${TIMING} ${what} did not come true`);
-        }
         await pause(5);
     }
+    awaitedConditions.delete(what);
 }
 
 /** Keeps leases from being garbage-collected while a test only waits for their signals. */
@@ -140,14 +161,21 @@ export async function withServers(
 export let server: Server;
 /** The client of a test file that has called `serve`. */
 export let client: Client;
+/**
+ * A `memory:` client of a test file that has called `serve`, for waits with a short timeout. That timeout also limits a server's
+ * response, so a stalled Redis would turn a grant or an AcquireTimeoutError into an UnavailableError.
+ */
+export let memory: Client;
 
 /** Gives a test file a server and a client, for as long as its tests run. */
 export function serve(): void {
     before(async () => {
         server = await startServer();
-        client = await connect(server.url);
+        client = await connect(server.url, PATIENT);
+        memory = await connect("memory:");
     });
     after(async () => {
+        await memory.close();
         await client.close();
         await server.stop();
     });
@@ -159,8 +187,6 @@ export interface ProcessResult {
     signal: string | null;
     output: string;
     errors: string;
-    /** How many ms the process ran. */
-    took: number;
 }
 
 /** Calls back when a signal aborts, or at once if it has: on a busy machine, a short lease may end before the test listens. */
@@ -180,22 +206,25 @@ export function aborted(signal: AbortSignal): Promise<unknown> {
 
 /** Runs the source of an ES module in a child process, in the package's folder, with `FENCELOCK_URL` set to `url`. */
 export async function run(url: string, code: string, ...flags: string[]): Promise<ProcessResult> {
-    const begun = performance.now();
     const env = { ...process.env, FENCELOCK_URL: url };
     const child = spawn(process.execPath, [...flags, "--input-type=module", "-e", code], { cwd: PACKAGE, env });
-    // The longest program takes 30 s on an idle machine, and over four times as long beside other suites.
-    const limit = setTimeout(() => child.kill("SIGKILL"), 3 * LIMIT);
+    const kill = () => child.kill("SIGKILL");
+    process.on("exit", kill);
     let [output, errors] = ["", ""];
     child.stdout.on("data", (data) => {
         output += data;
+        reportProgress();
     });
     child.stderr.on("data", (data) => {
         errors += data;
     });
     const [status, signal] = await once(child, "close");
-    clearTimeout(limit);
-    if (child.killed) {
-        throw new Error(`${TIMING} the program did not end: ${output}${errors}`);
-    }
-    return { code: status, signal, output, errors, took: performance.now() - begun };
+    process.off("exit", kill);
+    return { code: status, signal, output, errors };
+}
+
+/** Runs a program as `run` does, but blocks the event loop until it has ended. */
+export function runBlocking(url: string, code: string): void {
+    const env = { ...process.env, FENCELOCK_URL: url };
+    execFileSync(process.execPath, ["--input-type=module", "-e", code], { cwd: PACKAGE, env, timeout: HANG_LIMIT });
 }

@@ -2,9 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
 import { connect, DistributedLock } from "fencelock";
-import { client, closedPort, serve } from "./server.mjs";
+import { client, closedPort, memory, serve } from "./server.mjs";
 
 serve();
 
@@ -25,26 +24,26 @@ test("the stack of an error of connect shows the caller", async () => {
 });
 
 test("the stack of an error of acquire, using or DistributedLock shows the caller", async () => {
-    const lease = await client.lock("a").acquire();
-    const lock = client.lock("a");
+    const lease = await memory.lock("a").acquire();
+    const lock = memory.lock("a");
     const { signal } = new AbortController();
     await assertStackShowsCaller(() => lock.acquire({ timeout: 5 }));
     await assertStackShowsCaller(() => lock.acquire({ timeout: 5, signal }));
     await assertStackShowsCaller(() => lock.using({ timeout: 5 }, () => undefined));
-    await assertStackShowsCaller(() => new DistributedLock("a", { client, timeout: 5 }).acquire());
+    await assertStackShowsCaller(() => new DistributedLock("a", { client: memory, timeout: 5 }).acquire());
     await lease.release();
 });
 
 test("the stack of an error of a lost or released lease shows the caller", async () => {
     const lock = client.lock("b", { ttl: 60, renew: false });
-    await assertStackShowsCaller(() => lock.using(() => pause(2000)));
+    await assertStackShowsCaller(() => lock.using(() => new Promise(() => undefined)));
     const lease = await client.lock("c").acquire();
     await lease.release();
     await assertStackShowsCaller(() => lease.release());
 });
 
 test("the stack of an error after close shows the caller", async () => {
-    const own = await connect(`memory:${process.pid}`);
+    const own = await connect("memory:closed");
     const lock = own.lock("d");
     await own.close();
     await assertStackShowsCaller(() => lock.acquire());

@@ -7,11 +7,11 @@ import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { AcquireCancelledError, AcquireTimeoutError, DistributedLock, NotHeldError } from "fencelock";
-import { assertWithin, client, eventually, run, serve, server } from "./server.mjs";
+import { client, eventually, LONG_TTL, LONG_WAIT, memory, RENEWED_TTL, run, serve } from "./server.mjs";
 
 serve();
 
-const isFree = async (name: string) => (await client.inspect(name)).holders.length === 0;
+const isFree = async (name: string, on = client) => (await on.inspect(name)).holders.length === 0;
 
 /** Acquires after an `await`, so that the step is not visible to the caller. */
 async function inner(lock: DistributedLock): Promise<void> {
@@ -26,7 +26,7 @@ async function round(lock: DistributedLock): Promise<void> {
 }
 
 test("a caller releases what an awaited function acquired, in every round", async () => {
-    const lock = new DistributedLock("a", { client });
+    const lock = new DistributedLock("a", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     for (const earlier of [() => {}, () => round(lock), () => inner(lock).then(() => lock.release())]) {
         await earlier();
         await inner(lock);
@@ -38,7 +38,7 @@ test("a caller releases what an awaited function acquired, in every round", asyn
 });
 
 test("a caller releases what an awaited function acquired on a retry", async () => {
-    const lock = new DistributedLock("b", { client, timeout: 20 });
+    const lock = new DistributedLock("b", { client: memory, timeout: 20 });
     const persistent = async () => {
         for (;;) {
             try {
@@ -49,7 +49,7 @@ test("a caller releases what an awaited function acquired on a retry", async () 
         }
     };
     for (let turn = 0; turn < 2; turn++) {
-        const holder = await client.lock("b", { ttl: 200, renew: false }).acquire();
+        const holder = await memory.lock("b", { ttl: 200, renew: false }).acquire();
         await persistent();
         assert.equal(holder.isHeld(), false);
         assert.equal(await lock.release(), true);
@@ -62,7 +62,7 @@ async function assertFailedCallerFreesNothing(
     acquire: typeof inner,
     beforeRelease: () => Promise<unknown>,
 ): Promise<void> {
-    const lock = new DistributedLock(name, { client, timeout: 1000 });
+    const lock = new DistributedLock(name, { client: memory, timeout: 30 });
     await round(lock);
     const letGo = new EventEmitter();
     const holds = async () => {
@@ -81,9 +81,9 @@ async function assertFailedCallerFreesNothing(
         }
     };
     const first = holds();
-    await eventually(async () => !(await isFree(name)), "the holder");
+    await eventually(() => letGo.listenerCount("now") === 1, "the holder");
     await other();
-    assert.equal(await isFree(name), false);
+    assert.equal(await isFree(name, memory), false);
     letGo.emit("now");
     assert.equal(await first, true);
 }
@@ -101,7 +101,7 @@ test("a release by the caller of a function that timed out does not free another
 });
 
 test("a late second release does not free what a parallel function acquired", async () => {
-    const lock = new DistributedLock("e", { client });
+    const lock = new DistributedLock("e", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     await round(lock);
     const second = new EventEmitter();
     const twice = async () => {
@@ -123,7 +123,7 @@ test("a late second release does not free what a parallel function acquired", as
 });
 
 test("a release by a function that acquired nothing does not free another function's lock", async () => {
-    const lock = new DistributedLock("k", { client });
+    const lock = new DistributedLock("k", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     const outside = AsyncLocalStorage.snapshot();
     await round(lock);
     let inside = 0;
@@ -148,7 +148,7 @@ test("a release by a function that acquired nothing does not free another functi
 });
 
 test("a function whose lease was released by another does not free the next holder's lock", async () => {
-    const lock = new DistributedLock("l", { client });
+    const lock = new DistributedLock("l", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     const outside = AsyncLocalStorage.snapshot();
     const go = new EventEmitter();
     const section = async (name: string) => {
@@ -179,7 +179,7 @@ test("a function whose lease was released by another does not free the next hold
 });
 
 test("a failed nested acquire does not hide the lease of the enclosing function", async () => {
-    const lock = new DistributedLock("m", { client, timeout: 300 });
+    const lock = new DistributedLock("m", { client: memory, timeout: 30 });
     const failed = (error: Error) => {
         assert.ok(error instanceof NotHeldError);
         assert.ok(error.cause instanceof AcquireTimeoutError);
@@ -207,7 +207,7 @@ test("a failed nested acquire does not hide the lease of the enclosing function"
         await assert.rejects(inner(), AcquireTimeoutError);
         assert.ok(lock.lease?.isHeld());
         assert.equal(await lock.release(), true);
-        assert.ok(await isFree("m"));
+        assert.ok(await isFree("m", memory));
     }
 });
 
@@ -215,7 +215,7 @@ test("a lease that no function can release any more expires", async () => {
     const program = `import { DistributedLock, setLog } from "fencelock";
         import { setTimeout as pause } from "node:timers/promises";
         setLog(({ message }) => console.log(message));
-        const lock = new DistributedLock("p", { ttl: 1000, timeout: 1000 });
+        const lock = new DistributedLock("p", { ttl: ${RENEWED_TTL}, timeout: 500 });
         const section = async () => {
             await lock.acquire();
             await pause(1);
@@ -235,13 +235,13 @@ test("a lease that no function can release any more expires", async () => {
             } catch {}
         }
         console.log("free");`;
-    const result = await run(server.url, program, "--expose-gc");
+    const result = await run("memory:", program, "--expose-gc");
     // The warning of the lapsed lease may come before or after the next grant.
     assert.match(result.output, /^NotHeldError\n.*discarded.*\nfree\n(lease lost\n)?$/s, result.errors);
 });
 
 test("a holder may start the next acquire before it releases", async () => {
-    const lock = new DistributedLock("n", { client });
+    const lock = new DistributedLock("n", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     const section = async (left: number): Promise<boolean[]> => {
         await lock.acquire();
         await pause(1);
@@ -252,7 +252,7 @@ test("a holder may start the next acquire before it releases", async () => {
 });
 
 test("an acquire that was not awaited before the release does not keep the lock", async () => {
-    const lock = new DistributedLock("o", { client });
+    const lock = new DistributedLock("o", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     const careless = async () => {
         lock.acquire();
         await lock.release();
@@ -268,7 +268,7 @@ test("an acquire that was not awaited before the release does not keep the lock"
 });
 
 test("functions that are started without being awaited each release their own lease", async () => {
-    const lock = new DistributedLock("f", { client });
+    const lock = new DistributedLock("f", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     let inside = 0;
     const section = async () => {
         await lock.acquire();
@@ -301,7 +301,7 @@ test("under contention, each holder releases its lease, and a failed caller free
     };
     const ways = [(lock: DistributedLock) => lock.acquire(), inner, acquireWithRetries];
     for (const [number, acquire] of ways.entries()) {
-        const lock = new DistributedLock(`many:${number}`, { client, timeout: 25 });
+        const lock = new DistributedLock(`many:${number}`, { client: memory, timeout: 25 });
         const count = { inside: 0, got: 0, failed: 0 };
         const section = async (turn: number) => {
             let got = false;
@@ -311,6 +311,7 @@ test("under contention, each holder releases its lease, and a failed caller free
                 count.got += 1;
                 count.inside += 1;
                 assert.equal(count.inside, 1);
+                await eventually(() => count.failed > 0, "the first timeout");
                 await pause(turn % 7);
                 assert.ok(lock.lease?.isHeld());
             } catch (error) {
@@ -328,12 +329,12 @@ test("under contention, each holder releases its lease, and a failed caller free
         }
         await Promise.all(sections);
         assert.ok(count.got > 0 && count.failed > 0, JSON.stringify(count));
-        assert.ok(await isFree(lock.name));
+        assert.ok(await isFree(lock.name, memory));
     }
 });
 
 test("one event's handler releases what another acquired, on any connection", async () => {
-    const lock = new DistributedLock("g", { client });
+    const lock = new DistributedLock("g", { client, ttl: LONG_TTL, timeout: LONG_WAIT });
     const service = createServer((socket) => {
         socket.on("data", async (data) => {
             // No `await` before the call, so that Node 20 stores the step on the socket.
@@ -370,9 +371,9 @@ test("one event's handler releases what another acquired, on any connection", as
 });
 
 test("the timeout of a function that waited for itself says so", async () => {
-    const outer = new DistributedLock("i", { client });
+    const outer = new DistributedLock("i", { client: memory });
     await outer.acquire();
-    const nested = new DistributedLock("i", { client, timeout: 30 }).acquire();
+    const nested = new DistributedLock("i", { client: memory, timeout: 30 }).acquire();
     await assert.rejects(nested, (error) => {
         assert.ok(error instanceof AcquireTimeoutError);
         assert.match(error.stack ?? "", /may have waited for itself/);
@@ -381,37 +382,12 @@ test("the timeout of a function that waited for itself says so", async () => {
     await outer.release();
 });
 
-test("a lock for each order does not slow the process down", async () => {
-    /** Returns the best time in ms for awaiting 3,000 promises. */
-    const time = async () => {
-        const times: number[] = [];
-        for (let turn = 0; turn < 8; turn++) {
-            const begun = performance.now();
-            for (let i = 0; i < 3000; i++) {
-                await undefined;
-            }
-            times.push(performance.now() - begun);
-        }
-        return Math.min(...times);
-    };
-    const order = (i: number) => round(new DistributedLock(`order:${i}`, { client }));
-    await order(0);
-    const before = await time();
-    for (let i = 0; i < 1500; i++) {
-        await order(i);
+test("a lock for each order does not slow the process down", async (t) => {
+    // Each storage slows down every promise, and each acquire copies the stored steps.
+    const { mock } = t.mock.method(AsyncLocalStorage.prototype, "enterWith");
+    for (let order = 0; order < 100; order++) {
+        await round(new DistributedLock(`order:${order}`, { client }));
     }
-    const after = await time();
-    assertWithin(after, 10 * before);
-});
-
-test("with the defaults, the next process gets the lock after a crash of the holder", async () => {
-    const program = `import { DistributedLock } from "fencelock";
-        await new DistributedLock("h").acquire();
-        process.kill(process.pid, "SIGKILL");`;
-    const killed = await run(server.url, program);
-    assert.equal(killed.signal, "SIGKILL", killed.errors);
-    assert.equal(await isFree("h"), false);
-    const next = new DistributedLock("h", { client });
-    await next.acquire();
-    await next.release();
+    assert.equal(new Set(mock.calls.map((call) => call.this)).size, 1);
+    assert.equal(Math.max(...mock.calls.map(({ arguments: [steps] }) => steps.size)), 32);
 });

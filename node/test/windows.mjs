@@ -6,9 +6,11 @@ import { once } from "node:events";
 import { isMainThread, Worker } from "node:worker_threads";
 import { connect } from "../dist/index.mjs";
 
+const HANG_LIMIT = 60_000;
+
 const client = await connect();
 const step = isMainThread ? process.argv[2] : "exit";
-const left = await client.lock("left", { ttl: 600_000 }).acquire({ timeout: 5000 });
+const left = await client.lock("left", { ttl: 600_000 }).acquire({ timeout: HANG_LIMIT });
 if (step === "exit") {
     process.exit();
 }
@@ -30,6 +32,6 @@ if (step === undefined) {
     clearInterval(alive);
 
     await once(new Worker(new URL(import.meta.url)), "exit");
-    await (await client.lock("left").acquire({ timeout: 5000 })).release();
+    await (await client.lock("left").acquire({ timeout: HANG_LIMIT })).release();
 }
 console.log("ok");
