@@ -8,13 +8,11 @@ mod postgres;
 mod redis;
 mod zookeeper;
 
-use std::process::Command;
-
 use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
     BACKENDS, Backend, Feature, Plan, Rule, Search, run, run_with_timeline, shrink,
 };
-use fencelock_testserver::report::BROKEN_PROMISE;
+use fencelock_testserver::report::{BROKEN_PROMISE, seed};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 
@@ -55,18 +53,9 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 807_931_555, "a waiter that got no turn did not give up in a long outage"),
 ];
 
-/// The first of the random seeds. Each commit tries new ones, and always has the same result.
-/// Outside a repository it is 0.
-fn seed_of_commit() -> u64 {
-    let output = Command::new("git").args(["rev-parse", "HEAD"]).output();
-    let hash = output.map(|output| output.stdout).unwrap_or_default();
-    let digits = String::from_utf8_lossy(hash.get(..8).unwrap_or_default());
-    u64::from_str_radix(&digits, 16).unwrap_or(0)
-}
-
 #[test]
 fn random_seeds_break_no_rule() {
-    let mut search = Search::new(seed_of_commit(), None);
+    let mut search = Search::new(seed(), None);
     if let Some((plan, violation)) = search.next_failure(|search| search.runs < RANDOM_RUNS) {
         panic!("{BROKEN_PROMISE} {}", shrink(plan, violation));
     }

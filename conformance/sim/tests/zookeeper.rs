@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::time::Duration;
 
 use fencelock::model::Moment;
 use fencelock::model::zookeeper::{
@@ -14,6 +13,7 @@ use fencelock_sim::network::SocketId;
 use fencelock_sim::rng::Rng;
 use fencelock_sim::zookeeper::Ensemble;
 use fencelock_testserver::TestEnsemble;
+use fencelock_testserver::report::HANG_LIMIT;
 
 const TICK_MS: u64 = 1_000;
 /// A session timeout that both kinds of servers grant, and that no test reaches.
@@ -56,7 +56,7 @@ impl Run {
             Servers::Real(real) => {
                 let port = real.port((real.leader().unwrap() + node) % 3);
                 let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
-                stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+                stream.set_read_timeout(Some(HANG_LIMIT)).unwrap();
                 Socket::Real(stream)
             }
             Servers::Fake(fake) => Socket::Fake(fake, fake.borrow_mut().connect(node)),

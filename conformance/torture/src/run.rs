@@ -15,7 +15,7 @@ use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::redis_group::RedisGroup;
 use fencelock_conformance::stage::Stage;
 use fencelock_conformance::stall;
-use fencelock_testserver::report::{self, TIMING};
+use fencelock_testserver::report;
 
 use crate::check::{Bounds, Verdict, check};
 use crate::event::EventKind;
@@ -260,7 +260,7 @@ fn await_all(mut done: impl FnMut() -> bool, what: &str) -> Result<(), String> {
     let give_up = Instant::now() + LIMIT;
     while !done() {
         if Instant::now() > give_up {
-            return Err(format!("{TIMING} not all workers did {what} in time"));
+            return Err(format!("not all workers did {what} in time"));
         }
         thread::sleep(Duration::from_millis(10));
     }

@@ -35,7 +35,7 @@ pub static RECKLESS: [Language; 1] = [Language {
     program: || cast::python("reckless.py"),
     capabilities: &["drop"],
     setup_hint: cast::PYTHON_SETUP,
-    rotation_group: None,
+    is_wasm: false,
 }];
 
 /// Finds a program that Cargo built beside this one or, for a test, in the parent folder.

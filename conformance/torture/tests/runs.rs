@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fencelock_conformance::backend::Backend;
-use fencelock_testserver::report::{TIMING, seed};
+use fencelock_testserver::report::seed;
 use fencelock_torture::kind::FaultKind;
 use fencelock_torture::report;
 use fencelock_torture::run::{Config, Outcome, run};
@@ -16,7 +16,7 @@ use fencelock_torture::seat::{LANGUAGES, RECKLESS};
 fn config(name: &str, backend: Backend, seconds: u64) -> Config {
     let seed = seed();
     println!("FENCELOCK_SEED={seed}");
-    // Each process has its own log, so that a repeat does not overwrite that of a failure.
+    // Each process has its own log, so that a later run does not overwrite that of a failure.
     let file = format!("{name}.{}.log", std::process::id());
     let log = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(file);
     let mut config = Config::new(backend, Duration::from_secs(seconds), seed, log);
@@ -32,15 +32,9 @@ fn config(name: &str, backend: Backend, seconds: u64) -> Config {
 #[track_caller]
 fn assert_clean(config: &Config, outcome: &Outcome) {
     let (verdict, text) = (&outcome.verdict, report::text(config, outcome));
-    if !verdict.violations.is_empty() {
-        let marker = if verdict.has_defect { "" } else { TIMING };
-        panic!("{marker} log: {}\n{text}", config.log.display());
-    }
-    assert!(
-        verdict.grants > 50 && verdict.writes > 50,
-        "{TIMING} too few grants or writes:\n{text}"
-    );
-    assert!(verdict.recoveries > 0, "{TIMING} no recovery was checked:\n{text}");
+    assert!(verdict.violations.is_empty(), "log: {}\n{text}", config.log.display());
+    assert!(verdict.grants > 50 && verdict.writes > 50, "too few grants or writes:\n{text}");
+    assert!(verdict.recoveries > 0, "no recovery was checked:\n{text}");
     assert_eq!((verdict.overlaps_inside, verdict.overlaps_accepted), (0, 0));
     std::fs::remove_file(&config.log).unwrap();
 }
@@ -75,7 +69,7 @@ fn redis_keeps_the_invariants_under_every_fault() {
     for kind in &config.plan.kinds {
         assert!(
             outcome.verdict.faults.contains_key(kind.name()),
-            "{TIMING} fault never injected: {}",
+            "fault never injected: {}",
             kind.name()
         );
     }
@@ -102,7 +96,7 @@ fn an_ensemble_without_faults_serves_in_order() {
     config.plan.kinds.clear();
     let outcome = run(&config).unwrap();
     assert_clean(&config, &outcome);
-    assert!(outcome.verdict.order_checks > 0, "{TIMING} no waiter was seen before another");
+    assert!(outcome.verdict.order_checks > 0, "no waiter was seen before another");
 }
 
 #[test]

@@ -17,7 +17,7 @@ static UPDATER: Language = Language {
     program: || Command::new(env!("CARGO_BIN_EXE_torture_updater")),
     capabilities: &[],
     setup_hint: "Cargo builds it with this test",
-    rotation_group: None,
+    is_wasm: false,
 };
 
 /// What happens to a holder between its check and its write.

@@ -25,9 +25,7 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
             verdict.worst_loss_delay = verdict.worst_loss_delay.max(late);
         }
         if late > bounds.slack {
-            verdict.timing_violation(format!(
-                "I7: loss reported {late} ns after the deadline: {claim:?}"
-            ));
+            verdict.violation(format!("I7: loss reported {late} ns after the deadline: {claim:?}"));
         }
     }
 }

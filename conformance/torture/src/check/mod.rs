@@ -53,8 +53,6 @@ pub struct Verdict {
     /// The first violation of safety: of I1, I2, I3 or I9, a lease that outlasts its end, or a
     /// crash.
     pub broken_promise: Option<String>,
-    /// Whether there is a violation that a slow machine can't explain.
-    pub has_defect: bool,
     /// The number of acquire requests.
     pub requests: u64,
     /// The number of grants.
@@ -112,14 +110,8 @@ impl Verdict {
         self.violation(text);
     }
 
-    /// Records a violation that is neither one of safety nor a mere delay.
+    /// Records a violation. Only the first 100 are kept.
     fn violation(&mut self, text: String) {
-        self.has_defect = true;
-        self.timing_violation(text);
-    }
-
-    /// Records that something took too long. Only the first 100 violations are kept.
-    fn timing_violation(&mut self, text: String) {
         if self.violations.len() < 100 {
             self.violations.push(text);
         }

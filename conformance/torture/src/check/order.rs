@@ -18,24 +18,18 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
             let settled = begin + bounds.heartbeat + bounds.slack;
             let within = |claim: &&&Claim| claim.requested > settled && claim.from < end;
             let granted: Vec<&Claim> = by_fence.iter().filter(within).copied().collect();
-            check_fifo(lock, &granted, bounds, verdict);
+            check_fifo(lock, &granted, verdict);
         }
     }
 }
 
 /// Checks the claims on one lock, which are in the order of their grants.
-fn check_fifo(lock: &str, granted: &[&Claim], bounds: &Bounds, verdict: &mut Verdict) {
+fn check_fifo(lock: &str, granted: &[&Claim], verdict: &mut Verdict) {
     let mut latest: Option<&Claim> = None;
     for (index, claim) in granted.iter().enumerate() {
         if let Some(queued) = claim.queued {
             if let Some(before) = latest.filter(|before| before.requested > queued) {
-                let text = format!("I6: {lock}: {before:?} was served before {claim:?}");
-                // A waiter whose process gets no processor for a whole TTL loses its place.
-                if before.from > queued + claim.ttl && before.requested < queued + bounds.slack {
-                    verdict.timing_violation(text);
-                } else {
-                    verdict.violation(text);
-                }
+                verdict.violation(format!("I6: {lock}: {before:?} was served before {claim:?}"));
             }
             let is_behind =
                 |later: &&Claim| later.requested > queued && later.requested < claim.from;

@@ -74,9 +74,8 @@ pub(super) fn check(events: &[Event], faults: &Faults, bounds: &Bounds, verdict:
                 at: since,
             };
             if recovery.took > recovery.bound {
-                verdict.timing_violation(format!(
-                    "I4: the lock was not granted again in time: {recovery:?}"
-                ));
+                verdict
+                    .violation(format!("I4: the lock was not granted again in time: {recovery:?}"));
             }
             if !was_granted {
                 // No grant to measure: the next fault came first, or the waiters gave up.

@@ -364,8 +364,6 @@ fn i6_a_later_request_is_served_first() {
     let clean = clean.grant(151, "a", 2).end(152, "a").grant(153, "b", 3).end(154, "b");
     assert_eq!(clean.assert_clean().order_checks, 1);
     assert!(b_passes_a(115, 116, 151).only_violation().starts_with("I6"));
-    assert!(b_passes_a(115, 116, 151).verdict().has_defect);
-    assert!(!b_passes_a(115, 130, 220).verdict().has_defect, "A's place may have expired");
     // A fault may have cost A its place.
     b_passes_a(115, 130, 151).fault(140, 141, FaultKind::Disconnect, None).assert_clean();
 }
@@ -409,29 +407,23 @@ fn i8_a_missing_response_is_found() {
 }
 
 #[test]
-fn violations_are_classified_as_broken_promises_defects_or_delays() {
-    let kind = |log: LogBuilder| {
+fn only_violations_of_safety_are_broken_promises() {
+    let is_broken = |log: LogBuilder| {
         let verdict = log.verdict();
         assert!(!verdict.violations.is_empty());
-        (verdict.broken_promise.is_some(), verdict.has_defect)
+        verdict.broken_promise.is_some()
     };
     let overlap = |log: LogBuilder| log.grant(10, "a", 1).grant(40, "b", 2);
     let left = |log: LogBuilder| log.at(1, EventKind::Leftover { what: "a key".to_owned() });
-    assert_eq!(kind(overlap(LogBuilder::default())), (true, true));
-    assert_eq!(
-        kind(LogBuilder::default().at(1, EventKind::Broken { what: String::new() })),
-        (true, true)
-    );
-    assert_eq!(kind(left(LogBuilder::default())), (false, true));
-    assert_eq!(
-        kind(LogBuilder::default().request(1, "a").grant(2, "a", 1).lost(200, "a")),
-        (false, false)
-    );
+    assert!(is_broken(overlap(LogBuilder::default())));
+    assert!(is_broken(LogBuilder::default().at(1, EventKind::Broken { what: String::new() })));
+    assert!(!is_broken(left(LogBuilder::default())));
+    assert!(!is_broken(LogBuilder::default().request(1, "a").grant(2, "a", 1).lost(200, "a")));
     // The list of violations is full before the overlap is found.
     let crowded = (0..100).fold(LogBuilder::default(), |log, _| {
         log.at(1, EventKind::Hung { worker: String::new(), op: String::new() })
     });
-    assert_eq!(kind(overlap(crowded)), (true, true));
+    assert!(is_broken(overlap(crowded)));
 }
 
 #[test]
