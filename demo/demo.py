@@ -172,7 +172,7 @@ def verdict(run: Run) -> int:
 @functools.cache
 def profile() -> str:
     """The Cargo profile of the Python package. Reusing it leaves little to build."""
-    return (ROOT / ".venv/.package-stamp").read_text().split()[0]
+    return Path(sys.prefix, ".package-stamp").read_text().split()[0]
 
 
 @functools.cache

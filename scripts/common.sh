@@ -1,10 +1,11 @@
 # Paths and functions that the other scripts share. They source this file.
+# What `make demo` and `make test` call must work with bash 3.2, and without GNU's tools.
 # shellcheck shell=bash
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 cd "$ROOT" || exit
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-VENV="$ROOT/.venv"
+VENV="${FENCELOCK_VENV:-$ROOT/.venv}"
 # All cargo builds share one folder, including those that pip starts through maturin.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$ROOT/target}"
 TOOLS="$CARGO_TARGET_DIR/tools"
@@ -22,6 +23,7 @@ limited() {
     if [[ -n "$is_interactive" ]]; then "${@:2}"; else timeout --kill-after=10 "$@"; fi
 }
 
+has() { command -v "$1" >/dev/null; }
 say() { printf '== %s\n' "$*"; }
 fail() {
     printf 'error: %s\n' "$*" >&2
@@ -122,14 +124,19 @@ cannot_run() {
 
 # Succeeds if the files in a checksum list are unchanged. Slow generated files are committed with such a list of their
 # sources.
-is_current() { sha256sum --check --quiet --strict "$1" >/dev/null 2>&1; }
+is_current() { sha256 -c "$1" >/dev/null 2>&1; }
+sha256() { if has sha256sum; then sha256sum "$@"; else shasum -a 256 "$@"; fi; }
+
+# Prints a checksum of each file that `find` selects by these arguments, in a fixed order.
+checksums() { find "$@" -type f -exec cksum {} + | LC_ALL=C sort; }
 
 # Builds a native library for another language, with the profile FENCELOCK_PROFILE. All such builds name the target, so
-# that they share compiled dependencies.
+# that they share compiled dependencies. Test runs build all libraries at once, and name their folder in FENCELOCK_PREBUILT.
 cargo_native() {
-    cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$(rustc --print host-tuple)" "$@"
+    [[ -n "${FENCELOCK_PREBUILT:-}" ]] ||
+        cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$(rustc --print host-tuple)" "$@"
 }
-native_folder() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/${FENCELOCK_PROFILE/#dev/debug}"; }
+native_folder() { echo "${FENCELOCK_PREBUILT:-$CARGO_TARGET_DIR/$(rustc --print host-tuple)/${FENCELOCK_PROFILE/#dev/debug}}"; }
 
 has_wasm_target() { [[ -d "$(rustc --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ]]; }
 

@@ -23,7 +23,8 @@ x86_64-*linux-musl | aarch64-*linux-musl) to="$folder/linux-${cpu/_/-}/${name}_m
     ;;
 esac
 # Name the target as the Python and Node builds do, so that they share the compiled dependencies.
-cargo build --quiet --locked -p fencelock-uniffi --profile "$profile" --target "$target"
-built="${CARGO_TARGET_DIR:-target}/$target/${profile/#dev/debug}/$name.${to##*.}"
+# Test runs have built the library already, and name its folder in FENCELOCK_PREBUILT.
+[[ -n "${FENCELOCK_PREBUILT:-}" ]] || cargo build --quiet --locked -p fencelock-uniffi --profile "$profile" --target "$target"
+built="${FENCELOCK_PREBUILT:-${CARGO_TARGET_DIR:-target}/$target/${profile/#dev/debug}}/$name.${to##*.}"
 mkdir -p "$(dirname "$to")"
 cmp -s "$built" "$to" || install -m 755 "$built" "$to"

@@ -5,4 +5,6 @@ set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 scripts/setup/setup.sh all
+# The tests use unoptimised packages, which share one build of the core.
+[[ "$FENCELOCK_PROFILE" != dev ]] || exec scripts/test/run.sh build
 for package in python node go ruby jvm; do "scripts/build/$package.sh"; done

@@ -7,12 +7,13 @@ export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 scripts/setup/setup.sh go
 [[ ! -x "$TOOLS/go/bin/go" ]] || GO="$TOOLS/go/bin/go"
 
-prefix="$CARGO_TARGET_DIR/installed"
+prefix="$CARGO_TARGET_DIR/installed" library="$(native_folder)/libfencelock_c.a"
 scripts/install/c-library.sh --build
 # The header may have changed even if the library has not.
-if [[ "$(native_folder)/libfencelock_c.a" -nt "$prefix/lib/libfencelock.a" ]] ||
+if [[ "$library" -nt "$prefix/lib/libfencelock.a" || "$(cat "$prefix/source" 2>/dev/null)" != "$library" ]] ||
     ! cmp -s include/fencelock.h "$prefix/include/fencelock.h"; then
     PREFIX="$prefix" scripts/install/c-library.sh
+    echo "$library" >"$prefix/source"
 fi
 have_go_link_anew
 cd conformance/drivers/go

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds what the Java and Kotlin tests need, if it has changed: the packages, which go into the local Maven
 # repository, and the drivers.
+#   jvm.sh curator    builds only Curator's driver, which does not use fencelock
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -34,23 +35,27 @@ archive_classes() {
         -cp "$folder/lib/*" >"$folder/archive.log" || fail "java could not archive the driver's classes: $folder/archive.log"
 }
 
+# build_driver NAME [FILE…]: builds a driver if it is older than its sources or these files.
+build_driver() {
+    local done="$CARGO_TARGET_DIR/$1/classes/done"
+    is_stale "$done" "conformance/drivers/$1" "${@:2}" || return 0
+    say "building the driver $1 (mvn compile)"
+    maven --file "conformance/drivers/$1" compile
+    [[ "$1" != jvm ]] || archive_classes
+    touch "$done"
+}
+
+build_driver curator
+[[ "${1:-}" != curator ]] || exit 0
 cargo_native -p fencelock-uniffi
 library="$(native_folder)/libfencelock_uniffi.so"
 stamp="$CARGO_TARGET_DIR/jvm/installed"
-if is_stale "$stamp" bindings/jvm "$library"; then
+if is_stale "$stamp" bindings/jvm "$library" || [[ "$(cat "$stamp")" != "$library" ]]; then
     say "building fencelock for the JVM (mvn install)"
     # The Kotlin compiler would find the declarations of deleted files in their old classes.
     rm -rf bindings/jvm/*/target/{classes,test-classes}
     maven --file bindings/jvm -Dnative.profile="$FENCELOCK_PROFILE" -DskipTests install
     mkdir -p "$(dirname "$stamp")"
-    touch "$stamp"
+    echo "$library" >"$stamp"
 fi
-for driver in jvm curator; do
-    classes="$CARGO_TARGET_DIR/$driver/classes"
-    if is_stale "$classes/done" "conformance/drivers/$driver" || [[ "$driver" == jvm && "$stamp" -nt "$classes/done" ]]; then
-        say "building the driver $driver (mvn compile)"
-        maven --file "conformance/drivers/$driver" compile
-        [[ "$driver" != jvm ]] || archive_classes
-        touch "$classes/done"
-    fi
-done
+build_driver jvm "$stamp"

@@ -4,24 +4,18 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
+scripts/setup/setup.sh node
+# Lint and tests may ask for the JavaScript at the same time.
+lock "$TOOLS/node.lock"
 cd node
-
-# Installs node_modules/ if package-lock.json has changed.
-install_tools() {
-    cmp -s package-lock.json node_modules/.stamp && return
-    say "installing node/package-lock.json (npm ci)"
-    npm ci --silent --ignore-scripts --no-audit --no-fund || fail "npm ci failed in node/"
-    cp package-lock.json node_modules/.stamp
-}
 
 # Prints a hash of the toolchain, the build settings, and the given files and folders.
 fingerprint() {
     {
         node --version
         rustc --version
-        sha256sum package-lock.json package.json tsconfig*.json scripts/build.mjs
-        find "$@" -type f -print0 | sort -z | xargs -0 sha256sum
-    } | sha256sum
+        checksums package-lock.json package.json tsconfig*.json scripts/build.mjs "$@"
+    } | cksum
 }
 
 # build TARGET OUTPUT SOURCE…: builds TARGET if OUTPUT is missing, or the sources' fingerprint has changed.
@@ -45,16 +39,19 @@ build() {
     echo "$profile $(fingerprint "${@:3}")" >"$stamp"
 }
 
-version="$(node --version 2>/dev/null)" || fail "no Node found; Node 20 or later is needed (Debian: nodejs, npm)"
-version="${version#v}"
-[[ "${version%%.*}" -ge 20 ]] || fail "Node 20 or later is needed, this is $version"
-command -v npm >/dev/null || fail "no npm found; it comes with Node (Debian: npm)"
-install_tools
-if [[ "${1:-}" != lib ]]; then
+if [[ "${1:-}" == lib ]]; then
+    :
+elif [[ -n "${FENCELOCK_PREBUILT:-}" ]]; then
+    host="$(rustc --print host-tuple)"
+    rm -f build/.native-stamp fencelock.*.node
+    cp "$FENCELOCK_PREBUILT/libfencelock_node.so" "fencelock.linux-$(node -p process.arch)-${host##*-}.node"
+else
     build native "fencelock.*.node" src lib/native.d.ts build.rs Cargo.toml ../Cargo.toml ../Cargo.lock \
         ../core/Cargo.toml ../core/src ../bindings/bridge
     # These hashes let lint and fmt see that the declarations are current, without a build.
     find src lib/native.d.ts -type f -print0 | sort -z | xargs -0 sha256sum >sources.sha256
 fi
-build lib dist/index.mjs lib ../bindings/wasm/*.wasm
+build lib dist/fencelock.wasm lib ../bindings/wasm/*.wasm
+# The package falls back to WebAssembly by itself, and no test may pass on a stale module.
+[[ -z "${FENCELOCK_PREBUILT:-}" ]] || ../scripts/build/wasm.sh --check 2>/dev/null || rm dist/*.wasm
 [[ "${1:-}" == lib ]] || build test build/test/server.mjs test lib

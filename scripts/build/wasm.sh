@@ -1,22 +1,20 @@
 #!/usr/bin/env bash
 # Builds the WebAssembly module, its translation to Go, and the smaller module for edge workers: bindings/wasm/README.md.
 # All are committed, so that neither Node's package nor a Go program needs Rust.
-# wasm.sh --check: fails if a source has changed since then. wasm.sh --fix: builds if that is so.
+#   wasm.sh            builds them if a source has changed; `make generated` calls this
+#   wasm.sh --check    fails instead
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 module=bindings/wasm/fencelock.wasm for_redis=bindings/wasm/fencelock-redis.wasm sources=bindings/wasm/sources.sha256
 go=bindings/go/internal/module/module.go
 
-case "${1:-}" in
---check)
-    is_current "$sources" || fail "$module is older than its sources; run make fmt"
-    exit
-    ;;
---fix) ! is_current "$sources" || exit 0 ;;
-esac
+! is_current "$sources" || exit 0
+[[ "${1:-}" != --check ]] || fail "the WebAssembly modules don't match their sources; run make generated. These differ:" \
+    "$(sha256 -c "$sources" 2>/dev/null | sed -n 's/: FAILED.*//p' | xargs)"
 
-rustup target add wasm32-unknown-unknown 2>/dev/null
+scripts/setup/setup.sh rust go
+has_wasm_target || rustup target add wasm32-unknown-unknown
 # The stack needs little, and each client has its memory for itself. Panics name files without this machine's folders.
 export CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS="-C link-arg=-zstack-size=131072 \
     --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}/registry/src= --remap-path-prefix=$ROOT="
@@ -35,8 +33,11 @@ build "$for_redis" --no-default-features
 build "$module"
 "$(tool_folder wasm2go)/bin/wasm2go" -unsafe -pkg module -o "$go" "$module"
 
-# Cargo's list of what the module was built from, and what says how.
+# The checksums cover cargo's list of sources, the build's settings and dependencies, and the results.
 {
-    sed "s|^[^:]*: ||; s|$ROOT/||g; s| |\n|g" "$built/fencelock_wasm.d"
-    printf '%s\n' core/Cargo.toml bindings/wasm/Cargo.toml scripts/build/wasm.sh
-} | sed '/^$/d' | sort -u | xargs sha256sum >"$sources"
+    sed "s|^[^:]*: ||; s|$ROOT/||g" "$built/fencelock_wasm.d" | tr ' ' '\n'
+    printf '%s\n' Cargo.toml Cargo.lock .cargo/config.toml core/Cargo.toml bindings/wasm/Cargo.toml \
+        scripts/build/wasm.sh scripts/setup/tools/wasm2go.sh "$module" "$for_redis" "$go"
+} | sed '/^$/d' | LC_ALL=C sort -u | while read -r file; do sha256 "$file"; done >"$built/sources.sha256"
+mv "$built/sources.sha256" "$sources"
+say "give the modules a commit of their own: git commit $module $for_redis $go $sources"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the C library and installs it: make install [PREFIX=/usr/local] [DESTDIR=…] [LIBDIR=…]
 # FENCELOCK_PROFILE is cargo's profile. CARGO_BUILD_TARGET is another Linux to build for (scripts/release/dist.sh).
-# c-library.sh --build only builds.
+# c-library.sh --build only builds. FENCELOCK_PREBUILT is a folder in which cargo has built the library already.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -21,11 +21,12 @@ done
 
 # Name the target, as the Python and Node builds do, so that all share compiled dependencies.
 target="${CARGO_BUILD_TARGET:-$(rustc --print host-tuple)}"
-built="$CARGO_TARGET_DIR/$target/${profile/#dev/debug}"
+built="${FENCELOCK_PREBUILT:-$CARGO_TARGET_DIR/$target/${profile/#dev/debug}}"
 # Building an rlib as well would disable link-time optimization, which only the release profile uses.
 without_rlib=()
 [[ "$profile" != release ]] || without_rlib=(--crate-type "cdylib,staticlib")
-cargo rustc --locked --quiet --profile "$profile" --target "$target" -p fencelock-c --lib "${without_rlib[@]}"
+[[ -n "${FENCELOCK_PREBUILT:-}" ]] ||
+    cargo rustc --locked --quiet --profile "$profile" --target "$target" -p fencelock-c --lib "${without_rlib[@]}"
 [[ "${1:-}" != --build ]] || exit 0
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
 abi="$(sed -n 's/^#define FENCELOCK_ABI_VERSION //p' include/fencelock.h)"

@@ -8,46 +8,55 @@ source "$(dirname "$0")/../common.sh"
 
 install() { scripts/setup/tool.sh "$@" >/dev/null; }
 
-set_up_rust() {
-    local how="install it by rustup: https://rustup.rs" version
-    version="$(rustc --version 2>/dev/null)" || fail "no Rust compiler found; $how"
-    version="${version#rustc 1.}"
-    [[ "${version%%.*}" -ge 88 ]] || fail "Rust 1.88 or later is needed, this is 1.$version; $how"
-    install gcc
-}
+set_up_rust() { scripts/setup/require.sh rust cc; }
 
 # Creates an empty .venv.
 set_up_venv() (
     lock "$TOOLS/venv.lock"
     ! "$VENV/bin/python" -m pip --version >/dev/null 2>&1 || return 0
+    scripts/setup/require.sh python
     python="$(find_python)"
-    PYTHON="$python" install python3-venv
     say "making .venv"
     quiet "$python" -m venv --clear "$VENV" || fail "could not make .venv"
 )
 
-# Installs pytest, the linters and the libraries that tests import into .venv.
-set_up_pytest() {
-    local list=python/requirements-dev.lock stamp="$VENV/.tools-stamp"
+# install_locked NAME REGEX: installs the packages of the lock file whose names match into .venv.
+install_locked() (
+    list="$VENV/$1.lock"
     set_up_venv
-    (
-        lock "$TOOLS/venv.lock"
-        ! cmp -s "$list" "$stamp" || exit 0
-        say "installing $list"
-        quiet pip_install --require-hashes -r "$list" || fail "pip could not install $list"
-        cp "$list" "$stamp"
-    )
-}
+    lock "$TOOLS/venv.lock"
+    awk -v names="^($2)==" '/^[a-z]/ { is_wanted = $0 ~ names } is_wanted' python/requirements-dev.lock >"$list"
+    ! cmp -s "$list" "$list.installed" || exit 0
+    say "installing $1 from python/requirements-dev.lock"
+    quiet pip_install --no-compile --require-hashes -r "$list" || fail "pip could not install $list"
+    cp "$list" "$list.installed"
+)
 
-set_up_redis() { install redis-server openssl procps; }
+# What `make test` imports, with its dependencies.
+set_up_pytest() { install_locked pytest 'pytest|pytest-xdist|execnet|iniconfig|packaging|pluggy|pygments|redis|async-timeout|hiredis|uvloop'; }
+# The linters, and the frameworks that the other tests import.
+set_up_python() { install_locked everything '.*'; }
+
+# Installs node/node_modules if package-lock.json has changed.
+set_up_node() (
+    scripts/setup/require.sh node
+    lock "$TOOLS/node.lock"
+    cd node
+    ! cmp -s package-lock.json node_modules/.stamp || exit 0
+    say "installing node/package-lock.json (npm ci)"
+    quiet npm ci --ignore-scripts --no-audit --no-fund || fail "npm ci failed in node/"
+    cp package-lock.json node_modules/.stamp
+)
+
+set_up_redis() { scripts/setup/require.sh redis; }
 set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
 set_up_torture() { install default-jdk-headless maven zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
-set_up_core() { install valgrind strace nutcracker; }
+set_up_core() { install nutcracker openssl procps strace; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
-set_up_node() { install nodejs npm runtimes; }
+set_up_runtimes() { scripts/setup/require.sh node && install runtimes; }
 set_up_jvm() { install default-jdk-headless maven; }
 set_up_ruby() { install ruby ruby-ffi ruby-activesupport ruby-redis; }
 
@@ -59,7 +68,8 @@ set_up_go() {
 # The ORMs that the manual's examples run with. Django and SQLAlchemy are in .venv.
 set_up_orms() {
     set_up_venv
-    install ruby ruby-activerecord ruby-pg nodejs npm default-jdk-headless maven node-orms jvm-orms psycopg2
+    scripts/setup/require.sh node
+    install ruby ruby-activerecord ruby-pg default-jdk-headless maven node-orms jvm-orms psycopg2
 }
 
 # Only `make test-all` and the benchmarks use Rails and Sidekiq.
@@ -67,49 +77,52 @@ set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
 }
 
-# `make test-all` checks the language tabs of the site in a browser.
+# `make release-check` checks the language tabs of the site in a browser.
 set_up_browser() { install chromium; }
 
 # The tools of each part of scripts/lint/lint.sh.
-set_up_lint_docs() { set_up_pytest; }
+set_up_format_c() { install clang-format; }
+set_up_format_python() { install_locked ruff ruff; }
+set_up_format_node() { set_up_node; }
+set_up_format_go() { set_up_go; }
+set_up_format_jvm() { install default-jdk-headless maven ktlint; }
+set_up_format_ruby() { install ruby rubocop; }
+set_up_format_generated() { set_up_rust; }
+set_up_lint_docs() { set_up_python; }
 set_up_lint_shell() { install shellcheck; }
 set_up_lint_workflows() { install actionlint shellcheck; }
-set_up_lint_c() { install clang-format; }
-set_up_lint_python() { set_up_pytest; }
-set_up_lint_node() { install nodejs npm; }
+set_up_lint_python() { set_up_python; }
+set_up_lint_node() { set_up_node; }
 set_up_lint_go() { set_up_go; }
-set_up_lint_go_systems() { set_up_go; }
-set_up_lint_jvm() { install default-jdk-headless maven ktlint checkstyle; }
-set_up_lint_macos() { set_up_rust; }
+set_up_lint_jvm() { install default-jdk-headless maven checkstyle; }
 
 # Ruby's signatures are checked while the gem runs.
 set_up_lint_ruby() {
     set_up_rust
     set_up_ruby
-    install rubocop
 }
 
 set_up_lint_api() {
-    set_up_pytest
+    set_up_rust
+    set_up_python
     set_up_go
-    install gcc nodejs npm
+    set_up_node
+}
+
+set_up_format_rust() {
+    set_up_rust
+    cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
 }
 
 set_up_lint_rust() {
     set_up_rust
-    cargo fmt --version >/dev/null 2>&1 || fail "no rustfmt; run: rustup component add rustfmt"
-    cargo clippy --version >/dev/null 2>&1 || fail "no clippy; run: rustup component add clippy"
+    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
     has_wasm_target || rustup target add wasm32-unknown-unknown
-}
-
-set_up_lint_generated() {
-    set_up_rust
-    set_up_pytest
 }
 
 set_up_all() {
     local part
-    for part in rust pytest redis postgres zookeeper kubernetes core c cli node jvm ruby go orms; do "set_up_$part"; done
+    for part in rust python redis postgres zookeeper kubernetes core c cli node runtimes jvm ruby go; do "set_up_$part"; done
 }
 
 mkdir -p "$TOOLS"

@@ -1,7 +1,7 @@
 # Tools that build, compare and audit the packages. Sourced by tool.sh.
 # shellcheck shell=bash
 
-tool actionlint from_conda --no-deps actionlint
+tool actionlint from_conda --no-deps actionlint=1.7.12
 tool apidiff from_go golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 tool cargo-audit from_crates cargo-audit@0.22.2
 tool cargo-deny from_crates cargo-deny@0.20.2
@@ -13,4 +13,3 @@ tool mdbook from_crates mdbook@0.5.4 --debug --no-default-features --features se
 tool pip-audit from_pypi pip-audit==2.10.1
 tool twine from_pypi twine==7.0.0
 tool uv from_pypi uv==0.13.9
-tool wasm2go from_go github.com/ncruces/wasm2go@v0.4.22

@@ -1,0 +1,92 @@
+"""Compiles the Rust libraries, programs and tests of one tier, in one call of cargo.
+
+Libraries and programs land in target/debug. Each test program is linked as
+target/tests/FOLDER/NAME.test, so that scripts/test/rust.sh can run it without cargo.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+TESTS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "tests")
+
+_QUICK = "bridge c cli conformance features node python testserver"
+_REST = "docs fuzz model reference sim torture uniffi"
+
+
+def _packages(names: str) -> list[str]:
+    return [f"--package=fencelock-{name}" for name in names.split()]
+
+
+TIERS = {
+    "quick": ["--package=fencelock", *_packages(_QUICK)],
+    "all": ["--package=fencelock", *_packages(f"{_QUICK} {_REST}")],
+    # loom would change the features of the core's dependencies, and does not need the core.
+    "loom": _packages("interleavings"),
+}
+
+
+def build(packages: list[str]) -> int:
+    """Builds the packages and links their test programs. Returns cargo's exit status."""
+    command = ["cargo", "build", "--locked", *packages, "--lib", "--bins", "--tests"]
+    command.append("--message-format=json-render-diagnostics")
+    # The module uses the stable ABI. If PyO3 looked for Python, a change of PATH would rebuild it.
+    os.environ["PYO3_NO_PYTHON"] = "1"
+    done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        return done.returncode
+    links: dict[Path, Path] = {}
+    for message in map(json.loads, done.stdout.splitlines()):
+        if message["reason"] == "compiler-artifact" and message["profile"]["test"]:
+            folder = Path(message["manifest_path"]).resolve().parent.relative_to(ROOT)
+            name = message["target"]["name"] if message["target"]["kind"] == ["test"] else "unit"
+            links[TESTS / folder / f"{name}.test"] = Path(message["executable"])
+    # Suites of an earlier tier may be running, so links that are right stay in place.
+    for folder in {link.parent for link in links}:
+        folder.mkdir(parents=True, exist_ok=True)
+        for link in folder.glob("*.test"):
+            if link.readlink() != links.get(link):
+                link.unlink()
+    for link, program in links.items():
+        if not link.is_symlink():
+            link.symlink_to(program)
+    return 0
+
+
+def _features(packages: list[str]) -> set[str]:
+    command = ["cargo", "tree", "--locked", "--prefix=none", "--format={p} {f}", *packages]
+    printed = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True)
+    return {line.removesuffix(" (*)") for line in printed.stdout.splitlines()}
+
+
+def check() -> int:
+    """Fails if the tier `all` would compile a crate of `quick` again, with other features."""
+    quick, everything = _features(TIERS["quick"]), _features(TIERS["all"])
+    changed = {line.split()[0] for line in quick - everything}
+    for line in sorted(everything - quick):
+        if line.split()[0] in changed:
+            print(f"add these features to conformance/features/Cargo.toml: {line}")
+    return 1 if changed else 0
+
+
+def main() -> int:
+    """Does what the command line names."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tier", nargs="?", default="quick", choices=TIERS)
+    parser.add_argument("--check", action="store_true", help=check.__doc__)
+    parser.add_argument("--packages", action="store_true", help="print the tier's cargo options")
+    options = parser.parse_args()
+    if options.packages:
+        print(*TIERS[options.tier])
+        return 0
+    return check() if options.check else build(TIERS[options.tier])
+
+
+if __name__ == "__main__":
+    sys.exit(main())

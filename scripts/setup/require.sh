@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# Checks for the system's tools that `make demo` and `make test` need. It installs the missing ones if apt-get can, and
+# otherwise lists them all.
+#   require.sh NAME…    any of: linux rust cc python node redis
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+
+# lacks DESCRIPTION [DEBIAN_PACKAGES]
+lacks() {
+    missing+=$'\n'"  - $1${2:+ (Debian: $2)}"
+    if [[ -n "${2:-}" ]]; then to_install+=" $2"; else is_installable=; fi
+}
+
+# is_at_least NUMBER PREFIX COMMAND…: compares the number that follows PREFIX in the output of COMMAND.
+is_at_least() { [[ "$("${@:3}" 2>/dev/null)" =~ $2([0-9]+) && "${BASH_REMATCH[1]}" -ge "$1" ]]; }
+
+check() {
+    local python
+    case "$1" in
+    linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo does not" ;;
+    rust) is_at_least 88 'cargo 1\.' cargo --version || lacks "Rust 1.88 or later, from https://rustup.rs" ;;
+    cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
+    redis)
+        if [[ -n "${FENCELOCK_REDIS_SERVER:-}" ]]; then
+            has "$FENCELOCK_REDIS_SERVER" || lacks "$FENCELOCK_REDIS_SERVER, which FENCELOCK_REDIS_SERVER names"
+        fi
+        has redis-server || lacks redis-server redis-server
+        ;;
+    python)
+        if python="$(find_python 2>/dev/null)"; then
+            "$python" -c 'import ensurepip, venv' 2>/dev/null || lacks "the module venv of $python" python3-venv
+        else
+            lacks "Python 3.11 or later; PYTHON=/path/to/python3 names one" "$(has python3 || echo python3 python3-venv)"
+        fi
+        ;;
+    node)
+        is_at_least 20 v node --version || lacks "Node 20 or later, from https://nodejs.org" "$(debian_node)"
+        has npm || lacks "npm, which comes with Node" npm
+        ;;
+    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node redis" ;;
+    esac
+}
+
+# Prints Debian's package if it would help. Debian 12 and Ubuntu 24.04 have Node 18.
+debian_node() { has node || ! is_at_least 20 'Candidate: ' env LC_ALL=C apt-cache policy nodejs || echo nodejs; }
+
+check_all() {
+    local name
+    missing='' to_install='' is_installable=1
+    for name in "$@"; do check "$name"; done
+}
+
+can_install() {
+    has apt-get || return
+    [[ "$(id -u)" == 0 ]] || sudo -n true 2>/dev/null || { [[ -n "$is_interactive" ]] && has sudo; }
+}
+
+check_all "$@"
+if [[ -n "$missing" && -n "$is_installable" ]] && can_install; then
+    mkdir -p "$TOOLS"
+    # shellcheck disable=SC2086 # One argument for each package.
+    (lock "$TOOLS/debian.lock" && debian $to_install) || true
+    check_all "$@"
+fi
+[[ -z "$missing" ]] || fail "this needs the following; install it, and try again:$missing"
