@@ -8,6 +8,7 @@ require "socket"
 require "timeout"
 require "tmpdir"
 require "uri"
+require_relative "hang_limit"
 
 # Tests must not reach a server that the caller's environment names.
 %w[FENCELOCK_URL REDIS_URL DATABASE_URL].each { |name| ENV.delete(name) }
@@ -31,7 +32,7 @@ module Servers
   def self.folder = @folder ||= Dir.mktmpdir.tap { |folder| Minitest.after_run { FileUtils.remove_entry(folder) } }
 
   def eventually
-    Timeout.timeout(90, nil, "[timing] not true after 90 s") { sleep 0.01 until yield }
+    Timeout.timeout(HANG_LIMIT) { sleep 0.01 until yield }
   end
 
   def on_other_thread(&) = Thread.new(&).value

@@ -136,7 +136,10 @@ class TestActiveJob < Minitest::Test
   def test_a_server_that_is_down
     ActiveJob::Uniqueness.config.redlock_servers = [Servers::NOWHERE]
     expected = defined?(RedisClient) ? RedisClient::CannotConnectError : Fencelock::UnavailableError
-    assert_raises(expected) { Timeout.timeout(20) { job(:until_executed).perform_later(17) } }
+    no_wait = TracePoint.new(:call) { flunk "the enqueue waits for the server" }
+    no_wait.enable(target: Fencelock::Lock.instance_method(:acquire)) do
+      assert_raises(expected) { job(:until_executed).perform_later(17) }
+    end
     seen = []
     job(:until_executed, on_redis_connection_error: ->(_, resource:, **) { seen << resource }).perform_later(17)
     ActiveJob::Uniqueness.test_mode!

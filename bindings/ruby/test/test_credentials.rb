@@ -49,7 +49,7 @@ class TestCredentials < Minitest::Test
   end
 
   def failure_of(&credentials)
-    error = assert_raises(Fencelock::UnavailableError) { connect(url, credentials:, connect_timeout: 60) }
+    error = assert_raises(Fencelock::UnavailableError) { connect(url, credentials:, connect_timeout: HANG_LIMIT) }
     refute_includes error.message, "secret"
     error.message
   end
@@ -123,7 +123,7 @@ class TestCredentials < Minitest::Test
       called.pop
     RUBY
     command = [RbConfig.ruby, "-I#{__dir__}/../lib", "-rfencelock", "-e", program, url]
-    output, status = Timeout.timeout(90, nil, "[timing] no exit after 90 s") { Open3.capture2e(*command) }
+    output, status = Timeout.timeout(HANG_LIMIT) { Open3.capture2e(*command) }
     assert_equal ["", 0], [output, status.exitstatus]
   end
 

@@ -7,9 +7,12 @@ require "socket"
 require "stringio"
 require "timeout"
 require "tmpdir"
+require_relative "hang_limit"
 
 # Tests the public API on the file backend, which needs no server.
 class TestFencelock < Minitest::Test
+  include Watchdog
+
   def setup
     @folder = Dir.mktmpdir
     @client = Fencelock.connect("file:#{@folder}/locks")
@@ -20,10 +23,10 @@ class TestFencelock < Minitest::Test
     FileUtils.remove_entry(@folder)
   end
 
-  def lock(**options) = @client.lock("a", **options)
+  def lock(**options) = @client.lock("a", ttl: LONG_TIME, **options)
 
   def await_waiters(count)
-    Thread.pass until @client.inspect_lock("a").waiters == count
+    sleep 0.001 until @client.inspect_lock("a").waiters == count
   end
 
   def test_a_lock_is_held_for_the_length_of_a_block
@@ -52,11 +55,11 @@ class TestFencelock < Minitest::Test
     attach_function :usleep, [:uint], :int
   end
 
-  # Acquires a lock with a TTL of 1 s. The interpreter stalls once for 1.2 s, when `method` is called after the grant.
+  # Acquires a lock with a TTL of 3 s. The interpreter stalls once for 3.1 s, when `method` is called after the grant.
   def acquire_with_stall(method)
-    stalls = [1_200_000]
+    stalls = [3_100_000]
     trace = TracePoint.new(:call) { |call| Busy.usleep(stalls.pop) if call.method_id == method && stalls.any? }
-    lease = trace.enable(target_thread: Thread.current) { lock(ttl: 1, renew: false).acquire(timeout: 60) }
+    lease = trace.enable(target_thread: Thread.current) { lock(ttl: 3, renew: false).acquire(timeout: LONG_TIME) }
     assert_empty stalls
     lease
   end
@@ -82,25 +85,30 @@ class TestFencelock < Minitest::Test
     assert_raises(Fencelock::NotHeldError) { lease.check }
   end
 
+  # Makes a call hang that would only notice its completion at the next poll.
+  def disable_polling(events)
+    events.instance_variable_get(:@readable).define_singleton_method(:wait_readable) { |*| super(LONG_TIME) }
+    patient = Module.new { def wait_for(_) = super(LONG_TIME) }
+    events.define_singleton_method(:call) { |number| super(number).extend(patient) }
+  end
+
   # On PostgreSQL, each release completes by an event, and the event thread usually reads that first.
   def test_a_release_on_postgresql_ends_with_its_answer
     IO.popen([ENV.fetch("FENCELOCK_TESTSERVER"), "postgres"], "r+") do |server|
       client = Fencelock.connect(server.gets.chomp)
-      slow = Array.new(40) { client.lock("a#{_1}").acquire }.count do |lease|
-        begun = Process.clock_gettime(Process::CLOCK_MONOTONIC)
-        lease.release
-        Process.clock_gettime(Process::CLOCK_MONOTONIC) - begun >= 0.05
-      end
+      leases = Array.new(40) { client.lock("a#{_1}", ttl: LONG_TIME).acquire }
+      disable_polling(client.events)
+      leases.each(&:release)
+      assert_empty client.inspect_lock("a39").holders
       client.close
-      assert_operator slow, :<, 10, "[timing] too many releases took 50 ms"
     end
   end
 
   def test_a_lease_is_released_in_a_signal_handler
-    lease = lock(ttl: 60).acquire
+    lease = lock.acquire
     before = trap("USR1") { lease.release }
     Process.kill("USR1", Process.pid)
-    lock.synchronize(timeout: 30) { refute_predicate lease, :held? }
+    lock.synchronize { refute_predicate lease, :held? }
   ensure
     trap("USR1", before || "DEFAULT")
   end
@@ -114,7 +122,7 @@ class TestFencelock < Minitest::Test
       # The parent kills this process once it has read the log.
       sleep
     end
-    assert_match(/lease lost/, reader.wait_readable(30) && reader.readpartial(1000))
+    assert_match(/lease lost/, reader.readpartial(1000))
   ensure
     Process.kill("KILL", child)
     Process.wait(child)
@@ -134,7 +142,7 @@ class TestFencelock < Minitest::Test
       @kept = lock(ttl: 0.05, renew: false).acquire
       sleep
     end
-    assert_equal "interrupted\n", reader.wait_readable(30) && reader.gets
+    assert_equal "interrupted\n", reader.gets
   ensure
     Process.kill("KILL", child)
     Process.wait(child)
@@ -155,7 +163,7 @@ class TestFencelock < Minitest::Test
     200.times do |round|
       Timeout.timeout((round + 1) / 100_000.0) { loop { lock.synchronize { nil } } }
     rescue Timeout::Error
-      lock.synchronize(timeout: 5) { nil }
+      lock.synchronize { nil }
     end
   end
 
@@ -192,8 +200,8 @@ class TestFencelock < Minitest::Test
     # A loss callback must keep its lease alive.
     Thread.new { @client.lock("kept").acquire.on_lost { nil } }.join
     # Ruby's conservative GC may keep any one lease alive, so the test forgets many.
-    Thread.new { 20.times { |number| @client.lock("lost-#{number}", ttl: 0.2).acquire.fence } }.join
-    GC.start until (found = log.string[/discarded.*lock="(lost-\d+)"/, 1])
+    Thread.new { 20.times { |number| @client.lock("lost-#{number}", ttl: 3).acquire.fence } }.join
+    GC.start || sleep(0.01) until (found = log.string[/discarded.*lock="(lost-\d+)"/, 1])
     @client.lock(found).synchronize { nil }
     refute_match(/discarded.*lock="kept"/, log.string)
   ensure
@@ -231,7 +239,7 @@ class TestFencelock < Minitest::Test
     reading.gets
     Process.kill(:TERM, pid)
     Process.wait(pid)
-    lock.synchronize(timeout: 30) { |lease| assert_predicate lease, :held? }
+    lock.synchronize { |lease| assert_predicate lease, :held? }
   end
 
   def test_names_are_texts
@@ -260,9 +268,14 @@ class TestFencelock < Minitest::Test
   end
 
   def test_a_normal_exit_releases_held_locks
-    code = 'l = Fencelock.connect(ARGV[0]).lock("a"); $kept = l.acquire; Thread.new { l.acquire }; sleep 0.1'
+    code = <<~RUBY
+      client = Fencelock.connect(ARGV[0])
+      $kept = client.lock("a", ttl: 600).acquire
+      Thread.new { client.lock("a", ttl: 600).acquire }
+      sleep 0.001 until client.inspect_lock("a").waiters == 1
+    RUBY
     assert system("ruby", "-I#{__dir__}/../lib", "-rfencelock", "-e", code, "file:#{@folder}/locks")
-    lock.synchronize(timeout: 1) { nil }
+    lock.synchronize { nil }
   end
 
   def test_a_slow_release_at_exit_does_not_crash
@@ -302,7 +315,7 @@ class TestFencelock < Minitest::Test
         interrupted.enable(target_thread: Thread.current) { lock.synchronize { nil } }
       end
       thread.join
-      lock.synchronize(timeout: 5) { nil }
+      lock.synchronize { nil }
     end
   ensure
     GC.enable
@@ -310,20 +323,20 @@ class TestFencelock < Minitest::Test
 
   def test_threads_release_their_locks_at_exit
     code = <<~RUBY
-      l = Fencelock.connect(ARGV[0]).lock("a")
+      l = Fencelock.connect(ARGV[0]).lock("a", ttl: 600)
       Thread.new { lease = l.acquire; begin; $held = true; sleep; ensure; lease.release; end }
       sleep 0.01 until $held
-      lost = Fencelock.connect(ARGV[0]).lock("b", max_hold: 0.05).acquire.on_lost { sleep }
-      sleep 0.2
+      lost = Fencelock.connect(ARGV[0]).lock("b", max_hold: 0.05).acquire.on_lost { $lost = true; sleep }
+      sleep 0.01 until $lost
     RUBY
     assert system("ruby", "-W", "-I#{__dir__}/../lib", "-rfencelock", "-e", code, "file:#{@folder}/locks",
                   err: File::NULL)
-    lock.synchronize(timeout: 1) { nil }
+    lock.synchronize { nil }
   end
 
   def test_a_signal_handler_closes_the_client
     lock.synchronize do
-      before = trap("USR1") { @client.close(grace: 5) }
+      before = trap("USR1") { @client.close(grace: LONG_TIME) }
       Process.kill(:USR1, Process.pid)
       Thread.pass until begin
         @client.lock("b").synchronize { nil } || false

@@ -102,7 +102,7 @@ class TestMeasurements < Minitest::Test
 
   def test_a_subscriber_that_fails_leaves_no_lock_taken
     @notified = [ActiveSupport::Notifications.subscribe("acquire.fencelock") { raise "no paper" }]
-    assert_raises(RuntimeError) { lock.acquire }
+    assert_raises(RuntimeError) { lock(ttl: LONG_TIME).acquire }
     with_timeout { Thread.pass until @client.inspect_lock("a").holders.empty? }
   end
 
@@ -122,8 +122,8 @@ class TestMeasurements < Minitest::Test
 
   def test_a_subscriber_of_losses_keeps_no_forgotten_lease_alive
     notified("lost.fencelock")
-    Thread.new { lock(ttl: 1).acquire && nil }.join
-    with_timeout { GC.start until @client.inspect_lock("a").holders.empty? }
+    Thread.new { lock(ttl: 4).acquire && nil }.join
+    with_timeout { GC.start || sleep(0.1) until @client.inspect_lock("a").holders.empty? }
   end
 
   def test_measurements_are_notifications_while_they_have_a_subscriber

@@ -60,7 +60,7 @@ class TestRailtie < Minitest::Test
       Rails.logger.formatter = ->(*, message) { logged.push(message) && "" }
       lease = Fencelock.client.lock("invoice-17").acquire
       Fencelock.client.force_release(lease.name)
-      puts Timeout.timeout(60) { logged.pop }
+      puts Timeout.timeout(#{HANG_LIMIT}) { logged.pop }
     RUBY
     assert_match(/acquired\nacquired\n.*invoice-17/, seen)
   end
@@ -73,7 +73,7 @@ class TestRailtie < Minitest::Test
     port = TCPServer.open("127.0.0.1", 0) { |socket| socket.addr[1] }
     command = ["puma", "--preload", "-w", "2", "-e", "production", "-b", "tcp://127.0.0.1:#{port}", rackup]
     IO.popen({"REDIS_URL" => url(4)}, command) do |puma|
-      Timeout.timeout(90, nil, "[timing] Puma has not booted") do
+      Timeout.timeout(HANG_LIMIT) do
         2.times { puma.each_line.find { |line| line.include?("booted") } }
       end
       fences = Hash.new { |all, pid| all[pid] = [] }

@@ -83,7 +83,7 @@ class TestRedisClients < Minitest::Test
     client = Fencelock.connect(Redis.new(url:, ssl_params: paths), lazy: true)
     assert_raises(Fencelock::Error) { client.lock(name).try_acquire }
     FileUtils.cp([files.cert_file, files.key_file], File.dirname(stale.cert_file))
-    assert_equal name, client.lock(name).synchronize(timeout: 60, &:name)
+    assert_equal name, client.lock(name).synchronize(timeout: HANG_LIMIT, &:name)
   ensure
     client&.close
   end

@@ -26,7 +26,7 @@ class TestSidekiq < Minitest::Test
   def teardown = locks.close
 
   # Returns the fencing token of the job that has begun.
-  def started = redis.blpop("started:#{name}", timeout: 90).last.to_i
+  def started = redis.blpop("started:#{name}", timeout: HANG_LIMIT).last.to_i
 
   def order(what) = redis.rpush("order:#{name}", what)
 
@@ -299,8 +299,8 @@ class TestSidekiq < Minitest::Test
   end
 
   def test_a_duplicate_waits_for_its_lock_timeout
-    parked(lock_ttl: 0.5).perform_async(name)
-    assert parked(lock_timeout: 60).perform_async(name)
+    parked(lock_ttl: 3).perform_async(name)
+    assert parked(lock_timeout: HANG_LIMIT).perform_async(name)
   end
 
   def test_the_test_modes_of_sidekiq_need_no_server
