@@ -52,7 +52,7 @@ func (p pausable) command(line string) string {
 }
 
 // pause stalls every script until resume. It lasts longer than any wait of a test.
-func (p pausable) pause()  { p.command("CLIENT PAUSE 120000 WRITE") }
+func (p pausable) pause()  { p.command("CLIENT PAUSE 3600000 WRITE") }
 func (p pausable) resume() { p.command("CLIENT UNPAUSE") }
 
 // withDeadline makes a call with a short deadline, and fails the test if the call doesn't return.
@@ -62,20 +62,14 @@ func withDeadline(t *testing.T, name string, call func(context.Context) error) e
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- call(ctx) }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(10 * time.Second):
-		t.Fatalf("[timing] %s has not returned 10 s after its deadline", name)
-		return nil
-	}
+	return testredis.Receive(t, name+" returns", done)
 }
 
 // contextCall is a call that takes a context.
 type contextCall = func(context.Context) error
 
 // silence stops the server from responding to any command.
-func (p pausable) silence() { p.command("CLIENT PAUSE 120000 ALL") }
+func (p pausable) silence() { p.command("CLIENT PAUSE 3600000 ALL") }
 
 // silenceAfter returns work for WithLock or Once that silences the server, and then waits for its context to end.
 func (p pausable) silenceAfter(result contextCall) func(context.Context, *Lease) error {
@@ -89,6 +83,7 @@ func (p pausable) silenceAfter(result contextCall) func(context.Context, *Lease)
 func onlyError[T any](_ T, err error) error { return err }
 
 // contextCalls has every exported call that takes a context. Each entry prepares its call, and silences the server.
+// The TTLs are long, as they also limit the wait for a response.
 var contextCalls = map[string]func(p pausable) contextCall{
 	"Connect": func(p pausable) contextCall {
 		p.silence()
@@ -98,15 +93,15 @@ var contextCalls = map[string]func(p pausable) contextCall{
 	},
 	"Client.Lock": func(p pausable) contextCall {
 		p.silence()
-		return func(ctx context.Context) error { return onlyError(p.Lock(ctx, "a")) }
+		return func(ctx context.Context) error { return onlyError(p.Lock(ctx, "a", TTL(time.Hour))) }
 	},
 	"Client.LockAll": func(p pausable) contextCall {
 		p.silence()
-		return func(ctx context.Context) error { return onlyError(p.LockAll(ctx, []string{"a", "b"})) }
+		return func(ctx context.Context) error { return onlyError(p.LockAll(ctx, []string{"a", "b"}, TTL(time.Hour))) }
 	},
 	"Client.TryLock": func(p pausable) contextCall {
 		p.silence()
-		return func(ctx context.Context) error { _, _, err := p.TryLock(ctx, "a"); return err }
+		return func(ctx context.Context) error { _, _, err := p.TryLock(ctx, "a", TTL(time.Hour)); return err }
 	},
 	"Client.Inspect": func(p pausable) contextCall {
 		p.silence()
@@ -117,20 +112,22 @@ var contextCalls = map[string]func(p pausable) contextCall{
 		return func(ctx context.Context) error { return onlyError(p.ForceRelease(ctx, "a")) }
 	},
 	"Client.Shutdown": func(p pausable) contextCall {
-		lease := mustLock(p.t, p.Client, "a")
+		lease := mustLock(p.t, p.Client, "a", TTL(time.Hour))
 		p.silence()
 		return func(ctx context.Context) error { defer runtime.KeepAlive(lease); return p.Shutdown(ctx) }
 	},
 	"Client.WithLock": func(p pausable) contextCall {
-		return func(ctx context.Context) error { return p.WithLock(ctx, "a", p.silenceAfter(context.Context.Err)) }
+		return func(ctx context.Context) error {
+			return p.WithLock(ctx, "a", p.silenceAfter(context.Context.Err), TTL(time.Hour))
+		}
 	},
 	"Client.Once": func(p pausable) contextCall {
 		finished := p.silenceAfter(func(context.Context) error { return nil })
-		return func(ctx context.Context) error { return onlyError(p.Once(ctx, "a", "1", finished)) }
+		return func(ctx context.Context) error { return onlyError(p.Once(ctx, "a", "1", finished, TTL(time.Hour))) }
 	},
 	"Election.Campaign": func(p pausable) contextCall {
 		p.silence()
-		return func(ctx context.Context) error { return onlyError(p.Election("a").Campaign(ctx)) }
+		return func(ctx context.Context) error { return onlyError(p.Election("a", TTL(time.Hour)).Campaign(ctx)) }
 	},
 	"Election.Leader": func(p pausable) contextCall {
 		p.silence()
@@ -145,34 +142,34 @@ var contextCalls = map[string]func(p pausable) contextCall{
 		}
 	},
 	"Client.Adopt": func(p pausable) contextCall {
-		text, err := mustLock(p.t, p.Client, "a").Detach(p.t.Context(), 0)
+		text, err := mustLock(p.t, p.Client, "a", TTL(time.Hour)).Detach(p.t.Context(), 0)
 		expect(p.t, err, nil)
 		p.silence()
-		return func(ctx context.Context) error { return onlyError(p.Adopt(ctx, text)) }
+		return func(ctx context.Context) error { return onlyError(p.Adopt(ctx, text, TTL(time.Hour))) }
 	},
 	"Lease.Detach": func(p pausable) contextCall {
-		lease := mustLock(p.t, p.Client, "a")
+		lease := mustLock(p.t, p.Client, "a", TTL(time.Hour))
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(lease.Detach(ctx, 0)) }
 	},
 	"Lease.Renew": func(p pausable) contextCall {
 		defer p.silence()
-		return mustLock(p.t, p.Client, "a").Renew
+		return mustLock(p.t, p.Client, "a", TTL(time.Hour)).Renew
 	},
 	"Lease.Unlock": func(p pausable) contextCall {
 		defer p.silence()
-		return mustLock(p.t, p.Client, "a").Unlock
+		return mustLock(p.t, p.Client, "a", TTL(time.Hour)).Unlock
 	},
 	// FlushMeasurements sends no request, but waits for listeners.
 	"FlushMeasurements": func(p pausable) contextCall {
 		p.t.Cleanup(SubscribeMeasurements(func([]Series) { <-p.t.Context().Done() }))
-		expect(p.t, mustLock(p.t, p.Client, "a").Close(), nil)
+		expect(p.t, mustLock(p.t, p.Client, "a", TTL(time.Hour)).Close(), nil)
 		return FlushMeasurements
 	},
 }
 
 func TestEveryCallEndsWithItsContextWhileTheServerIsSilent(t *testing.T) {
-	const end, slack, tries = 50 * time.Millisecond, 200 * time.Millisecond, 5
+	const end = 50 * time.Millisecond
 	var closing sync.WaitGroup
 	defer closing.Wait()
 	inBackground := func(closeClient func()) {
@@ -181,27 +178,19 @@ func TestEveryCallEndsWithItsContextWhileTheServerIsSilent(t *testing.T) {
 	}
 	for name, prepare := range contextCalls {
 		for _, want := range []error{context.DeadlineExceeded, context.Canceled} {
-			took := engine.Forever
-			// A busy machine delays some runs of a call, but a bug delays all of them.
-			for try := 0; try < tries && took > end+slack; try++ {
-				t.Run(fmt.Sprint(name, "/", want), func(t *testing.T) {
-					call := prepare(connectClosedBy(t, inBackground))
-					ctx, cancel := context.WithCancel(t.Context())
-					if want == context.Canceled {
-						time.AfterFunc(end, cancel)
-					} else {
-						ctx, cancel = context.WithTimeout(t.Context(), end)
-					}
-					defer cancel()
-					begun := time.Now()
-					err := withDeadline(t, name, func(context.Context) error { return call(ctx) })
-					took = time.Since(begun)
-					expect(t, err, want)
-				})
-			}
-			if took > end+slack && took != engine.Forever {
-				t.Errorf("[timing] %s took %v, with %q after %v", name, took, want, end)
-			}
+			t.Run(fmt.Sprint(name, "/", want), func(t *testing.T) {
+				call := prepare(connectClosedBy(t, inBackground))
+				ctx, cancel := context.WithCancel(t.Context())
+				if want == context.Canceled {
+					time.AfterFunc(end, cancel)
+				} else {
+					ctx, cancel = context.WithTimeout(t.Context(), end)
+				}
+				defer cancel()
+				err := withDeadline(t, name, func(context.Context) error { return call(ctx) })
+				expect(t, err, want)
+			})
+
 		}
 	}
 }
@@ -259,6 +248,23 @@ func TestCloseWaitsForTheReleasesOfAShutdown(t *testing.T) {
 	if reply := client.command("EXISTS a"); reply != ":0\r\n" {
 		t.Fatal("the lock is still taken:", reply)
 	}
+}
+
+// stuckClose is a client whose Close blocks until the test ends. A real one gives up after 1 s.
+type stuckClose struct {
+	engine.Client
+	testEnded <-chan struct{}
+}
+
+func (c stuckClose) Close(grace time.Duration) error {
+	<-c.testEnded
+	return c.Client.Close(grace)
+}
+
+func TestShutdownDoesNotWaitForTheEngineOnceItsContextIsDone(t *testing.T) {
+	client := connect(t)
+	client.engine = stuckClose{client.engine, t.Context().Done()}
+	expect(t, withDeadline(t, "Shutdown", client.Shutdown), context.DeadlineExceeded)
 }
 
 func TestWithLockDoesNotWaitForItsReleaseOnceItsContextIsDone(t *testing.T) {

@@ -17,7 +17,19 @@ import (
 // connect returns a client whose locks are private to this test.
 func connect(t *testing.T) *Client {
 	t.Helper()
-	client, err := Connect(t.Context(), storeURL(t))
+	return connectTo(t, storeURL(t))
+}
+
+// connectInMemory returns a client for waits with a short limit. That limit also applies to a server's response, so a
+// stalled server would turn ErrTimeout into ErrUnavailable.
+func connectInMemory(t *testing.T) *Client {
+	t.Helper()
+	return connectTo(t, "memory:"+t.Name())
+}
+
+func connectTo(t *testing.T, url string) *Client {
+	t.Helper()
+	client, err := Connect(t.Context(), url, ConnectTimeout(testredis.HangLimit), ResponseTimeout(testredis.HangLimit))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,13 +109,13 @@ func TestALeaseIsHeldUntilItIsUnlocked(t *testing.T) {
 }
 
 func TestTheContextEndsTheWait(t *testing.T) {
-	client := connect(t)
+	client := connectInMemory(t)
 	held := mustLock(t, client, "a")
 	defer held.Unlock(context.Background())
 
 	late, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err := client.Lock(late, "a")
+	_, err := client.Lock(late, "a", TTL(time.Hour))
 	expect(t, err, ErrTimeout, context.DeadlineExceeded)
 	_, err = client.Lock(t.Context(), "a", WaitAtMost(time.Millisecond))
 	expect(t, err, ErrTimeout)
@@ -114,15 +126,15 @@ func TestTheContextEndsTheWait(t *testing.T) {
 	why := errors.New("the request was withdrawn")
 	cancelled, withdraw := context.WithCancelCause(t.Context())
 	time.AfterFunc(50*time.Millisecond, func() { withdraw(why) })
-	_, err = client.Lock(cancelled, "a")
+	_, err = client.Lock(cancelled, "a", TTL(time.Hour))
 	expect(t, err, ErrCancelled, context.Canceled, why)
 	_, err = client.Lock(cancelled, "b")
 	expect(t, err, ErrCancelled, why)
 
-	seen, err := client.Inspect(t.Context(), "a")
-	if err != nil || seen.Waiters != 0 || len(seen.Holders) != 1 {
-		t.Fatal(seen, err)
-	}
+	testredis.Eventually(t, "only the holder is left", func() bool {
+		seen, err := client.Inspect(t.Context(), "a")
+		return err == nil && seen.Waiters == 0 && len(seen.Holders) == 1
+	})
 }
 
 func TestACancelledLockAllNamesAllLocks(t *testing.T) {
@@ -211,7 +223,7 @@ func TestWithLockReturnsTheErrorOfItsWork(t *testing.T) {
 		_, _ = client.ForceRelease(ctx, "a")
 		<-ctx.Done()
 		return ctx.Err()
-	}, LockOption{}, TTL(300*time.Millisecond))
+	}, LockOption{})
 	expect(t, err, ErrLost, context.Canceled)
 	func() {
 		defer func() { _ = recover() }()
@@ -246,21 +258,21 @@ func TestACollectedLeaseExpiresAndAWarningNamesIt(t *testing.T) {
 	defer SetLogger(slog.Default())
 	client := connect(t)
 	// Keeping only the context must keep the lease alive.
-	kept := mustLock(t, client, "kept", TTL(200*time.Millisecond)).Context()
-	mustLock(t, client, "forgotten", TTL(200*time.Millisecond))
-	for isFree := false; !isFree; {
-		runtime.GC()
-		lease, ok, err := client.TryLock(t.Context(), "forgotten")
-		expect(t, err, nil)
-		if isFree = ok; ok {
-			expect(t, lease.Unlock(t.Context()), nil)
-		}
+	kept := mustLock(t, client, "kept", TTL(time.Hour)).Context()
+	mustLock(t, client, "forgotten", TTL(4*time.Second))
+	isLogged := func(name string) bool {
+		mutex.Lock()
+		defer mutex.Unlock()
+		return strings.Contains(log.String(), name)
 	}
+	testredis.Eventually(t, "a warning names the lease", func() bool {
+		runtime.GC()
+		return isLogged("forgotten")
+	})
+	expect(t, mustLock(t, client, "forgotten", WaitAtMost(testredis.HangLimit)).Close(), nil)
 	expect(t, kept.Err(), nil)
-	mutex.Lock()
-	defer mutex.Unlock()
-	if !strings.Contains(log.String(), "forgotten") {
-		t.Fatal(log.String())
+	if isLogged("kept") {
+		t.Fatal("a lease was collected although its context is in use")
 	}
 }
 

@@ -51,7 +51,9 @@ func TestAContextHasEndedAsSoonAsItsLeaseHas(t *testing.T) {
 			held := lease.Context()
 			// Simulate a timer that never gets to run.
 			lease.contexts.mutex.Lock()
-			lease.contexts.timer.Stop()
+			if lease.contexts.timer != nil {
+				lease.contexts.timer.Stop()
+			}
 			lease.contexts.mutex.Unlock()
 			testredis.Eventually(t, "the lease has expired", func() bool { return !lease.Held() })
 			if !hasEnded(ctx) || !hasEnded(held) {
@@ -66,7 +68,7 @@ func TestAContextHasEndedAsSoonAsItsLeaseHas(t *testing.T) {
 
 func TestADerivedContextEndsWithoutALossNotification(t *testing.T) {
 	// MaxHold exceeds the TTL, so a renewal moves the first expiry.
-	lease := mustLock(t, connectStarved(t), "a", TTL(300*time.Millisecond), MaxHold(500*time.Millisecond))
+	lease := mustLock(t, connectStarved(t), "a", TTL(3*time.Second), MaxHold(3500*time.Millisecond))
 	derived, cancel := context.WithCancel(lease.Context())
 	defer cancel()
 	testredis.Eventually(t, "the context has ended", func() bool { return derived.Err() != nil })

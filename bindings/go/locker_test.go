@@ -144,7 +144,7 @@ func TestAfterALossALockerStillExcludesItsOwnGoroutines(t *testing.T) {
 
 func TestALockerWaitsThroughAnOutage(t *testing.T) {
 	redis, hasWarned := testredis.Start(t), watchLog(t, "tries again")
-	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(300*time.Millisecond))
+	client, err := Connect(t.Context(), redis.URL())
 	expect(t, err, nil)
 	defer client.Close()
 	locker := client.Locker("a", WaitAtMost(100*time.Millisecond))

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,8 +61,8 @@ func (m *meter) await(name, outcome string, want float64) {
 		}
 		if sum == want {
 			return
-		} else if time.Since(begun) > 20*time.Second {
-			m.t.Fatalf("[timing] %s %s is %v, not %v", name, outcome, sum, want)
+		} else if time.Since(begun) > testredis.HangLimit {
+			m.t.Fatalf("%s %s is %v, not %v", name, outcome, sum, want)
 		}
 	}
 }
@@ -99,17 +100,14 @@ func TestEveryEngineListsTheSameInstruments(t *testing.T) {
 }
 
 func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
-	m, ended, client, group := listen(t), outcomes(t), connect(t), Group(t.Name())
+	m, ended, client, group := listen(t), outcomes(t), connectInMemory(t), Group(t.Name())
 	defer mustLock(t, client, "a", group).Close()
 	_, _, _ = client.TryLock(t.Context(), "a", group)
 	_, err := client.Lock(t.Context(), "a", group, WaitAtMost(0))
 	expect(t, err, ErrTimeout)
-	late, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	late := lateTimer{t.Context(), time.Now().Add(50 * time.Millisecond)}
 	_, err = client.Lock(late, "a", group)
 	expect(t, err, ErrTimeout)
-	// The engine may end the wait after Lock has returned. Await that, so that it isn't mistaken for the next waiter.
-	m.await("fencelock.acquires", "acquire_timeout", 1)
 	unwanted, cancel := context.WithTimeout(t.Context(), time.Hour)
 	done := make(chan error, 1)
 	go func() { done <- client.WithLock(unwanted, "a", nil, group) }()
@@ -125,22 +123,42 @@ func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
 	}
 }
 
+// endsWhenAwaited is a context whose deadline passes once a call waits for it, and so not before that call has begun.
+type endsWhenAwaited struct {
+	context.Context
+	expired   context.Context
+	isAwaited atomic.Bool
+}
+
+func (c *endsWhenAwaited) Done() <-chan struct{} {
+	c.isAwaited.Store(true)
+	return c.expired.Done()
+}
+
+func (c *endsWhenAwaited) Err() error {
+	if c.isAwaited.Load() {
+		return c.expired.Err()
+	}
+	return nil
+}
+
 func TestMetricsAndSpansAgreeOnATryThatTheServerDoesNotAnswer(t *testing.T) {
 	// The C library does not count a try that is cancelled while it withdraws its first request.
 	t.Setenv("FENCELOCK_MODULE", "wasm")
 	m, ended, redis := listen(t), outcomes(t), testredis.Start(t)
-	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(time.Minute))
+	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(time.Hour))
 	expect(t, err, nil)
 	defer client.Close()
 	operator, err := net.Dial("tcp", redis.Address)
 	expect(t, err, nil)
 	defer operator.Close()
-	_, _ = operator.Write([]byte("CLIENT PAUSE 60000\r\n"))
+	_, _ = operator.Write([]byte("CLIENT PAUSE 3600000\r\n"))
 	_, err = operator.Read(make([]byte, 5))
 	expect(t, err, nil)
 
-	late, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	expired, cancel := context.WithDeadline(t.Context(), time.Now())
 	defer cancel()
+	late := &endsWhenAwaited{Context: context.Background(), expired: expired}
 	_, _, err = client.TryLock(late, "a", Group(t.Name()), TTL(time.Hour))
 	expect(t, err, ErrTimeout, context.DeadlineExceeded)
 	redis.Stop()
@@ -209,11 +227,7 @@ func TestListenersAreCalledPeriodicallyEvenIfOthersPanicOrUnsubscribe(t *testing
 		close(received)
 	})
 	expect(t, mustLock(t, connect(t), "a").Close(), nil)
-	select {
-	case <-received:
-	case <-time.After(time.Minute):
-		t.Fatal("[timing] there was no take")
-	}
+	testredis.Receive(t, "a listener is called", received)
 }
 
 func TestNothingIsMeasuredAfterTheLastListener(t *testing.T) {
@@ -259,12 +273,8 @@ func TestALossIsLoggedWithAttributes(t *testing.T) {
 	expect(t, err, nil)
 	defer client.Close()
 	lease := mustLock(t, client, "7", MaxHold(300*time.Millisecond))
-	select {
-	case fields := <-logged:
-		if held, _ := fields["held_ms"].(int64); fields["reason"] != "max_hold" || fields["fence"] != int64(lease.Fence()) || held == 0 {
-			t.Fatal(fields)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("[timing] no record has the lock as an attribute")
+	fields := testredis.Receive(t, "a record has the lock as an attribute", logged)
+	if held, _ := fields["held_ms"].(int64); fields["reason"] != "max_hold" || fields["fence"] != int64(lease.Fence()) || held == 0 {
+		t.Fatal(fields)
 	}
 }

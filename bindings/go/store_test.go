@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
 // redisSocket is the socket of the tests' Redis server. It is only set for the WebAssembly module, which has no file backend.
@@ -44,8 +45,8 @@ func run(m *testing.M) int {
 		if socket, err := net.Dial("unix", redisSocket); err == nil {
 			socket.Close()
 			return m.Run()
-		} else if time.Since(begun) > 10*time.Second {
-			panic("[timing] redis-server has no socket after 10 s")
+		} else if time.Since(begun) > testredis.HangLimit {
+			panic("redis-server does not listen")
 		}
 	}
 }
@@ -82,7 +83,7 @@ func TestLockAllWorksWhenTheLockCacheOverflows(t *testing.T) {
 	expect(t, mustLock(t, client, "alone").Unlock(t.Context()), nil)
 	for number := range 1100 {
 		names := []string{fmt.Sprint("a", number), fmt.Sprint("b", number)}
-		limit, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		limit, cancel := context.WithTimeout(t.Context(), testredis.HangLimit)
 		leases, err := client.LockAll(limit, names)
 		cancel()
 		expect(t, err, nil)
@@ -96,16 +97,11 @@ func TestALingeringLockGoesToTheNextCallerAtOnce(t *testing.T) {
 	client := connect(t)
 	linger := Linger(50 * time.Millisecond)
 	for range 200 {
-		held := mustLock(t, client, "a", linger)
+		held := mustLock(t, client, "a", linger, TTL(time.Hour))
 		next := make(chan *Lease)
-		go func() { next <- mustLock(t, client, "a", linger) }()
+		go func() { next <- mustLock(t, client, "a", linger, TTL(time.Hour)) }()
 		time.Sleep(100 * time.Microsecond)
 		expect(t, held.Unlock(t.Context()), nil)
-		select {
-		case lease := <-next:
-			expect(t, lease.Unlock(t.Context()), nil)
-		case <-time.After(2 * time.Second):
-			t.Fatal("[timing] the next caller was not woken")
-		}
+		expect(t, testredis.Receive(t, "the next caller is woken", next).Unlock(t.Context()), nil)
 	}
 }

@@ -95,7 +95,7 @@ func TestAnIntervalBelowTheSkewLosesNoRun(t *testing.T) {
 func TestAnotherHostTakesOverAfterTheSkew(t *testing.T) {
 	t.Parallel()
 	client := connect(t, testredis.Start(t))
-	first, second := NewLocker(client, WithClockSkew(200*time.Millisecond)), NewLocker(client, WithClockSkew(time.Hour))
+	first, second := NewLocker(client, WithClockSkew(3*time.Second)), NewLocker(client, WithClockSkew(time.Hour))
 	must(t, runOnce(t, first))
 	testredis.Eventually(t, "the second host runs the job", func() bool { return runOnce(t, second) == nil })
 	expectSkipped(t, runOnce(t, first))
@@ -153,7 +153,7 @@ func TestALeaderLeadsUntilItResignsOrLosesItsLease(t *testing.T) {
 func TestNoJobRunsWithoutAServerOrWithAWrongSkew(t *testing.T) {
 	t.Parallel()
 	server := testredis.Start(t)
-	client, err := fencelock.Connect(t.Context(), server.URL(), fencelock.ResponseTimeout(500*time.Millisecond))
+	client, err := fencelock.Connect(t.Context(), server.URL())
 	must(t, err)
 	defer client.Close()
 	if err := runOnce(t, NewLocker(client, WithClockSkew(-time.Second))); err == nil || !strings.Contains(err.Error(), "WithClockSkew") {
@@ -175,8 +175,8 @@ func TestCallsOfAnElectorEndWithTheirContextBehindAStalledOne(t *testing.T) {
 	defer client.Close()
 	rdb := redis.NewClient(&redis.Options{Addr: server.Address})
 	defer rdb.Close()
-	must(t, rdb.Do(t.Context(), "CLIENT", "PAUSE", 120_000, "WRITE").Err())
-	elector := NewElector(client, "leader")
+	must(t, rdb.Do(t.Context(), "CLIENT", "PAUSE", 3_600_000, "WRITE").Err())
+	elector := NewElector(client, "leader", WithLockOptions(fencelock.TTL(time.Hour)))
 	go func() { _ = elector.IsLeader(t.Context()) }()
 	testredis.Eventually(t, "the first call is stalled", func() bool {
 		return strings.Contains(rdb.Info(t.Context(), "clients").Val(), "blocked_clients:1")
@@ -186,13 +186,8 @@ func TestCallsOfAnElectorEndWithTheirContextBehindAStalledOne(t *testing.T) {
 		defer cancel()
 		done := make(chan error, 1)
 		go func() { done <- call(ctx) }()
-		select {
-		case err := <-done:
-			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Error(name, err)
-			}
-		case <-time.After(5 * time.Second):
-			t.Errorf("[timing] %s has not returned 5 s after its deadline", name)
+		if err := testredis.Receive(t, name+" returns", done); !errors.Is(err, context.DeadlineExceeded) {
+			t.Error(name, err)
 		}
 	}
 }

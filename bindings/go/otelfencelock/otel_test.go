@@ -3,9 +3,6 @@ package otelfencelock
 import (
 	"context"
 	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -29,25 +26,13 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// connect returns a client of a Redis server that is private to this test.
+// connect returns a client of a store that is private to this test.
 func connect(t *testing.T) *fencelock.Client {
 	t.Helper()
-	// The name of a test's own folder may be too long for a socket.
-	folder, err := os.MkdirTemp("", "fencelock")
+	client, err := fencelock.Connect(t.Context(), "memory:"+t.Name())
 	check(t, err)
-	socket := filepath.Join(folder, "redis.sock")
-	redis := exec.Command("redis-server", "--port", "0", "--unixsocket", socket, "--save", "", "--dir", folder)
-	check(t, redis.Start())
-	t.Cleanup(func() { _, _, _ = redis.Process.Kill(), redis.Wait(), os.RemoveAll(folder) })
-	for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
-		client, err := fencelock.Connect(t.Context(), "redis+unix://"+socket)
-		if err == nil {
-			t.Cleanup(func() { _ = client.Close() })
-			return client
-		} else if time.Since(begun) > time.Minute {
-			t.Fatal("[timing] redis-server does not answer:", err)
-		}
-	}
+	t.Cleanup(func() { _ = client.Close() })
+	return client
 }
 
 func instrument(t *testing.T, options ...Option) (undo func()) {

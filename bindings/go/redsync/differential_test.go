@@ -1,13 +1,17 @@
 package redsync_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/fencelock/fencelock/bindings/go/redsync"
 	original "github.com/go-redsync/redsync/v4"
 )
@@ -16,10 +20,10 @@ const (
 	seeds, stepsPerSeed = 24, 80
 	// tolerance allows for the time between the two libraries' steps. It is far below the gaps between the expiries, and
 	// below the drift of the shortest.
-	tolerance = 20 * time.Second
+	tolerance = testredis.HangLimit
 )
 
-var expiries = []time.Duration{time.Hour, 3 * time.Hour, 25 * time.Hour, 400 * 24 * time.Hour}
+var expiries = []time.Duration{3 * time.Hour, 9 * time.Hour, 25 * time.Hour, 400 * 24 * time.Hour}
 
 // fullMutex has all calls that a step can make.
 type fullMutex interface {
@@ -55,6 +59,8 @@ type subject struct {
 	isOurs  bool
 	mutexes [3]fullMutex
 	values  int
+	// waiterUntil is the Until of the latest mutex that has waited.
+	waiterUntil time.Time
 }
 
 func (w *subject) nextValue() (string, error) {
@@ -157,23 +163,24 @@ func (w *subject) run(t *testing.T, s step) string {
 	return ""
 }
 
-// waitForExpiry makes the key expire in 20 ms, and acquires it with a mutex that tries 10,000 times. It then replaces the
+// waitForExpiry makes the key expire in 20 ms, and acquires it with a mutex that tries 100,000 times. It then replaces the
 // step's mutex with one that has the step's options and the acquired value.
 func (w *subject) waitForExpiry(t *testing.T, s step) string {
 	longWait := s.with
-	longWait.tries = 10_000
+	longWait.tries = 100_000
 	waiter := w.newMutex(longWait, "")
 	must(t, w.rdb.PExpire(t.Context(), w.key, 20*time.Millisecond).Err())
 	err := waiter.Lock()
 	w.mutexes[s.mutex] = w.newMutex(s.with, waiter.Value())
-	return fmt.Sprint(errorKind(err), ", valid for ", time.Until(waiter.Until()).Round(time.Minute))
+	w.waiterUntil = waiter.Until()
+	return errorKind(err)
 }
 
 // observe returns the state that must be equal for both libraries, and the times that must be close.
 func (w *subject) observe(t *testing.T) (state string, times []time.Duration) {
 	value, left := w.rdb.Get(t.Context(), w.key).Val(), w.rdb.PTTL(t.Context(), w.key).Val()
 	// PTTL is -1 without an expiry, and -2 without a key.
-	state, times = fmt.Sprint("key ", int(min(left, 0))), []time.Duration{left}
+	state, times = fmt.Sprint("key ", int(min(left, 0))), []time.Duration{left, max(time.Until(w.waiterUntil), 0)}
 	if strings.HasPrefix(value, "chosen") {
 		state += ", " + value
 	}
@@ -187,7 +194,10 @@ func (w *subject) observe(t *testing.T) (state string, times []time.Duration) {
 func TestRandomSequencesGiveTheSameResultsAsRedsync(t *testing.T) {
 	t.Parallel()
 	s := start(t)
-	for seed := range uint64(seeds) {
+	first, err := strconv.ParseUint(cmp.Or(os.Getenv("FENCELOCK_SEED"), "1"), 10, 64)
+	must(t, err)
+	for offset := range uint64(seeds) {
+		seed := first + offset
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			compareSequence(t, s, seed)
@@ -214,7 +224,7 @@ func compareSequence(t *testing.T, s fixture, seed uint64) {
 		}
 		for i := range gotTimes {
 			if (gotTimes[i] - wantTimes[i]).Abs() > tolerance {
-				t.Fatalf("the key's expiry, and each mutex's Until: the drop-in has %v, and redsync %v", gotTimes, wantTimes)
+				t.Fatalf("the key's expiry, and the Until of the waiter and of each mutex: the drop-in has %v, and redsync %v", gotTimes, wantTimes)
 			}
 		}
 	}

@@ -64,7 +64,7 @@ func connect(t *testing.T, address string) (*fencelock.Client, *redsync.Redsync)
 }
 
 func connectTo(t *testing.T, url string) (*fencelock.Client, *redsync.Redsync) {
-	client, err := fencelock.Connect(t.Context(), url)
+	client, err := fencelock.Connect(t.Context(), url, fencelock.ConnectTimeout(testredis.HangLimit), fencelock.ResponseTimeout(testredis.HangLimit))
 	must(t, err)
 	t.Cleanup(func() { client.Close() })
 	return client, redsync.New(redsync.NewPool(client))
@@ -184,7 +184,7 @@ func TestAWaiterWhoseOfferExpiresKeepsWaiting(t *testing.T) {
 	if len(done) > 0 {
 		t.Fatal("the wait has ended with:", <-done)
 	}
-	expectResults(t, []string{resultKind(near.NewMutex("a", redsync.WithValue("another")).Unlock()), errorKind(<-done)}, "nil nil")
+	expectResults(t, []string{resultKind(near.NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithValue("another")).Unlock()), errorKind(<-done)}, "nil nil")
 	if left := s.rdb.PTTL(t.Context(), "a").Val(); left < 59*time.Minute {
 		t.Error("the lock expires in", left)
 	}

@@ -36,7 +36,7 @@ type fixture struct {
 
 func start(t testing.TB) fixture {
 	server := testredis.Start(t)
-	rdb := redis.NewClient(&redis.Options{Addr: server.Address, DB: 1})
+	rdb := redis.NewClient(&redis.Options{Addr: server.Address, DB: 1, ReadTimeout: testredis.HangLimit})
 	t.Cleanup(func() { rdb.Close() })
 	return fixture{server, rdb, redsync.New(goredis.NewPool(rdb)), original.New(originalgoredis.NewPool(rdb))}
 }
@@ -113,11 +113,11 @@ func TestBothLibrariesExcludeEachOtherAndAnswerAlike(t *testing.T) {
 	for one, newHolder := range s.libraries() {
 		for other, newWaiter := range s.libraries() {
 			t.Run(one+" and "+other, func(t *testing.T) {
-				holder, waiter := newHolder("a", time.Minute), newWaiter("a", time.Minute)
+				holder, waiter := newHolder("a", time.Hour), newWaiter("a", time.Hour)
 				expectResults(t, []string{resultKind(holder.Unlock()), resultKind(holder.Extend()), resultKind(holder.Valid())}, "expired taken taken")
 				must(t, holder.TryLock())
 				if left := time.Until(holder.Until()); holder.Value() != s.rdb.Get(t.Context(), "a").Val() ||
-					left < 40*time.Second || left > 59400*time.Millisecond {
+					left < 58*time.Minute || left > time.Hour*99/100 {
 					t.Error("wrong Value or Until", left)
 				}
 				expectResults(t, []string{errorKind(waiter.TryLock()), errorKind(waiter.Lock()), errorKind(waiter.LockContext(over))}, "taken taken failed")
@@ -133,20 +133,19 @@ func TestBothLibrariesExcludeEachOtherAndAnswerAlike(t *testing.T) {
 func TestBothLibrariesAnswerAlikeWithoutAServer(t *testing.T) {
 	t.Parallel()
 	s := start(t)
-	client, err := goredisfencelock.Connect(t.Context(), s.rdb, fencelock.ResponseTimeout(200*time.Millisecond))
+	s.server.Stop()
+	client, err := goredisfencelock.Connect(t.Context(), s.rdb, fencelock.Lazy(), fencelock.ResponseTimeout(200*time.Millisecond))
 	must(t, err)
 	defer client.Close()
 	s.ours = redsync.New(redsync.NewPool(client))
 	quick := redis.NewClient(&redis.Options{Addr: s.server.Address, MaxRetries: -1, DialerRetries: 1, DialerRetryTimeout: 1})
 	defer quick.Close()
 	s.theirs = original.New(originalgoredis.NewPool(quick))
-	var held []mutex
-	for name, newMutex := range s.libraries() {
-		held = append(held, newMutex(name, time.Minute))
-		must(t, held[len(held)-1].TryLock())
-	}
-	s.server.Stop()
-	for _, m := range held {
+	// The values stand for locks that were acquired before the outage.
+	for _, m := range []mutex{
+		s.ours.NewMutex("a", redsync.WithValue("held"), redsync.WithTries(2), redsync.WithExpiry(time.Minute)),
+		s.theirs.NewMutex("a", original.WithValue("held"), original.WithTries(2), original.WithExpiry(time.Minute)),
+	} {
 		got := []string{resultKind(m.Valid()), resultKind(m.Extend()), resultKind(m.Unlock()), errorKind(m.TryLock()), errorKind(m.Lock())}
 		expectResults(t, got, "redis redis redis redis redis")
 	}
@@ -164,8 +163,12 @@ func TestAWaiterQueuesUntilTheReleaseOrItsDeadline(t *testing.T) {
 		expectResults(t, []string{errorKind(s.ours.NewMutex("a").LockContext(late))}, "failed")
 		cancel()
 	}
+	testredis.Eventually(t, "the queue is empty", func() bool {
+		seen, err := client.Inspect(t.Context(), "a")
+		return err == nil && seen.Waiters == 0
+	})
 	calls, done := 0, make(chan error)
-	waiter := s.ours.NewMutex("a", redsync.WithTries(math.MaxInt),
+	waiter := s.ours.NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithTries(math.MaxInt),
 		redsync.WithRetryDelayFunc(func(int) time.Duration { calls++; return time.Hour }))
 	go func() { done <- waiter.Lock() }()
 	testredis.Eventually(t, "a waiter", func() bool {
@@ -191,8 +194,8 @@ func TestAMutexExpiresWithoutAWarning(t *testing.T) {
 	t.Parallel()
 	s, lines := start(t), &counter{}
 	fencelock.SetLogger(slog.New(slog.NewTextHandler(lines, &slog.HandlerOptions{Level: slog.LevelWarn})))
-	plain := s.ours.NewMutex("quiet", redsync.WithExpiry(time.Second))
-	again := s.ours.NewMutex("quiet too", redsync.WithExpiry(time.Second), redsync.WithSetNXOnExtend(), redsync.WithTimeoutFactor(1))
+	plain := s.ours.NewMutex("quiet", redsync.WithExpiry(4*time.Second), redsync.WithTimeoutFactor(1))
+	again := s.ours.NewMutex("quiet too", redsync.WithExpiry(4*time.Second), redsync.WithSetNXOnExtend(), redsync.WithTimeoutFactor(1))
 	must(t, errors.Join(again.Lock(), plain.Lock()))
 	first := again.Fence()
 	s.awaitExpiry(t, "quiet")
@@ -210,13 +213,13 @@ func TestAValueLetsAnotherMutexExtendAndUnlock(t *testing.T) {
 		holder := newHolder("a", time.Minute)
 		must(t, holder.TryLock())
 		heir := s.ours.NewMutex("a", redsync.WithValue(holder.Value()), redsync.WithExpiry(time.Hour))
-		expectResults(t, []string{resultKind(heir.Valid()), resultKind(heir.Extend()), errorKind(s.ours.NewMutex("a").TryLock())}, "nil nil taken")
+		expectResults(t, []string{resultKind(heir.Valid()), resultKind(heir.Extend()), errorKind(s.ours.NewMutex("a", redsync.WithExpiry(time.Hour)).TryLock())}, "nil nil taken")
 		if left := s.rdb.PTTL(t.Context(), "a").Val(); left < 59*time.Minute || time.Until(heir.Until()) > left {
 			t.Error(left, heir.Until())
 		}
 		expectResults(t, []string{resultKind(heir.Unlock()), resultKind(holder.Valid()), resultKind(holder.Unlock())}, "nil taken expired")
 	}
-	holder := s.ours.NewMutex("a")
+	holder := s.ours.NewMutex("a", redsync.WithExpiry(time.Hour))
 	must(t, holder.Lock())
 	expectResults(t, []string{resultKind(original.New(goredis.NewPool(s.rdb)).NewMutex("a", original.WithValue(holder.Value())).Unlock())}, "nil")
 }

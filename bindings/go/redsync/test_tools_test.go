@@ -20,7 +20,7 @@ func TestAMutexWorksOnMiniredis(t *testing.T) {
 	rdb := redis.NewClient(&redis.Options{Addr: fake.Addr()})
 	defer rdb.Close()
 	newMutex := func() *redsync.Mutex {
-		return redsync.New(goredis.NewPool(rdb)).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Second))
+		return redsync.New(goredis.NewPool(rdb)).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Minute))
 	}
 	holder, waiter, done := newMutex(), newMutex(), make(chan error)
 	expectResults(t, []string{errorKind(holder.Lock()), errorKind(waiter.TryLock()), resultKind(holder.Extend()), resultKind(holder.Valid())}, "nil taken nil nil")
@@ -48,9 +48,7 @@ func TestClosingGoRedisLeavesNoGoroutineAndNoConnection(t *testing.T) {
 		must(t, redsync.New(goredis.NewPool(rdb)).NewMutex(name, redsync.WithExpiry(time.Hour)).Lock())
 	}
 	must(t, rdb.Close())
-	if err := goleak.Find(known); err != nil {
-		t.Error("[timing]", err)
-	}
+	testredis.Eventually(t, "the goroutines have ended", func() bool { return goleak.Find(known) == nil })
 	testredis.Eventually(t, "the connections are closed", func() bool { return connections() == before })
 	if held := s.rdb.Exists(t.Context(), "a", "b").Val(); held != 2 {
 		t.Error("[broken promise] locks that have outlasted their client:", held)

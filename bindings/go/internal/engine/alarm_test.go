@@ -3,6 +3,8 @@ package engine
 import (
 	"testing"
 	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
 func TestAnAlarmFiresAgainWhileItsFirstCallbackIsBlocked(t *testing.T) {
@@ -16,11 +18,7 @@ func TestAnAlarmFiresAgainWhileItsFirstCallbackIsBlocked(t *testing.T) {
 	})
 	alarm.Reset(time.Millisecond)
 	defer alarm.Stop()
-	for count := range 2 {
-		select {
-		case <-rings:
-		case <-time.After(30 * time.Second):
-			t.Fatalf("the alarm rang %d times", count)
-		}
+	for range 2 {
+		testredis.Receive(t, "the alarm rings", rings)
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 )
 
+// HangLimit is how long a test waits for an event. Tests have no other upper bound on time.
+const HangLimit = time.Minute
+
 // Server is a Redis server that is stopped when its test ends.
 type Server struct {
 	// Address is its host and port, and Socket the path of its Unix socket.
@@ -94,14 +97,25 @@ func (s *Server) Resume() {
 	})
 }
 
-// Eventually polls a condition until it is true, and fails the test after 30 s.
+// Eventually polls a condition until it is true, and fails the test at the [HangLimit].
 func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	for begun := time.Now(); !condition(); time.Sleep(2 * time.Millisecond) {
-		if time.Since(begun) > 30*time.Second {
-			t.Fatalf("[timing] not after 30 s: %s", what)
+		if time.Since(begun) > HangLimit {
+			t.Fatalf("not after %v: %s", HangLimit, what)
 		}
 	}
+}
+
+// Receive returns the next value of a channel, and fails the test at the [HangLimit].
+func Receive[T any](t testing.TB, what string, from <-chan T) (value T) {
+	t.Helper()
+	select {
+	case value = <-from:
+	case <-time.After(HangLimit):
+		t.Fatalf("not after %v: %s", HangLimit, what)
+	}
+	return value
 }
 
 // Must fails the test at once if err is not nil.

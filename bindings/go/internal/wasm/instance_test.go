@@ -48,7 +48,7 @@ func TestClientsInMemoryExcludeEachOtherAcrossGoroutines(t *testing.T) {
 		go func() {
 			defer group.Done()
 			for range rounds {
-				leases, err := s.acquire(t.Context(), time.Minute, []engine.Lock{{Name: "x", Label: &label}})
+				leases, err := s.acquire(t.Context(), testredis.HangLimit, []engine.Lock{{Name: "x", Label: &label}})
 				if err == nil {
 					count++
 					err = leases[0].Release(t.Context())()

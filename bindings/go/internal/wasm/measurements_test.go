@@ -3,9 +3,9 @@ package wasm
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
 func registeredSessions() int {
@@ -26,11 +26,7 @@ func TestAFreedClientIsForgottenButNotItsMeasurements(t *testing.T) {
 		t.Fatal(err, registeredSessions())
 	}
 	client.Free()
-	for begun := time.Now(); registeredSessions() > 0; time.Sleep(time.Millisecond) {
-		if time.Since(begun) > time.Minute {
-			t.Fatal("[timing] the session can't be collected")
-		}
-	}
+	testredis.Eventually(t, "the session is forgotten", func() bool { return registeredSessions() == 0 })
 	if all := Engine.TakeMeasurements(); !slices.ContainsFunc(all, func(series engine.Series) bool {
 		return series.Name == "fencelock.acquires" && series.Attributes["fencelock.outcome"] == "unavailable"
 	}) {

@@ -4,8 +4,8 @@ package wasm
 
 import (
 	"bytes"
-	"crypto/rand"
 	"io"
+	"math/rand/v2"
 	"net"
 	"testing"
 	"time"
@@ -27,20 +27,16 @@ func TestWritesReturnWhileTheServerReadsNothingAndKeepTheirOrder(t *testing.T) {
 	testredis.Must(t, client.Conn.(*net.TCPConn).SetWriteBuffer(64<<10))
 
 	sent, written := make([]byte, 8<<20), make(chan struct{})
-	_, _ = rand.Read(sent)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
 	go func() {
 		defer close(written)
 		for at := 0; at < len(sent); at += 1 << 16 {
 			_, _ = client.Write(sent[at:][:1<<16])
 		}
 	}()
-	select {
-	case <-written:
-	case <-time.After(30 * time.Second):
-		t.Fatal("a write waits for the server")
-	}
+	testredis.Receive(t, "the writes return", written)
 	received := make([]byte, len(sent))
-	testredis.Must(t, server.SetReadDeadline(time.Now().Add(time.Minute)))
+	testredis.Must(t, server.SetReadDeadline(time.Now().Add(testredis.HangLimit)))
 	_, err = io.ReadFull(server, received)
 	testredis.Must(t, err)
 	if !bytes.Equal(received, sent) {
