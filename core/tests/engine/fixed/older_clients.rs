@@ -1,6 +1,6 @@
 //! The scripts of released clients, on a key that has a fixed expiry.
 
-use std::process::Command;
+use std::fs;
 
 use fencelock::TokenAction::Release;
 use redis::Value;
@@ -9,28 +9,36 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-pub(crate) const RELEASES: [&str; 2] = ["f35c339", "ef130c7e"];
-const KEYS: [&str; 6] = ["a", "{a}:fl:f", "{a}:fl:q", "{a}:fl:w", "{a}:fl:h", "{a}:fl:i"];
+pub(crate) const RELEASES: [&str; 3] = ["f35c339", "ef130c7e", "d5c6ccda"];
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/lua");
+/// The TTL of the older client's leases in ms, which outlasts the test.
+const TTL: &str = "300000";
 pub(crate) const TOKEN: &str = "fl1-0000000000000000000000";
 /// The queue argument of a client that polls, and so needs no subscription.
-const PLACE: &str = "old - 30000 0";
+const PLACE: &str = "old - 60000 0";
+
+/// Returns the keys of the lock `a` that a script's title lists, as in `| KEYS L f q w [m] |`.
+fn keys_of(source: &str) -> Vec<String> {
+    let key = |letter| match letter {
+        'L' => Some("a".to_owned()),
+        'm' => Some("watermark:fl:w".to_owned()),
+        'a'..='z' => Some(format!("{{a}}:fl:{letter}")),
+        _ => None,
+    };
+    source.split('|').nth(1).unwrap().chars().filter_map(key).collect()
+}
 
 /// Runs a script from a released commit, without the suffix that identifies its reply.
 pub(crate) fn run(stage: &Stage, release: &str, script: &str, arguments: &[&str]) -> Value {
-    let file = |name: &str| {
-        let path = format!("{release}:core/src/backend/redis/lua/{name}.lua");
-        let shown = Command::new("git").args(["show", &path]).output().unwrap();
-        assert!(shown.status.success(), "git can't show {path}; fetch the whole history");
-        String::from_utf8(shown.stdout).unwrap()
-    };
+    let file = |name: &str| fs::read_to_string(format!("{SCRIPTS}/{release}/{name}.lua")).unwrap();
     let mut source = file(script);
-    for part in ["quick", "common", "shared"] {
-        let line = format!("\n--@{part}\n");
+    for part in ["retention", "quick", "common", "shared", "fixed"] {
+        let line = format!("--@{part}\n");
         if source.contains(&line) {
-            source = source.replacen(&line, &format!("\n{}\n", file(part)), 1);
+            source = source.replacen(&line, &file(part), 1);
         }
     }
-    let keys = if script == "extend" { &KEYS[..2] } else { &KEYS[..] };
+    let keys = keys_of(&source);
     let mut command = redis::cmd("EVAL");
     command.arg(source).arg(keys.len()).arg(keys).arg(arguments);
     command.query(&mut stage.server.connection()).unwrap()
@@ -43,17 +51,11 @@ fn contains_word(reply: &Value, word: &str) -> bool {
 /// Runs each script that an older client uses on a lock that another client holds.
 fn contend(stage: &Stage, release: &str) {
     let reader = format!("{TOKEN}:r");
-    let busy = run(stage, release, "acquire", &[TOKEN, "1000", "", ""]);
+    let busy = run(stage, release, "acquire", &[TOKEN, TTL, "", ""]);
     assert!(contains_word(&busy, "busy"), "[broken promise] {busy:?}");
-    assert!(contains_word(
-        &run(stage, release, "acquire_shared", &[&reader, "1000", "", ""]),
-        "busy"
-    ));
-    assert!(contains_word(&run(stage, release, "acquire", &[TOKEN, "1000", PLACE, ""]), "queued"));
-    assert!(contains_word(
-        &run(stage, release, "poll", &["old", "30000", TOKEN, "1000"]),
-        "queued"
-    ));
+    assert!(contains_word(&run(stage, release, "acquire_shared", &[&reader, TTL, "", ""]), "busy"));
+    assert!(contains_word(&run(stage, release, "acquire", &[TOKEN, TTL, PLACE, ""]), "queued"));
+    assert!(contains_word(&run(stage, release, "poll", &["old", "60000", TOKEN, TTL]), "queued"));
     run(stage, release, "inspect", &[]);
     assert_eq!(run(stage, release, "cancel", &[TOKEN]), Value::Int(1));
 }
@@ -63,7 +65,7 @@ fn older_clients_never_shorten_a_fixed_expiry(kind: Kind) {
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
     for release in RELEASES {
-        for settings in [fixed(MINUTE), with_token("job", fixed(MINUTE)), endless()] {
+        for settings in [fixed(5 * MINUTE), with_token("job", fixed(5 * MINUTE)), endless()] {
             let lease = client.acquire("a", &settings).unwrap();
             let (fence, token) = (lease.fence(), lease.abandon());
             let was_endless = stage.query::<i64>("PTTL a") == -1;
@@ -79,7 +81,7 @@ fn older_clients_never_shorten_a_fixed_expiry(kind: Kind) {
             assert!(stage.query::<i64>("TTL a") > 3500, "[broken promise] {release} has cut it");
             client.act("a", &token, Release).unwrap().unwrap();
             let next: u64 =
-                redis::from_redis_value(run(&stage, release, "acquire", &[TOKEN, "1000", "", ""]))
+                redis::from_redis_value(run(&stage, release, "acquire", &[TOKEN, TTL, "", ""]))
                     .unwrap();
             assert!(next > fence, "[broken promise] the fence has fallen");
             run(&stage, release, "release", &[TOKEN]);
@@ -92,7 +94,7 @@ fn older_clients_hand_over_and_share_tokens(kind: Kind) {
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
     for release in RELEASES {
-        run(&stage, release, "acquire", &[TOKEN, "60000", "", ""]);
+        run(&stage, release, "acquire", &[TOKEN, TTL, "", ""]);
         assert!(client.try_acquire("a", &fixed(HOUR)).unwrap().is_none(), "[broken promise]");
         let waiter = queue(&client, "a", &fixed(HOUR), 1);
         assert_eq!(run(&stage, release, "release", &[TOKEN]), Value::Int(2));
@@ -103,7 +105,7 @@ fn older_clients_hand_over_and_share_tokens(kind: Kind) {
         assert_eq!(run(&stage, release, "release", &[&token]), Value::Int(1));
 
         let theirs = "fl1-1111111111111111111111";
-        run(&stage, release, "acquire", &[theirs, "60000", "", ""]);
+        run(&stage, release, "acquire", &[theirs, TTL, "", ""]);
         client.act("a", theirs, set(48 * HOUR)).unwrap().unwrap();
         contend(&stage, release);
         assert!(stage.query::<i64>("TTL a") > 47 * 3600, "[broken promise] {release} has cut it");
