@@ -1,33 +1,41 @@
-"""Has a release write the same locks to each of its backends, and saves them in stores/RELEASE.
+"""Has the installed package write the same locks to each backend, and saves them in stores/RELEASE.
 
-    .venv/bin/python conformance/released/write_stores.py RELEASE…
+    .venv/bin/python conformance/released/write_stores.py RELEASE [STORE…]
 
 Beside each store, BACKEND.facts has what the release's own client reported, with tabs between:
 
-    saved   WALL BOOT               when the store was saved, in µs since 1970 and ns since boot
-    free    NAME FENCE              a released lock
-    holder  NAME FENCE SLOT LABEL
-    waiter  NAME LABEL              in the order of the queue
-    done    JOB TICK                a finished job
+    saved     WALL BOOT               when the store was saved, in µs since 1970 and ns since boot
+    free      NAME FENCE              a released lock
+    holder    NAME FENCE SLOT LABEL
+    waiter    NAME LABEL              in the order of the queue
+    done      JOB TICK                a finished job
+    detached  NAME TEXT               the holder has detached its lease
+    fixed     NAME TOKEN              the holder has a fixed expiry, and this owner token
+    mark      NAME KEY                the holder has written under this fence mark
 """
 
 from __future__ import annotations
 
+import http.client
 import json
-import shutil
 import sqlite3
+import ssl
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+import fencelock
+from kazoo.client import KazooClient
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path.insert(0, str(ROOT / "scripts"))
-from private_server import cargo_build, private_server  # noqa: E402
+from private_server import private_server  # noqa: E402
 
 # Commands, unlike DUMP and RDB files, load into every version of Redis and Valkey.
 REDIS_COMMANDS = """
@@ -62,10 +70,14 @@ def run(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True)
 
 
+def write_rows(file: Path, rows: Iterable[Iterable[object]]) -> None:
+    file.write_text("".join("\t".join(map(str, row)) + "\n" for row in rows))
+
+
 @contextmanager
-def holding_locks(python: str, url: str, facts: Path) -> Iterator[list[list[str]]]:
+def holding_locks(url: str, facts: Path) -> Iterator[list[list[str]]]:
     """Keeps the release's client holding and waiting during the block, which saves the store."""
-    command = [python, str(HERE / "hold_locks.py"), url]
+    command = [sys.executable, str(HERE / "hold_locks.py"), url]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
         assert client.stdout
         try:
@@ -74,30 +86,45 @@ def holding_locks(python: str, url: str, facts: Path) -> Iterator[list[list[str]
             yield rows
         finally:
             client.kill()
-    facts.write_text("".join("\t".join(map(str, row)) + "\n" for row in [saved, *rows]))
+    write_rows(facts, [saved, *rows])
 
 
-def save_file(python: str, folder: Path) -> None:
-    with (
-        tempfile.TemporaryDirectory() as work,
-        holding_locks(python, f"file:{work}/locks.db", folder / "file.facts"),
-        closing(sqlite3.connect(f"{work}/locks.db")) as store,
-        closing(sqlite3.connect(folder / "file.db")) as copy,
-    ):
-        # A backup copies page by page, and includes the write-ahead log.
-        store.backup(copy)
+def write_old_name(path: str) -> int:
+    """Leaves a name that the file's next client deletes as unused, and returns its fence."""
+    lock_once = "import fencelock, sys\nwith fencelock.connect(sys.argv[1]).lock('tidied'): pass"
+    run(sys.executable, "-c", lock_once, f"file:{path}")
+    with closing(sqlite3.connect(path)) as store, store:
+        store.execute("UPDATE lock SET fence = fence - 3600 * 1000000")
+        store.execute("DELETE FROM meta WHERE key = 'tidy_due'")
+        return int(store.execute("SELECT fence FROM lock").fetchone()[0])
 
 
-def save_redis(python: str, folder: Path) -> None:
-    with private_server("debug") as url, holding_locks(python, url, folder / "redis.facts"):
+def save_file(folder: Path) -> None:
+    (folder / "file.db").unlink(missing_ok=True)
+    with tempfile.TemporaryDirectory() as work:
+        path = f"{work}/locks.db"
+        fence = write_old_name(path)
+        with (
+            holding_locks(f"file:{path}", folder / "file.facts") as facts,
+            closing(sqlite3.connect(path)) as store,
+            closing(sqlite3.connect(folder / "file.db")) as copy,
+        ):
+            assert not store.execute("SELECT 1 FROM lock WHERE name = 'tidied'").fetchall()
+            facts.append(["free", "tidied", str(fence)])
+            # A backup copies page by page, and includes the write-ahead log.
+            store.backup(copy)
+
+
+def save_redis(folder: Path) -> None:
+    with private_server("debug") as url, holding_locks(url, folder / "redis.facts"):
         commands = json.loads(run("redis-cli", "-u", url, "EVAL", REDIS_COMMANDS, "0"))
-        (folder / "redis.tsv").write_text("".join("\t".join(one) + "\n" for one in commands))
+        write_rows(folder / "redis.tsv", commands)
 
 
-def save_postgres(python: str, folder: Path) -> None:
+def save_postgres(folder: Path) -> None:
     with (
         private_server("debug", "postgres") as url,
-        holding_locks(python, url, folder / "postgres.facts") as facts,
+        holding_locks(url, folder / "postgres.facts") as facts,
     ):
         # This job notes its end in its own transaction; the client's mark is the other way.
         name, fence = next(row[1:3] for row in facts if row[1] == "billing@monday")
@@ -110,18 +137,74 @@ def save_postgres(python: str, folder: Path) -> None:
         (folder / "postgres.sql").write_text("".join(kept))
 
 
-def main() -> None:
-    cargo_build("-p", "fencelock-testserver")
-    for release in sys.argv[1:]:
-        python = run(ROOT / "scripts/build/last-release.sh", release).strip()
-        folder = HERE / "stores" / release
-        shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir(parents=True)
-        save_file(python, folder)
-        save_redis(python, folder)
-        if run("git", "-C", ROOT, "ls-tree", release, "core/src/backend/postgres"):
-            save_postgres(python, folder)
+def save_zookeeper(folder: Path) -> None:
+    """Saves a line for each node: its creating transaction, its kind, its path and its data."""
+
+    def walk(parent: str) -> Iterator[tuple[int, str, str, str]]:
+        for child in set(reader.get_children(parent or "/")) - {"zookeeper"}:
+            path = f"{parent}/{child}"
+            data, stat = reader.get(path)
+            kind = "ephemeral" if stat.ephemeralOwner else "persistent"
+            yield stat.czxid, kind, path, (data or b"").decode().replace("\n", "\\n")
+            yield from walk(path)
+
+    with (
+        private_server("debug", "zookeeper") as url,
+        holding_locks(url, folder / "zookeeper.facts"),
+    ):
+        reader = KazooClient(urlsplit(url).netloc)
+        reader.start()
+        write_rows(folder / "zookeeper.tsv", sorted(walk("")))
+        reader.stop()
+
+
+def save_kubernetes(folder: Path) -> None:
+    with (
+        private_server("debug", "kubernetes") as url,
+        holding_locks(url, folder / "kubernetes.facts"),
+    ):
+        parts = urlsplit(url)
+        files = dict(parse_qsl(parts.query))
+        context = ssl.create_default_context(cafile=files["tls_ca"])
+        headers = {"Authorization": f"Bearer {Path(files['password_file']).read_text()}"}
+        path = f"/apis/coordination.k8s.io/v1/namespaces{parts.path}/leases"
+        with closing(http.client.HTTPSConnection(parts.netloc, context=context)) as server:
+            server.request("GET", path, headers=headers)
+            leases = json.load(server.getresponse())["items"]
+    for lease in leases:
+        # The server that loads a Lease assigns these.
+        for field in ("namespace", "uid", "resourceVersion", "managedFields"):
+            del lease["metadata"][field]
+    (folder / "kubernetes.json").write_text(json.dumps(leases, indent=2) + "\n")
+
+
+def save_fenced_file(folder: Path) -> None:
+    """Saves a list of folders and files, as git would drop the empty folder that has the fence."""
+    with tempfile.TemporaryDirectory() as work:
+        fencelock.FencedFile(f"{work}/report", fence=1000).replace("old")
+        rows = [
+            [path.relative_to(work), *([path.read_text()] if path.is_file() else [])]
+            for path in sorted(Path(work).rglob("*"))
+        ]
+    write_rows(folder / "fenced-file.tsv", rows)
+
+
+STORES = {
+    "file": save_file,
+    "redis": save_redis,
+    "postgres": save_postgres,
+    "zookeeper": save_zookeeper,
+    "kubernetes": save_kubernetes,
+    "fenced-file": save_fenced_file,
+}
+
+
+def main(release: str, *stores: str) -> None:
+    folder = HERE / "stores" / release
+    folder.mkdir(exist_ok=True)
+    for store in stores or STORES:
+        STORES[store](folder)
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

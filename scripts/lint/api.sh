@@ -12,30 +12,38 @@ python="$VENV/bin/python"
 # apidiff runs the `go` on the PATH.
 PATH="$(dirname "$(command -v "$GO")"):$PATH"
 
-# Writes the Node package's declarations to a folder, without private fields, which would make equal classes incompatible.
+# Writes the Node package's declarations to a folder. Private fields and the word `protected` are left out, as they would
+# make equal classes incompatible.
 # `outDir` stays that of the build, because the compiler resolves "#binary" through it.
 declare_node() {
     rm -rf "$1"
     node/node_modules/.bin/tsc -p node/tsconfig.build.json --emitDeclarationOnly --removeComments \
         --declarationDir "$1" || return
-    find "$1" -name '*.d.ts' -exec sed -i '/^ *#private;$/d' {} +
+    find "$1" -name '*.d.ts' -exec sed -i '/^ *#private;$/d; s/^\( *\)protected /\1/' {} +
 }
 
 apidiff() { "$(tool_folder apidiff)/bin/apidiff" "$@"; }
 
+# The public packages, by their folders in bindings/go.
+go_packages=(. gocronfencelock goredisfencelock otelfencelock redsync redsync/redis/goredis/v9)
+
+# Prints the file that has a package's released export data.
+go_export() {
+    local name="${1/#./fencelock}"
+    echo "$ROOT/$released/go/${name//\//-}.export"
+}
+
 go_breaks() {
-    local changes
-    changes="$(cd bindings/go && apidiff -incompatible "$ROOT/$released/go/fencelock.export" .)"
-    [[ -z "$changes" ]] || { echo "$changes" && return 1; }
+    local package changes status=0
+    for package in "${go_packages[@]}"; do
+        changes="$(cd "bindings/go/$package" && apidiff -incompatible "$(go_export "$package")" .)" || status=1
+        [[ -z "$changes" ]] || { echo "bindings/go/$package: $changes" && status=1; }
+    done
+    return "$status"
 }
 
 node_breaks() {
     declare_node node/build/released || return
-    # Code for redlock makes objects without these members, so they are optional. Reading one compiles as before.
-    sed -Ei 's/^( *(start|fence|fences|attemptsRemaining))\?:/\1:/; s/Pick<Settings, "db">/Required<&>/' \
-        node/build/released/drop-ins/redlock{,4}.d.ts
-    # A program passes today's Client to a drop-in, so new members break nothing. The class itself is compared separately.
-    sed -i 's|"\.\./client\.js"|"../../../../conformance/released/node/client.js"|' node/build/released/drop-ins/clients.d.ts
     node/node_modules/.bin/tsc -p scripts/lint/api/tsconfig.json
 }
 
@@ -53,14 +61,17 @@ renew() {
     commit="$(git rev-parse --verify "$1^{commit}")"
     # The new snapshot replaces the previous one, so first check that it breaks nothing.
     for name in "" jvm ruby; do scripts/lint/api.sh "$name"; done
-    mkdir -p "$header"
+    mkdir -p "$header" "$released/lua/$1"
+    git archive "$commit:core/src/protocol/redis/lua" | tar -x -C "$released/lua/$1"
     for name in fencelock.h fencelock.hpp; do git show "$commit:include/$name" >"$header/$name"; done
     for name in basics.c check.h layer.cpp; do git show "$commit:bindings/c/tests/$name" >"$released/c/$1/$name"; done
     for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
     ruby scripts/lint/api/ruby.rb --renew
     declare_node "$released/node"
     # Without -trimpath, the file would name the folder of this checkout.
-    (cd bindings/go && GOFLAGS=-trimpath apidiff -w "$ROOT/$released/go/fencelock.export" .)
+    for name in "${go_packages[@]}"; do
+        (cd "bindings/go/$name" && GOFLAGS=-trimpath apidiff -w "$(go_export "$name")" .)
+    done
     echo "$commit" >"$released/commit"
 }
 

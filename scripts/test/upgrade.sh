@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs each scenario for two clients with the last release in one role and today's code in the other, on every backend.
 #   upgrade.sh [ARGUMENT…]    the arguments are for the scenarios' program, such as a part of a name
+# scripts/build/workspace.py must have built that program.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -38,16 +39,9 @@ check_package_is_the_release
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 status=0
-# The last release has the bugs that these two scenarios look for in their first role. It also has no watermark:
-# `fence_retention` covers that, which core/tests/engine/watermark.rs tests with its scripts.
-known_bugs=(
-    --skip a_released_name_is_forgotten
-    --skip a_retried_release_leaves_the_next_holders_slot::last-release
-    --skip a_retried_acquire_takes_only_one_slot::last-release
-)
 # The engine is the same in every language, and Rust's driver starts fastest.
 FENCELOCK_LAST_RELEASE="$python" FENCELOCK_CONFORMANCE_ON="$backends" FENCELOCK_CONFORMANCE_WITH=rust-async \
-    FENCELOCK_CONFORMANCE_ONLY=last-release cargo test --locked --workspace --test scenarios -- "${known_bugs[@]}" "$@" |
+    FENCELOCK_CONFORMANCE_ONLY=last-release scripts/test/rust.sh conformance/scenarios -- "$@" |
     tee "$log" || status=$?
 read -r passed failed < <(sed -nE 's/^test result: \w+\. ([0-9]+) passed; ([0-9]+) failed.*/\1 \2/p' "$log") ||
     fail "the scenarios ended without a result"

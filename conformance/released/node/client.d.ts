@@ -1,4 +1,5 @@
 import type { Module } from "./binary.js";
+import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import { type CloseOptions, type ConnectOptions, type ElectionOptions, type LockOptions, type OnceOptions } from "./options.js";
 import { Election, Locks } from "./recipes.js";
@@ -26,6 +27,7 @@ export declare class Client implements AsyncDisposable {
     readonly module: Module;
     private constructor();
     lock(name: string, options?: LockOptions): Lock;
+    adopt(text: string, options?: LockOptions): Promise<Lease>;
     lockAll(locks: Iterable<Lock>): Locks;
     election(name: string, options?: ElectionOptions): Election;
     once(name: string, tick: string, options: OnceOptions, job: Body<unknown>): Promise<boolean>;

@@ -1,8 +1,10 @@
 export type LossReason = "expired" | "refused" | "max_hold" | "closed" | "forked" | "session" | "failed_over";
+export type ErrorDetail = "no_permission" | "open_transaction";
 export interface ErrorDetails {
     lock?: string | undefined;
     retryable?: boolean;
     ambiguous?: boolean;
+    detail?: ErrorDetail | undefined;
     reason?: LossReason | undefined;
     cause?: unknown;
 }
@@ -13,6 +15,7 @@ export declare abstract class FencelockError extends Error {
     readonly lock: string | undefined;
     readonly retryable: boolean;
     readonly ambiguous: boolean;
+    readonly detail?: ErrorDetail | undefined;
     constructor(message: string, details?: ErrorDetails);
 }
 export declare class AcquireTimeoutError extends FencelockError {
@@ -84,6 +87,7 @@ export declare class BackendError extends FencelockError {
     readonly code = "ERR_FENCELOCK_BACKEND";
     readonly kind = "backend";
     readonly number = 11;
+    readonly replies?: unknown[] | undefined;
 }
 export declare class InternalError extends FencelockError {
     readonly name = "InternalError";

@@ -1,12 +1,15 @@
 export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./client.js";
+export type { Credentials, CredentialsFunction } from "./credentials.js";
 export type { AcquireMessage, LossMessage } from "./diagnostics.js";
 export { DistributedLock, type DistributedLockOptions } from "./distributed.js";
-export { AcquireCancelledError, AcquireTimeoutError, BackendError, ClosedError, DeniedError, type ErrorDetails, FencelockError, InternalError, InvalidArgumentError, LockLostError, type LossReason, NotHeldError, UnavailableError, UnsupportedError, WouldDeadlockError, } from "./error.js";
+export { AcquireCancelledError, AcquireTimeoutError, BackendError, ClosedError, DeniedError, type ErrorDetail, type ErrorDetails, FencelockError, InternalError, InvalidArgumentError, LockLostError, type LossReason, NotHeldError, UnavailableError, UnsupportedError, WouldDeadlockError, } from "./error.js";
+export { Fenced, type FencedCommand, fenced } from "./fenced.js";
+export { FencedFile } from "./fenced-file.js";
 export { Lease } from "./lease.js";
 export { Lock } from "./lock.js";
 export { type LogLevel, type LogRecord, setLog } from "./log.js";
 export * as measurements from "./measurements.js";
-export type { AcquireOptions, CloseOptions, ConnectOptions, ElectionOptions, LockOptions, OnceOptions, Pem, TryAcquireOptions, } from "./options.js";
+export type { AcquireOptions, CloseOptions, ConnectOptions, DetachOptions, ElectionOptions, FencedOptions, FencedTarget, LockOptions, OnceOptions, Pem, TryAcquireOptions, WatchOptions, } from "./options.js";
 export { Election, Locks } from "./recipes.js";
 export type { RedisClient } from "./redis-clients.js";
 export type { Body } from "./scope.js";

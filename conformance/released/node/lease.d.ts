@@ -1,5 +1,6 @@
 import { type LossReason } from "./error.js";
 import type { Lock } from "./lock.js";
+import { type DetachOptions } from "./options.js";
 export declare class Lease implements AsyncDisposable {
     readonly name: string;
     readonly fence: number;
@@ -14,6 +15,7 @@ export declare class Lease implements AsyncDisposable {
     check(): void;
     get signal(): AbortSignal;
     renew(): Promise<void>;
+    detach(options?: DetachOptions): Promise<string>;
     release(): Promise<void>;
     [Symbol.asyncDispose](): Promise<void>;
 }

@@ -1,3 +1,4 @@
+import { type CredentialsFunction } from "./credentials.js";
 export type Pem = string | Uint8Array;
 export interface ConnectOptions {
     prefix?: string | undefined;
@@ -10,6 +11,7 @@ export interface ConnectOptions {
     tlsMinVersion?: "1.2" | "1.3" | undefined;
     dangerAcceptInvalidCerts?: boolean | undefined;
     lazy?: boolean | undefined;
+    credentials?: CredentialsFunction | undefined;
 }
 export interface LockOptions {
     ttl?: number | undefined;
@@ -22,6 +24,7 @@ export interface LockOptions {
     slots?: number | undefined;
     linger?: number | undefined;
     confirmRelease?: boolean | undefined;
+    outlastOutage?: boolean | undefined;
 }
 export interface AcquireOptions {
     timeout?: number | undefined;
@@ -37,6 +40,20 @@ export interface ElectionOptions {
     label?: string | undefined;
     group?: string | undefined;
     ttl?: number | undefined;
+    outlastOutage?: boolean | undefined;
+}
+export interface WatchOptions {
+    signal?: AbortSignal | undefined;
+}
+export interface DetachOptions {
+    keep?: number | undefined;
+}
+export interface FencedOptions {
+    mark?: string | Uint8Array | undefined;
+}
+export interface FencedTarget extends FencedOptions {
+    name: string;
+    fence: number;
 }
 export interface TryAcquireOptions {
     within?: number | undefined;

@@ -1,6 +1,6 @@
 import type { Holder } from "./client.js";
 import type { Lease } from "./lease.js";
-import { type AcquireOptions, type TryAcquireOptions } from "./options.js";
+import { type AcquireOptions, type TryAcquireOptions, type WatchOptions } from "./options.js";
 export declare class Locks {
     acquire(options?: AcquireOptions): Promise<Lease[]>;
     tryAcquire(options?: TryAcquireOptions): Promise<Lease[] | null>;
@@ -10,4 +10,5 @@ export declare class Locks {
 export declare class Election {
     campaign(options?: AcquireOptions): Promise<Lease>;
     leader(): Promise<Holder | null>;
+    watch(options?: WatchOptions): AsyncGenerator<Holder | null, void, undefined>;
 }

@@ -1,30 +1,35 @@
 import type { Lease } from "./lease.js";
-interface Row {
+interface HistoryBranch {
     last: number;
-    readonly from: Place | undefined;
+    readonly from: HistoryPosition | undefined;
     readonly depth: number;
 }
-interface Place {
-    readonly row: Row;
-    readonly at: number;
+interface HistoryPosition {
+    readonly branch: HistoryBranch;
+    readonly index: number;
 }
-type State = "waiting" | "held" | "failed" | "ended" | "released";
+type StepState = "waiting" | "held" | "failed" | "refused" | "ended" | "released";
+interface AcquireRun {
+    winner?: Step;
+    unpairedFailures: number;
+}
 export declare class Step {
-    readonly place: Place;
-    state: State;
+    readonly position: HistoryPosition;
+    state: StepState;
     lease: Lease | null;
     error: unknown;
     outer: Step | undefined;
-    nested: boolean;
-    call: Promise<true> | undefined;
-    awaited: boolean;
-    unwanted: boolean;
-    constructor(place: Place, state: State);
-    get behind(): Place | undefined;
+    isNested: boolean;
+    run: AcquireRun;
+    promise: Promise<true> | undefined;
+    isAwaited: boolean;
+    isUnwanted: boolean;
+    constructor(position: HistoryPosition, state: StepState);
+    get lastFinished(): HistoryPosition | undefined;
     isAfter(other: Step): boolean;
 }
 export declare function lastStep(lock: object): Step | undefined;
-export declare function knownLeases(): Lease[];
-export declare function beginAcquire(lock: object): Step;
-export declare function endOwn(lock: object, own: Step): void;
+export declare function visibleLeases(): Lease[];
+export declare function recordAcquire(lock: object): Step;
+export declare function recordRelease(lock: object, own: Step): void;
 export {};

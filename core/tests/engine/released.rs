@@ -2,13 +2,18 @@
 #![cfg(feature = "embedded")]
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::Path;
 use std::time::Duration;
 
+use fencelock::fenced::{self, Fenced, ScriptCall};
 use fencelock::measurements::{self, Instrument, Measurement};
 use fencelock::{
-    Acquire, AcquireAll, Client, ClientOptions, Election, Error, ErrorKind, Holder, Inspection,
-    Lease, Lock, Locks, LossReason, Once, Pem, Result, TlsVersion, TryAcquire, Waiter, blocking,
+    Acquire, AcquireAll, Client, ClientOptions, Credentials, Election, Error, ErrorDetail,
+    ErrorKind, FencedFile, Holder, Inspection, LeaderWatch, Lease, Lock, Locks, LossReason, Once,
+    Pem, Result, TlsVersion, TryAcquire, Waiter, blocking,
 };
+
+use crate::common::HANG_LIMIT;
 
 /// Has the compiler compare functions with their released types.
 macro_rules! released {
@@ -17,6 +22,8 @@ macro_rules! released {
 
 type Interrupt<'a> = Option<&'a mut (dyn FnMut() -> bool + Send)>;
 type Text = &'static str;
+type Words<'a> = Vec<&'a [u8]>;
+type FetchCredentials = fn() -> Result<Credentials, String>;
 
 // A private field can take an auto trait away.
 const fn assert_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
@@ -170,6 +177,66 @@ released! {
     Instrument::kind: fn(Instrument) -> measurements::Kind;
 }
 
+released! {
+    Lock::outlast_outage: fn(Lock, bool) -> Lock;
+    Election::group: fn(Election, Text) -> Election;
+    Election::outlast_outage: fn(Election, bool) -> Election;
+    Election::watch: fn(&Election) -> LeaderWatch;
+    Once::group: fn(Once, Text) -> Once;
+    blocking::Client::adopt: fn(&blocking::Client, &str) -> Result<blocking::Lease>;
+    blocking::Lock::adopt: fn(&blocking::Lock, &str) -> Result<blocking::Lease>;
+    blocking::Lock::outlast_outage: fn(blocking::Lock, bool) -> blocking::Lock;
+    blocking::Lease::detach: fn(&blocking::Lease, Option<Duration>) -> Result<String>;
+    blocking::Election::group: fn(blocking::Election, Text) -> blocking::Election;
+    blocking::Election::outlast_outage: fn(blocking::Election, bool) -> blocking::Election;
+    blocking::Election::watch: fn(&blocking::Election) -> blocking::LeaderWatch;
+    blocking::LeaderWatch::changed: fn(&mut blocking::LeaderWatch) -> Result<Option<Holder>>;
+    blocking::Once::group: fn(blocking::Once, Text) -> blocking::Once;
+    Credentials::new: fn(Text, Text) -> Credentials;
+    ClientOptions::credentials: fn(ClientOptions, FetchCredentials) -> ClientOptions;
+    Error::detail: fn(&Error) -> Option<ErrorDetail>;
+    ErrorDetail::name: fn(ErrorDetail) -> Text;
+    fencelock::detached_name: fn(&str) -> Result<String>;
+}
+
+released! {
+    Lease::fenced: fn(&Lease) -> Fenced<'_>;
+    Lease::fenced_file: fn(&Lease, Text) -> Result<FencedFile>;
+    blocking::Lease::fenced: fn(&blocking::Lease) -> Fenced<'_>;
+    blocking::Lease::fenced_file: fn(&blocking::Lease, Text) -> Result<FencedFile>;
+    Fenced::with_fence: fn(Text, u64) -> Fenced<'static>;
+    Fenced::mark: fn(Fenced<'static>, Text) -> Fenced<'static>;
+    Fenced::script_call: fn(&Fenced<'static>, &[Words<'_>]) -> Result<ScriptCall>;
+    Fenced::check_status: fn(&Fenced<'static>, i64, &str) -> Result<()>;
+    fenced::SOURCE: Text;
+    fenced::sha1: fn() -> Text;
+    FencedFile::with_fence: fn(Text, u64) -> Result<FencedFile>;
+    FencedFile::path: fn(&FencedFile) -> &Path;
+    FencedFile::read: fn(&FencedFile) -> Result<Option<Vec<u8>>>;
+    FencedFile::replace: fn(&FencedFile, &[u8]) -> Result<()>;
+}
+
+#[cfg(feature = "redis")]
+mod with_the_redis_crate {
+    use fencelock::Error;
+    use fencelock::fenced::{Fenced, RunError};
+    use redis::{Cmd, ConnectionLike, RedisError, Value};
+
+    type Replies = Result<Vec<Value>, RunError>;
+
+    released! {
+        Fenced::run: fn(&Fenced<'static>, &mut dyn ConnectionLike, &[Cmd]) -> Replies;
+        RunError::from: fn(Error) -> RunError;
+        RunError::Lock: fn(Error) -> RunError;
+        RunError::Redis: fn(RedisError) -> RunError;
+    }
+    const _: fn(Error, Vec<Value>) -> RunError =
+        |error, replies| RunError::Command { error, replies };
+    const _: fn(&Fenced<'_>, &[Cmd]) -> Replies = |fenced, commands| {
+        futures_executor::block_on(fenced.run_async(commands, async |_: Cmd| Ok(Vec::new())))
+    };
+}
+
 #[cfg(feature = "metrics")]
 released! { measurements::report_to_metrics: fn(); }
 #[cfg(feature = "postgres")]
@@ -179,6 +246,8 @@ released! { fencelock::url_of: fn(&redis::Client) -> Result<String>; }
 
 const _: fn(Waiter) -> (String, String, Option<Duration>) =
     |waiter| (waiter.id, waiter.label, waiter.waited);
+const _: fn(ScriptCall) -> [Vec<Vec<u8>>; 2] = |call| [call.keys, call.args];
+const _: [ErrorDetail; 2] = [ErrorDetail::NoPermission, ErrorDetail::OpenTransaction];
 const _: [Duration; 3] = [fencelock::MIN_TTL, fencelock::MAX_TTL, fencelock::DEFAULT_TTL];
 const _: (usize, Text) = (fencelock::MAX_NAME_BYTES, fencelock::URL_VARIABLE);
 
@@ -188,8 +257,8 @@ async fn async_functions_keep_their_released_types() {
     let options = ClientOptions::new().prefix("released:");
     let client: Client = Client::connect_with("memory:released", options).await.unwrap();
     let other: Client = Client::connect("memory:released").await.unwrap();
-    let lock: Lock = client.lock("a");
-    let lease: Lease = lock.acquire().timeout(Duration::from_secs(5)).await.unwrap();
+    let lock: Lock = client.lock("a").ttl(5 * HANG_LIMIT);
+    let lease: Lease = lock.acquire().timeout(HANG_LIMIT).await.unwrap();
     let none: Option<Lease> = lock.try_acquire().await.unwrap();
     assert!(none.is_none());
     let seen: Inspection = client.inspect("a").await.unwrap();
@@ -209,6 +278,12 @@ async fn async_functions_keep_their_released_types() {
     let _: () = lock.acquire().await.unwrap().leave().await.unwrap();
     let kept: Lease = client.lock("d").acquire().await.unwrap();
     let _: () = kept.abandon_for(Duration::from_secs(1)).await.unwrap();
+    let text: String = lock.acquire().await.unwrap().detach(None).await.unwrap();
+    let adopted: Lease = lock.adopt(&text).await.unwrap();
+    let text: String = adopted.detach(Some(fencelock::MAX_TTL)).await.unwrap();
+    let adopted: Lease = client.adopt(&text).await.unwrap();
+    let first: Option<Holder> = client.election("a").watch().changed().await.unwrap();
+    assert_eq!(first.unwrap().fence, Some(adopted.fence()));
     let both = client.lock_all([client.lock("b"), client.lock("c")]);
     let leases: Vec<Lease> = both.acquire().await.unwrap();
     let taken: Option<Vec<Lease>> = both.try_acquire().await.unwrap();

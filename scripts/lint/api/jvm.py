@@ -14,10 +14,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 RELEASED = ROOT / "conformance/released/jvm/signatures.txt"
-MODULES = [ROOT / "bindings/jvm" / name for name in ("fencelock", "shedlock", "spring-integration")]
+MODULES = [
+    ROOT / "bindings/jvm" / name
+    for name in ("fencelock", "shedlock", "spring-boot-starter", "spring-integration")
+]
 DECLARED = re.compile(
     r"^package (?P<package>[\w.]+)"
-    r"|^public [a-z ]*(?:class|interface|object) (?P<name>\w+)"
+    r"|^public [a-z ]*(?:class|@?interface|object) (?P<name>\w+)"
     r"(?P<inner>(?:<.*>)? (?:internal|private) constructor)?",
     re.M,
 )

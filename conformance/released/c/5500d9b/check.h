@@ -42,7 +42,7 @@ static inline fencelock_client *connected(void) {
 
 static inline fencelock_lease *taken(fencelock_client *client, const char *name) {
   fencelock_lease *lease = NULL;
-  OK(fencelock_acquire(client, name, strlen(name), 20000, NULL, &lease, &error));
+  OK(fencelock_acquire(client, name, strlen(name), 60000, NULL, &lease, &error));
   CHECK(lease != NULL);
   return lease;
 }

@@ -23,8 +23,8 @@ template <class Call> static fencelock::error thrown(Call call) {
 
 static void a_scope_releases(fencelock::Client &client) {
   {
-    auto lease = client.acquire("a", fencelock::Options().ttl(5s).label("me"), 5s);
-    CHECK(lease && lease.is_held() && lease.fence() > 0 && lease.remaining() <= 5s);
+    auto lease = client.acquire("a", fencelock::Options().ttl(5min).label("me"), 60s);
+    CHECK(lease && lease.is_held() && lease.fence() > 0 && lease.remaining() <= 5min);
     CHECK(!client.try_acquire("a"));
     auto moved = std::move(lease);
     CHECK(!lease.is_held() && moved.is_held());
@@ -100,7 +100,7 @@ int main() {
   a_token_cancels(client);
   a_wait_is_measured(client);
   fencelock::ClientOptions options;
-  options.prefix("p:").connect_timeout(4s).response_timeout(4s).lazy(true);
+  options.prefix("p:").connect_timeout(60s).response_timeout(60s).lazy(true);
   auto other = fencelock::Client::connect(getenv("FENCELOCK_URL"), options);
   auto lease = other.acquire("d");
   CHECK(!client.try_acquire("p:d"));

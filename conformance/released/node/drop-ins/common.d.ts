@@ -1,1 +1,1 @@
-export {};
+export type Untyped = any;

@@ -1,5 +1,8 @@
 import { type AnyClient } from "./clients.js";
-export type RedisClient = AnyClient;
+import { type Untyped } from "./common.js";
+export type RedisClient = AnyClient | {
+    evalsha(...given: never[]): unknown;
+};
 export interface TimeoutOptions {
     lockTimeout?: number | undefined;
     acquireTimeout?: number | undefined;
@@ -26,8 +29,15 @@ export declare class TimeoutError extends Error {
 export declare class LostLockError extends Error {
 }
 export declare class Mutex implements AsyncDisposable {
+    _kind: string;
+    _key: string;
+    _client: Untyped;
+    _limit: number | undefined;
+    _permits: number;
     constructor(client: RedisClient, key: string, options?: LockOptions);
     get identifier(): string;
+    get _identifier(): string;
+    set _identifier(identifier: string);
     get isAcquired(): boolean;
     get fence(): number | undefined;
     acquire(abortSignal?: AbortSignal): Promise<void>;

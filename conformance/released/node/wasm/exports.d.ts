@@ -1,4 +1,4 @@
-export declare const VERSION = 3;
+export declare const VERSION = 6;
 export declare const Kind: {
     readonly CONNECT: 1;
     readonly CLOSE: 2;
@@ -10,7 +10,12 @@ export declare const Kind: {
     readonly LOST: 8;
     readonly TOLD: 9;
     readonly LOG: 10;
+    readonly START_TLS: 11;
+    readonly WAKE: 12;
+    readonly CREDENTIALS: 13;
 };
+export declare const CREDENTIALS_FAILED = -1;
+export declare const NOTHING_KNOWN = -1;
 export declare const Field: {
     readonly NUMBER: 0;
     readonly KIND: 8;
@@ -21,6 +26,18 @@ export declare const Field: {
     readonly MORE: 28;
     readonly SIZE: 32;
 };
+export declare const Turn: {
+    readonly WAKE_AT: 0;
+    readonly RECORDS: 8;
+    readonly COUNT: 12;
+    readonly TAKEOVER_AT: 16;
+};
+export declare const Stat: {
+    readonly MISSING: -1;
+    readonly FAILED: -2;
+    readonly FILE: 1;
+    readonly OPEN_TO_OTHERS: 2;
+};
 export interface Exports {
     readonly memory: WebAssembly.Memory;
     version(): number;
@@ -29,15 +46,24 @@ export interface Exports {
     turn(): number;
     wake(now: number): void;
     client(length: number, now: number): number;
+    select(client: number): void;
+    forget_client(client: number): void;
     connect(call: number, now: number): void;
     lock(length: number): number;
+    drop_in(lock: number, length: number): number;
     failure(): number;
     several(lock: number, count: number): number;
     forget_lock(lock: number): void;
     place(lock: number): number;
+    group(count: number, length: number, wait: number, now: number): number;
+    group_step(group: number, areHeld: number, now: number): number;
+    group_accept(group: number, areHeld: number, now: number): number;
+    forget_group(group: number): void;
     acquire(lock: number, call: number, wait: number, now: number): void;
     try_acquire(lock: number, call: number, within: number, now: number): void;
     take_lingering(lock: number, now: number): number;
+    accept(lease: number, now: number): number;
+    resume(lease: number, call: number, now: number): void;
     give_up(call: number, now: number): void;
     release(lease: number, call: number, limit: number, now: number): void;
     hand_on(lease: number, now: number): number;
@@ -45,12 +71,19 @@ export interface Exports {
     renew(lease: number, call: number, now: number): void;
     mark_done(lease: number, call: number, now: number): void;
     discard(lease: number, now: number): void;
+    detach(lease: number, call: number, keep: number, now: number): number;
+    detached_name(length: number): number;
+    confirm(lease: number, now: number): void;
     inspect(call: number, length: number, now: number): void;
+    watch(call: number, name: number, known: number, now: number): void;
+    credentials(call: number, user: number, length: number, now: number): void;
     force_release(call: number, length: number, now: number): void;
-    by_token(call: number, name: number, token: number, ttl: number, now: number): void;
+    token_action(call: number, name: number, token: number, action: number, time: number, outage: number, now: number): void;
     close(call: number, grace: number, now: number): void;
     log(rank: number): void;
-    danger(): number;
+    catch_up(now: number): void;
+    take_over(): void;
+    takeover_at(): number;
     measure(on: number): void;
     measurements(): number;
     instruments(): number;
@@ -66,7 +99,12 @@ export interface Exports {
     is_done(lease: number): number;
     next(lease: number): number;
     released(length: number): number;
+    fenced_source(): number;
+    fenced_name(lease: number, hasMark: number, now: number): number;
+    fenced_call(count: number, length: number): number;
+    fenced_status(status: number, name: number, failure: number): number;
     connected(connection: number, now: number): void;
+    tls_started(connection: number, certificate: number, alpn: number, sent: number, now: number): void;
     received(connection: number, length: number, now: number): void;
     broken(connection: number, why: number, length: number, now: number): void;
 }

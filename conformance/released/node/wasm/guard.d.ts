@@ -1,37 +1,37 @@
 import { type MessagePort } from "node:worker_threads";
 import type { Guard } from "./platform.js";
-import type { Told } from "./runner.js";
-import type { Session, Shared } from "./session.js";
-export type Order = {
+import type { ModuleEvent } from "./runner.js";
+import type { Session, SharedClient } from "./session.js";
+export type GuardCommand = {
     readonly kind: "guard";
     readonly id: number;
-    readonly client: Shared;
-    readonly ttl: number;
+    readonly client: SharedClient;
+    readonly at: number;
 } | {
-    readonly kind: "rest";
+    readonly kind: "yield";
     readonly id: number;
 } | {
     readonly kind: "forget";
     readonly id: number;
 } | {
-    readonly kind: "end";
+    readonly kind: "close";
     readonly ids: number[];
 };
-export interface Report {
+export interface GuardReport {
     readonly id: number;
-    readonly told: Told[];
-    readonly bug?: string;
+    readonly events: ModuleEvent[];
+    readonly trap?: string;
 }
-export interface Beginning {
+export interface GuardWorkerData {
     readonly port: MessagePort;
-    readonly ended: Int32Array;
+    readonly closedFlag: Int32Array;
     readonly bytes: Uint8Array;
-    readonly clock: number;
+    readonly programClockOffset: number;
 }
 export declare class ThreadGuard implements Guard {
     prepare(): void;
-    expect(session: Session, ttl: number): void;
-    takenOver(session: Session): void;
+    scheduleCheck(session: Session, at: number): void;
+    handleTakeover(session: Session): void;
     forget(session: Session): void;
-    end(sessions: readonly Session[]): void;
+    closeAtExit(sessions: readonly Session[]): void;
 }

@@ -1,4 +1,5 @@
 export { Client } from "./client.js";
-export { Lock } from "./lock.js";
+export { FencedFile, fencedCall, fencedScript, fencedStatus } from "./fenced.js";
+export { detachedName, Lock } from "./lock.js";
 export { Meter } from "./measurements.js";
 export { Port } from "./port.js";

@@ -1,20 +1,28 @@
 import type { Failure } from "../native.js";
 import { type Exports } from "./exports.js";
-export declare function together(clock: () => number): [number, number];
+import { Mutex } from "./shared-state.js";
+export declare function readClocks(clock: () => number): [number, number];
 export declare const lossName: (number: number) => string;
-export declare function joined(parts: Uint8Array[]): Uint8Array;
+export declare const messageOf: (error: unknown) => string;
+export declare function concatBytes(parts: Uint8Array[]): Uint8Array;
 export declare class Instance {
-    readonly calls: Exports;
+    readonly memory?: WebAssembly.Memory | undefined;
+    readonly mutex: Mutex;
+    readonly wasm: Exports;
     panic: string | undefined;
-    constructor(module: WebAssembly.Module, memory?: WebAssembly.Memory);
+    denial: string | undefined;
+    constructor(module: WebAssembly.Module, memory?: WebAssembly.Memory | undefined, mutex?: Mutex);
     now(): number;
-    record(at: number): DataView;
+    viewRecord(at: number): DataView;
     copy(at: number, length: number): Uint8Array;
     text(at: number, length: number): string;
     recordText(at: number): string;
     put(bytes: Uint8Array): number;
     putText(text: string): number;
     putNumbers(numbers: number[]): number;
-    describe(numbers: (number | undefined)[], texts: (string | Uint8Array | undefined)[]): number;
-    failure(at: number): Failure;
+    putTwoTexts(first: string, second: string): [number, number];
+    putDescription(fields: readonly (number | string | Uint8Array | undefined)[]): number;
+    isFailure(at: number): boolean;
+    readResult(at: number): string | Failure;
+    readFailure(at: number): Failure;
 }

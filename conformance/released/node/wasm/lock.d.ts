@@ -2,20 +2,20 @@ import type * as Native from "../native.js";
 import type { Client } from "./client.js";
 import type { Exports } from "./exports.js";
 import type { Port } from "./port.js";
-import type { Told } from "./runner.js";
-interface Parts extends Native.LockParts {
+import type { ModuleEvent } from "./runner.js";
+interface LockDescription extends Native.LockParts {
     readonly name: string;
     readonly tick?: string;
     readonly keep?: number | undefined;
 }
-export type Call = (lock: number, calls: Exports, number: number, now: number) => void;
-export declare class Lock implements Native.Lock {
+export type StartAcquire = (lock: number, wasm: Exports, number: number, now: number) => void;
+export declare function detachedName(text: string): string | Native.Failure;
+export declare class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withOthers" | "once"> {
     readonly port: Port;
     readonly client: Client;
-    readonly parts: Parts;
+    readonly parts: LockDescription;
     readonly others: readonly Lock[];
-    readonly apart?: readonly Lock[] | undefined;
-    readonly renewed: number | undefined;
+    readonly acrossClients?: readonly Lock[] | undefined;
     private constructor();
     static describe(port: Port, client: Client, name: string, parts: Native.LockParts): Lock | Native.Failure;
     withOthers(others: Lock[]): Lock | Native.Failure;
@@ -24,7 +24,7 @@ export declare class Lock implements Native.Lock {
     takeLingering(): number;
     beginAcquire(timeout?: number | null): number;
     beginTryAcquire(within?: number | null): number;
-    begin(call: Call, ended?: (told: Told) => void): number;
-    place(): string;
+    begin(call: StartAcquire, onOutcome?: (event: ModuleEvent) => void): number;
+    identity(): string;
 }
 export {};

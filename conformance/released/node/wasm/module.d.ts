@@ -1,6 +1,8 @@
-export interface Loaded {
+import { Instance } from "./instance.js";
+export interface LoadedModule {
     readonly module: WebAssembly.Module;
     readonly memory?: () => WebAssembly.Memory;
-    readonly other?: Uint8Array;
+    readonly guardBytes?: Uint8Array;
 }
-export declare function load(): Loaded;
+export declare function load(): LoadedModule;
+export declare function withoutClient<T>(call: (instance: Instance) => T): T;

@@ -1,34 +1,40 @@
 import type * as Native from "../native.js";
 import { type Exports } from "./exports.js";
-import type { Told } from "./runner.js";
-import { type Listener, type Session } from "./session.js";
+import type { ModuleEvent } from "./runner.js";
+import { type Session, type SessionListener } from "./session.js";
 export interface Operation {
     readonly session?: Session;
     readonly releases?: number;
-    readonly answers?: boolean;
-    readonly renewed?: number | undefined;
-    readonly ended?: ((told: Told) => void) | undefined;
-    readonly giveUp?: () => void;
+    readonly result?: (done: ModuleEvent) => unknown;
+    readonly onOutcome?: ((event: ModuleEvent) => void) | undefined;
+    readonly cancel?: () => void;
     readonly closes?: boolean;
 }
-type Begun = Operation & {
+type SessionOperation = Operation & {
     readonly session: Session;
 };
-export declare class Port implements Native.Port, Listener {
+interface Resumable {
+    accept(): boolean;
+    resume(): number;
+}
+export declare const internalFailure: (text: string) => Native.Failure;
+export declare class Port implements Native.Port, SessionListener {
     constructor(numbers: Float64Array, deliver: (count: number, others: unknown[] | null) => void);
     static errorKinds(): [number, string][];
     static lossReasons(): string[];
     static forwardLog(rank: number): void;
     static released(lock: string): Native.Failure;
-    begin(operation: Begun, call: (calls: Exports, number: number, now: number) => void): number;
-    open(giveUp: () => void): number;
-    conclude(number: number, failure?: Native.Failure): void;
-    grantTogether(number: number, [first, ...others]: number[]): void;
-    refuse(failure: Native.Failure): number;
+    begin(operation: SessionOperation, call: (wasm: Exports, number: number, now: number) => void): number;
+    beginGroup(cancel: () => void): number;
+    finishGroup(number: number, failure?: Native.Failure): void;
+    grantGroup(number: number, [first, ...others]: number[], group: Resumable): void;
+    reject(failure: Native.Failure): number;
     cancel(number: number): void;
-    told(session: Session, told: Told[]): void;
-    add(session: Session, lease: number, renewed?: number): number;
-    addTelling(session: Session, lease: number, renewed?: number): number;
+    handleEvents(session: Session, events: ModuleEvent[]): void;
+    addLease(session: Session, lease: number, acquire?: Operation): number;
+    addLingeringLease(session: Session, lease: number): number;
+    accept(lease: number): boolean;
+    beginResume(lease: number): number;
     isHeld(lease: number): boolean;
     remaining(lease: number): number;
     replicas(lease: number): number;
@@ -37,17 +43,20 @@ export declare class Port implements Native.Port, Listener {
     isDone(lease: number): boolean;
     lostReason(lease: number): string | null;
     check(lease: number): Native.Failure | null;
+    fencedName(lease: number, hasMark: boolean): string | Native.Failure;
+    confirm(lease: number): void;
     takeOther(lease: number): [number, number, number] | null;
     watch(lease: number): void;
     beginMarkDone(lease: number): number;
     beginRenew(lease: number): number;
     beginRelease(lease: number, limit?: number | null): number;
+    beginDetach(lease: number, keep?: number | null): number | Native.Failure;
     handOn(lease: number): boolean;
     leave(lease: number): boolean;
     discard(lease: number): void;
-    keep(session: Session): void;
+    addSession(session: Session): void;
     close(session: Session, grace: number): number;
-    ended(session: Session, text: string): void;
+    handleTrap(session: Session, text: string): void;
     end(): void;
 }
 export {};

@@ -1,2 +1,3 @@
-import { type Connection, type Heard, type Where } from "./runner.js";
-export declare function dial(where: Where, heard: Heard): Connection;
+import { type Address, type Connection, type ConnectionHandler, type TlsSettings } from "./runner.js";
+export declare function checkTls({ verify, ca, cert, key }: TlsSettings): void;
+export declare function dial(address: Address, handler: ConnectionHandler): Connection;

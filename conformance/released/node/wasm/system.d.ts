@@ -1,3 +1,3 @@
 import type { Platform } from "./platform.js";
 export declare const system: Omit<Platform, "guard">;
-export declare function clockOfThread(): number;
+export declare function clockOffset(): number;

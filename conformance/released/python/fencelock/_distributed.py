@@ -4,34 +4,49 @@ import sys
 import threading
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
-from weakref import WeakKeyDictionary
-from fencelock import _events, _green, _hints, _native, _servers
+from weakref import WeakKeyDictionary, ref
+from fencelock import _events, _greenlets, _hints, _native, _servers
 from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, seconds, url_text
+from fencelock._options import DEFAULT_GROUP, Duration, check_url, optional_seconds, to_seconds
 from fencelock._redis_clients import RedisClient, Server, library_of
-from fencelock._scopes import Entries, Origin, Place, here, surrounding, would_deadlock
+from fencelock._scopes import CallerId, Entries, FrameInfo, LockKey, current_caller, deadlock_error, enclosing_leases
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 DEFAULT_URL = 'redis://localhost:6379/0'
 DEFAULT_TTL: Final = 4
-_told: list[bool] = []
+_warned_of_default_url: list[bool] = []
 
-class _Own:
+class _LeaseCell:
     lease: Lease | None = None
-    place: Place | None = None
+    caller_id: CallerId | None = None
 
-class _PerThread(threading.local):
+class _ThreadCell(threading.local):
     lease: Lease | None = None
-    place: Place | None = None
+    caller_id: CallerId | None = None
 
-class _Entered:
-    __slots__ = ('lease', 'place')
+class _LeaseCells:
+    __slots__ = ('_greenlet_cells', '_thread_cell', '_thread_local')
+
+    def __init__(self, thread_local: bool) -> None:
+        self._thread_local = thread_local
+        self._thread_cell: _ThreadCell | _LeaseCell = _ThreadCell() if thread_local else _LeaseCell()
+        self._greenlet_cells: WeakKeyDictionary[object, _LeaseCell] = WeakKeyDictionary()
+
+    def for_caller(self) -> _ThreadCell | _LeaseCell:
+        ...
+_acquired: dict[LockKey, tuple[int, ref[DistributedLock], _LeaseCells]] = {}
+
+def _release(lease: Lease) -> None:
+    ...
+
+class _BlockLease:
+    __slots__ = ('caller_id', 'lease')
 
     def __init__(self) -> None:
         self.lease: Lease | None = None
-        self.place: Place | None = None
+        self.caller_id: CallerId | None = None
 
     def is_held(self) -> bool:
         ...
@@ -41,40 +56,40 @@ class DistributedLock:
     _server: Server | None = None
 
     def __init__(self, lock_name: str, url: str | RedisClient | None=None, *, ttl: Duration=DEFAULT_TTL, blocking_timeout: Duration | None=8, client: Client | RedisClient | None=None, thread_local: bool=True, group: str=DEFAULT_GROUP, **refused: Never) -> None:
-        """Describes the lock. Nothing is sent."""
-        _refuse_mix_up(lock_name, url, client)
-        _hints.refuse('DistributedLock()', lock_name, refused, _hints.DISTRIBUTED_LOCK)
+        """Creates the lock object, without contacting the server."""
+        _reject_misplaced_arguments(lock_name, url, client)
+        _hints.reject_keywords('DistributedLock()', lock_name, refused, _hints.DISTRIBUTED_LOCK)
         if url is not None and client is not None:
             raise InvalidArgumentError(f'lock {lock_name!r}: both url and client are given; give one', lock=lock_name)
         self.lock_name = lock_name
         other = client if url is None else url
-        self._server = _servers.of_client(other) if library_of(other) else None
-        self._url = None if url is None or self._server else url_text(url)
+        self._server = _servers.server_of(other) if library_of(other) else None
+        self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
         self._group = group
         self._limit = optional_seconds(blocking_timeout, 'blocking_timeout')
         self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
-        self._begin()
+        self._init_process_state()
 
-    def _begin(self) -> None:
+    def _init_process_state(self) -> None:
         ...
 
     @property
-    def _own(self) -> _PerThread | _Own:
+    def _lease_cell(self) -> _ThreadCell | _LeaseCell:
         ...
 
-    def _describe(self) -> Lock:
+    def _create_lock(self) -> Lock:
         ...
 
-    def _current(self) -> Lock:
+    def _current_lock(self) -> Lock:
         ...
 
     @property
     def lease(self) -> Lease | None:
         ...
 
-    def _held(self, advice: str) -> Lease:
+    def _require_lease(self, advice: str) -> Lease:
         ...
 
     @property
@@ -90,13 +105,16 @@ class DistributedLock:
     def acquire(self, blocking: bool=True, timeout: Duration | None=None, *, blocking_timeout: Duration | None=None) -> bool:
         ...
 
-    def _chosen_limit(self, blocking: bool, timeout: Duration | None, blocking_timeout: Duration | None) -> float | None:
+    def _resolve_timeout(self, blocking: bool, timeout: Duration | None, blocking_timeout: Duration | None) -> float | None:
         ...
 
     def reacquire(self) -> bool:
         ...
 
     def release(self) -> bool:
+        ...
+
+    def _find_orphaned_cell(self) -> _ThreadCell | _LeaseCell | None:
         ...
 
     def __enter__(self) -> Self:
@@ -106,13 +124,13 @@ class DistributedLock:
     def __exit__(self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None) -> None:
         ...
 
-    def _give_back(self, entered: _Entered) -> None:
+    def _release_block(self, block: _BlockLease) -> None:
         ...
 
-    def _is_taken_anew(self, own: _PerThread | _Own, entered: _Entered) -> bool:
+    def _was_reacquired(self, cell: _ThreadCell | _LeaseCell, block: _BlockLease) -> bool:
         ...
     if not TYPE_CHECKING:
-        __aenter__ = _hints.is_synchronous('DistributedLock', is_listed=True)
+        __aenter__ = _hints.sync_only('DistributedLock', is_listed=True)
 
         def __getattr__(self, name: str) -> NoReturn:
             ...
@@ -126,8 +144,8 @@ class DistributedLock:
     def __repr__(self) -> str:
         ...
 
-def _refuse_mix_up(lock_name: object, url: object, client: object) -> None:
+def _reject_misplaced_arguments(lock_name: object, url: object, client: object) -> None:
     ...
 
-def _server(url: str | None) -> Server:
+def _resolve_server(url: str | None) -> Server:
     ...

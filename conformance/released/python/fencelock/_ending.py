@@ -1,61 +1,83 @@
 from __future__ import annotations
-import gc
+import contextlib
 import sys
 import threading
 import time
-from collections.abc import Iterable
-from contextlib import AbstractContextManager, nullcontext, suppress
-from types import FrameType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Final
-from fencelock import _events, _green, _native
-from fencelock._no_gil import NO_GIL, parked
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary, WeakSet, ref
+from fencelock import _events, _forks, _frames, _greenlets, _native, _stalls
+from fencelock._stalls import LoopWait, Stall, Wait
+from fencelock.errors import WouldDeadlockError
 if TYPE_CHECKING:
-    from fencelock._scopes import Key
-    from fencelock._shared import LeaseBase
-LOOK_AGAIN: Final = 0.5
-LOOK_AGAIN_LATER: Final = 30.0
-NO_LIMIT: Final = 1000000000.0
-DEPTH: Final = 4
-_SHARED = (type, ModuleType, FunctionType)
-waiting_code: object = None
-wrapping_code: object = None
-_is_behind_pools: bool | None = None
+    from fencelock._base import LeaseBase, LockBase
+_ENDLESS_GRACE: Final = 1000000000.0
+DAEMON_GRACE = 10.0
+_CHECK_INTERVAL: Final = 0.25
+_REQUIRED_REPEATS: Final = 3
+leases: set[ref[LeaseBase]] = set()
+loop_waits: set[ref[LoopWait]] = set()
+_waits: dict[int, Wait] = {}
+_is_registered_after_pools: bool | None = None
+_forks.after_fork(_waits.clear)
+_forks.after_fork(loop_waits.clear)
 
-def watch() -> None:
+class _CurrentThread(threading.local):
+
+    def __init__(self) -> None:
+        self.is_secondary_thread = threading.current_thread() is not threading.main_thread()
+        register_exit_hook()
+
+def is_secondary_thread() -> bool:
     ...
 
-def _main_has_ended() -> None:
+def register_exit_hook() -> None:
     ...
 
-def _end_waits() -> None:
+def _on_main_thread_end() -> None:
     ...
 
-def _look() -> None:
+def _close_clients() -> None:
     ...
 
-def _examine(before: dict[int, FrameType] | None) -> dict[int, FrameType] | None:
+def non_daemon_threads() -> list[threading.Thread]:
     ...
 
-def _readable_frames() -> AbstractContextManager[dict[int, FrameType]]:
+def check_wait(lock: LockBase[Any]) -> None:
     ...
 
-def others() -> list[threading.Thread]:
+def end_wait() -> None:
     ...
 
-def _waits(frames: dict[int, FrameType]) -> dict[int, FrameType] | None:
+def _start_watcher() -> None:
     ...
 
-def _keys(frame: FrameType) -> Iterable[Key]:
+class _Watcher:
+    NAME: Final = 'fencelock-ending'
+
+    def __init__(self) -> None:
+        self._blocking_since: WeakKeyDictionary[LeaseBase, float] = WeakKeyDictionary()
+        self._logged_blockers: WeakSet[LeaseBase] = WeakSet()
+        self._last_stalls: list[Stall] = []
+        self._same_stalls_count = 0
+
+    def run(self) -> None:
+        ...
+
+    def _check(self) -> None:
+        ...
+
+    def _is_overdue(self, lease: LeaseBase) -> bool:
+        ...
+
+    def _log_blockers(self, blockers: set[LeaseBase]) -> None:
+        ...
+
+def _fail_waits(blockers: dict[Wait, LeaseBase]) -> None:
     ...
 
-def _left(waits: dict[int, FrameType], frames: dict[int, FrameType]) -> list[LeaseBase]:
+def _unexpiring_leases() -> list[LeaseBase]:
     ...
 
-def _give_back(leases: list[LeaseBase]) -> None:
+def _is_fencelock_thread(thread: threading.Thread) -> bool:
     ...
-
-def _own_threads() -> set[int | None]:
-    ...
-
-def _in_hand(frame: FrameType | None) -> Iterable[object]:
-    ...
+_current_thread = _CurrentThread()

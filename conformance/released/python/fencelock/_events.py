@@ -7,20 +7,25 @@ from collections import deque
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
-from fencelock import _forks, _green, _native
+from fencelock import _forks, _greenlets, _native
 if TYPE_CHECKING:
-    from fencelock._shared import LeaseBase
+    from fencelock._base import LeaseBase
     from fencelock.lease import Lease
 LeaseT = TypeVar('LeaseT', bound='LeaseBase')
 logger = logging.getLogger('fencelock')
-running = 0
+started_generation = 0
 _thread: threading.Thread | None = None
-_ticket = itertools.count()
-_watched: WeakValueDictionary[int, Lease] = WeakValueDictionary()
-_starting: list[Callable[[], None]] = []
-_stopping: list[Callable[[], None]] = []
+_start_tickets = itertools.count()
+_has_start_failed = False
+_watched_leases: WeakValueDictionary[int, Lease] = WeakValueDictionary()
+_start_hooks: list[Callable[[], None]] = []
+_exit_hooks: list[Callable[[], None]] = []
+_stop_hooks: list[Callable[[], None]] = []
 
 def at_start(function: Callable[[], None]) -> Callable[[], None]:
+    ...
+
+def at_exit(function: Callable[[], None]) -> Callable[[], None]:
     ...
 
 def at_stop(function: Callable[[], None]) -> Callable[[], None]:
@@ -29,37 +34,40 @@ def at_stop(function: Callable[[], None]) -> Callable[[], None]:
 def start() -> None:
     ...
 
+def run_exit_hooks() -> None:
+    ...
+
 def stop() -> None:
     ...
 
-def watch(lease: Lease, number: int) -> None:
+def watch_lease(lease: Lease, callback_id: int) -> None:
     ...
 
-def _run() -> None:
+def _dispatch_events() -> None:
     ...
 
-def _next() -> _native._Event | None:
+def _next_event() -> _native._Event | None:
     ...
 
-def _tell(number: int) -> None:
+def _notify_lost(callback_id: int) -> None:
     ...
 
-def call(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
+def run_callback(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
     ...
 
-def about(lock: str | None, **fields: object) -> dict[str, object]:
+def log_extra(lock: str | None, **fields: object) -> dict[str, object]:
     ...
 
 def _is_number(name: str, text: str) -> bool:
     ...
 
-def _log(level: int, message: str, texts: list[tuple[str, str]]) -> None:
+def _log(level: int, message: str, raw_fields: list[tuple[str, str]]) -> None:
     ...
 
-def _follow_level() -> None:
+def _sync_log_level() -> None:
     ...
 
-def _begin_anew() -> None:
+def _reset_thread_state() -> None:
     ...
 
 @_forks.after_fork

@@ -3,14 +3,14 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 from fencelock import _native
-ForgetT = TypeVar('ForgetT', bound=Callable[[], object])
+HookT = TypeVar('HookT', bound=Callable[[], object])
 generation = _native.fork_generation()
-_forgetting: list[Callable[[], object]] = []
+_child_hooks: list[Callable[[], object]] = []
 
-def after_fork(forget: ForgetT) -> ForgetT:
+def after_fork(hook: HookT) -> HookT:
     ...
 
-def notice() -> int:
+def check_for_fork() -> int:
     ...
 if hasattr(os, 'register_at_fork'):
-    os.register_at_fork(after_in_child=notice)
+    os.register_at_fork(after_in_child=check_for_fork)

@@ -13,32 +13,32 @@ class Hint:
     def __get__(self, instance: object, owner: type | None=None) -> Self:
         ...
 
-def is_synchronous(cls: str, *, is_listed: bool=False) -> Hint:
+def sync_only(cls: str, *, is_listed: bool=False) -> Hint:
     ...
 
-def is_asynchronous(cls: str) -> Hint:
+def async_only(cls: str) -> Hint:
     ...
-_SLEEP = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
-_RAISE_ON_RELEASE_ERROR = 'leave it out: a `with` whose lease was lost always raises LockLostError'
-CLIENT_LOCK: Final = {'timeout': 'in redis-py the TTL: give ttl for how long a lease lasts, and acquire(timeout=...) for how long to wait', 'blocking_timeout': 'give acquire(timeout=...)', 'blocking': 'use try_acquire() for one attempt', 'sleep': _SLEEP, 'thread_local': 'leave it out: every thread that has the lease may release it', 'raise_on_release_error': _RAISE_ON_RELEASE_ERROR, 'lock_class': 'leave it out'}
-LOCK_ACQUIRE: Final = {'blocking': 'use try_acquire() for one attempt', 'blocking_timeout': 'give timeout for how long to wait', 'sleep': _SLEEP, 'token': 'leave it out: each lease makes its own', 'confirm_release': 'write client.lock(name, confirm_release=False)'}
-DISTRIBUTED_LOCK: Final = {'timeout': 'in redis-py the TTL: give ttl for how long a crashed holder blocks others, and blocking_timeout for how long to wait', 'blocking': 'use acquire(blocking=False) for one attempt', 'sleep': _SLEEP, 'raise_on_release_error': _RAISE_ON_RELEASE_ERROR, 'shared': 'use fencelock.connect(url).lock(name, shared=True)', 'slots': 'use fencelock.connect(url).lock(name, slots=count)', 'linger': 'use fencelock.connect(url).lock(name, linger=seconds)', 'confirm_release': 'use fencelock.connect(url).lock(name, confirm_release=False)'}
+_SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
+_RAISE_ON_RELEASE_ERROR_HINT = 'leave it out: a `with` whose lease was lost always raises LockLostError'
+CLIENT_LOCK: Final = {'timeout': 'in redis-py the TTL: give ttl for how long a lease lasts, and acquire(timeout=...) for how long to wait', 'blocking_timeout': 'give acquire(timeout=...)', 'blocking': 'use try_acquire() for one attempt', 'sleep': _SLEEP_HINT, 'thread_local': 'leave it out: every thread that has the lease may release it', 'raise_on_release_error': _RAISE_ON_RELEASE_ERROR_HINT, 'lock_class': 'leave it out'}
+LOCK_ACQUIRE: Final = {'blocking': 'use try_acquire() for one attempt', 'blocking_timeout': 'give timeout for how long to wait', 'sleep': _SLEEP_HINT, 'token': 'leave it out: each lease makes its own', 'confirm_release': 'write client.lock(name, confirm_release=False)'}
+DISTRIBUTED_LOCK: Final = {'timeout': 'in redis-py the TTL: give ttl for how long a crashed holder blocks others, and blocking_timeout for how long to wait', 'blocking': 'use acquire(blocking=False) for one attempt', 'sleep': _SLEEP_HINT, 'raise_on_release_error': _RAISE_ON_RELEASE_ERROR_HINT, 'shared': 'use fencelock.connect(url).lock(name, shared=True)', 'slots': 'use fencelock.connect(url).lock(name, slots=count)', 'linger': 'use fencelock.connect(url).lock(name, linger=seconds)', 'confirm_release': 'use fencelock.connect(url).lock(name, confirm_release=False)'}
 EXTEND: Final = {'extend': 'leave extend() out: the lease is renewed in the background until it is released, and the ttl says how long it outlives a crash'}
-OF_LEASE: Final = ('check', 'fence', 'is_held', 'lost_reason', 'release', 'remaining')
+LEASE_ATTRIBUTES: Final = ('check', 'fence', 'is_held', 'lost_reason', 'release', 'remaining')
 NOT_IN_LOCK: Final = EXTEND | {'locked': 'read client.inspect(name).holders, which is empty if the lock is free', 'owned': 'call is_held() of the lease that acquire() returns', 'reacquire': 'the lease is renewed in the background; its renew() does so at once'}
-for _name in OF_LEASE:
+for _name in LEASE_ATTRIBUTES:
     NOT_IN_LOCK[_name] = f'{_name!r} belongs to the lease that acquire() returns: write `lease = lock.acquire()` and `lease.{_name}`, or `with lock as lease:`'
 
-class Explained(type):
+class HintedMeta(type):
 
     def __dir__(cls) -> list[str]:
         ...
 
-def missing(thing: object, name: str, hints: Mapping[str, str]) -> AttributeError:
+def attribute_error(instance: object, name: str, hints: Mapping[str, str]) -> AttributeError:
     ...
 
-def explaining(hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
+def with_hints(hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
     ...
 
-def refuse(call: str, lock: object, given: Mapping[str, object], known: Mapping[str, str]) -> None:
+def reject_keywords(call: str, lock: object, given: Mapping[str, object], known: Mapping[str, str]) -> None:
     ...

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import Any, Final, Generic, Literal, ParamSpec, TypeVar, final
 from fencelock.errors import FencelockError, LossReason
-__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Client', 'Entering', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', '__version__', 'begin_next_event', 'close_all', 'error_kinds', 'fork_generation', 'forward_log', 'instruments', 'keep_measurements', 'loss_reasons', 'make_error', 'next_event', 'resolve_url', 'stop_events', 'take_measurements', 'use_errors']
+__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Client', 'CredentialsRequest', 'Entering', 'FencedFile', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', 'Settings', '__version__', 'begin_next_event', 'check_fenced_status', 'close_all', 'detached_name', 'error_kinds', 'fenced_call', 'fenced_script', 'fork_generation', 'forward_log', 'instruments', 'keep_measurements', 'loss_reasons', 'make_error', 'next_event', 'note_main_thread_ended', 'resolve_url', 'stop_credentials', 'stop_events', 'take_measurements', 'use_errors']
 _P = ParamSpec('_P')
 _R = TypeVar('_R')
 DEFAULT_TTL: Final[float]
@@ -16,7 +16,7 @@ _InspectionParts = tuple[list[_Holder], int]
 @final
 class Client:
 
-    def __new__(cls, url: str, prefix: str | None, connect_timeout: float | None, response_timeout: float | None, tls: _Tls | None, lazy: bool, /) -> Client:
+    def __new__(cls, url: str, prefix: str | None, connect_timeout: float | None, response_timeout: float | None, tls: _Tls | None, lazy: bool, credentials: int | None=None, /) -> Client:
         ...
 
     @property
@@ -30,7 +30,19 @@ class Client:
     def inspect(self, name: str, /) -> _InspectionParts:
         ...
 
+    def await_change(self, name: str, known: str | None, /) -> _InspectionParts:
+        ...
+
+    def begin_await_change(self, port: Port, number: int, name: str, known: str | None, /) -> Operation:
+        ...
+
     def force_release(self, name: str, /) -> bool:
+        ...
+
+    def token_action(self, name: str, token: bytes, action: int, time: float, outage: float | None, /) -> float | None:
+        ...
+
+    def begin_token_action(self, port: Port, number: int, name: str, token: bytes, action: int, time: float, outage: float | None, /) -> Operation:
         ...
 
     def release_by_token(self, name: str, token: str, /) -> bool:
@@ -58,6 +70,37 @@ class Client:
         ...
 
     def begin_close(self, port: Port, number: int, grace: float=0.0, /) -> None:
+        ...
+
+@final
+class CredentialsRequest:
+
+    def succeed(self, user: str, password: str, /) -> None:
+        ...
+
+    def fail(self, why: str, /) -> None:
+        ...
+
+@final
+class FencedFile:
+
+    def __new__(cls, path: str, fence: int, lock: str | None, /) -> FencedFile:
+        ...
+
+    def read(self) -> bytes | None:
+        ...
+
+    def replace(self, content: bytes, /) -> None:
+        ...
+
+    @staticmethod
+    def begin_open(port: Port, number: int, path: str, fence: int, lock: str | None, /) -> None:
+        ...
+
+    def begin_read(self, port: Port, number: int, /) -> None:
+        ...
+
+    def begin_replace(self, port: Port, number: int, content: bytes, /) -> None:
         ...
 
 @final
@@ -93,13 +136,25 @@ class Leaving(Generic[_P, _R]):
         ...
 
 @final
-class Lock:
+class Settings:
 
-    def __new__(cls, client: Client, name: str, ttl: float, renew: bool, max_hold: float | None, label: str, min_replicas: int, shared: bool, slots: int | None, linger: float | None, confirm_release: bool, group: str, /) -> Lock:
+    def __new__(cls, ttl: float, renew: bool, max_hold: float | None, label: str, group: str, min_replicas: int, shared: bool, slots: int | None, linger: float | None, confirm_release: bool, outlast_outage: bool=False, /) -> Settings:
         ...
+
+    def lock(self, client: Client, name: str, /) -> Lock:
+        ...
+
+@final
+class Lock:
 
     @property
     def name(self) -> str:
+        ...
+
+    def for_drop_in(self, expiry: float | None, token: bytes | None, outage: float | None, replaces: str | None, /) -> Lock:
+        ...
+
+    def adopting(self, text: str, /) -> Lock:
         ...
 
     def with_others(self, others: list[Lock], /) -> Lock:
@@ -108,7 +163,7 @@ class Lock:
     def once(self, tick: str, keep: float | None, /) -> Lock:
         ...
 
-    def acquire(self, timeout: float | None, /) -> Lease:
+    def acquire(self, timeout: float | None, checked: object, /) -> Lease:
         ...
 
     def try_acquire(self, within: float | None, /) -> Lease | None:
@@ -150,6 +205,12 @@ class Lease:
     def is_done(self) -> bool:
         ...
 
+    def accept(self) -> bool:
+        ...
+
+    def begin_resume(self, port: Port, number: int, /) -> Operation:
+        ...
+
     def take_other(self) -> Lease | None:
         ...
 
@@ -175,6 +236,18 @@ class Lease:
         ...
 
     def release(self) -> None:
+        ...
+
+    def detach(self, keep: float | None, /) -> str:
+        ...
+
+    def begin_detach(self, port: Port, number: int, keep: float | None, /) -> Operation:
+        ...
+
+    def fenced_name(self, has_mark: bool, /) -> str:
+        ...
+
+    def confirm(self) -> None:
         ...
 
     def watch(self, id: int, /) -> None:
@@ -212,13 +285,13 @@ class Lease:
         ...
 
     @property
-    def handed_over(self) -> bool:
+    def has_reached_caller(self) -> bool:
         ...
 
-    @handed_over.setter
-    def handed_over(self, value: bool, /) -> None:
+    @has_reached_caller.setter
+    def has_reached_caller(self, value: bool, /) -> None:
         ...
-    handed_over_with: list[Lease]
+    has_reached_caller_with: list[Lease]
 
 @final
 class Port:
@@ -247,7 +320,22 @@ class Operation:
 def begin_next_event(port: Port, number: int, /) -> None:
     ...
 
+def check_fenced_status(name: str, status: int, failure: bytes, /) -> None:
+    ...
+
 def close_all(clients: list[Client]) -> None:
+    ...
+
+def detached_name(detached: str, /) -> str:
+    ...
+
+def fenced_call(name: str, fence: int, mark: str | bytes | None, commands: tuple[object, ...], /) -> tuple[bytes, ...]:
+    ...
+
+def fenced_script() -> tuple[str, str]:
+    ...
+
+def note_main_thread_ended() -> None:
     ...
 
 def error_kinds() -> list[tuple[int, str]]:
@@ -275,6 +363,9 @@ def next_event() -> _Event | None:
     ...
 
 def resolve_url(url: str | None, /) -> str:
+    ...
+
+def stop_credentials() -> None:
     ...
 
 def stop_events() -> None:

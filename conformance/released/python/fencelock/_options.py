@@ -1,60 +1,74 @@
 from __future__ import annotations
+import functools
 import inspect
 import math
 import os
 import reprlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
+from fencelock import _native
 from fencelock.errors import InvalidArgumentError
 Duration: TypeAlias = int | float | timedelta
 Pem: TypeAlias = str | os.PathLike[str] | bytes
 TlsParts: TypeAlias = tuple[str | bytes | None, str | bytes | None, str | bytes | None, str | None, str | None, bool | None]
 DEFAULT_GROUP: Final = 'default'
-_short = reprlib.Repr()
-_short.maxstring = _short.maxother = _short.maxlong = 200
+_repr = reprlib.Repr()
+_repr.maxstring = _repr.maxother = _repr.maxlong = 200
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     ...
 
-def seconds(value: Duration, what: str) -> float:
+def to_seconds(value: Duration, name: str) -> float:
     ...
 
-def _float(value: float) -> float:
+def _to_float(value: float) -> float:
     ...
 
-def optional_seconds(value: Duration | None, what: str) -> float | None:
+def optional_seconds(value: Duration | None, name: str) -> float | None:
     ...
 
-def flag(value: bool, what: str) -> bool:
+def check_bool(value: bool, name: str) -> bool:
     ...
 
-def whole(value: int, what: str, least: int=0) -> int:
+def check_count(value: int, name: str, minimum: int=0) -> int:
     ...
 
-def time_to_wait(timeout: Duration | None) -> float | None:
+def check_fence(value: int) -> int:
     ...
 
-def text(value: object, what: str) -> str:
+def timeout_seconds(timeout: Duration | None) -> float | None:
     ...
 
-def url_text(value: object) -> str:
+def check_str(value: object, name: str) -> str:
     ...
 
-def optional_text(value: str | None, what: str) -> str | None:
+def check_url(value: object) -> str:
+    ...
+
+def optional_str(value: str | None, name: str) -> str | None:
+    ...
+LockValues: TypeAlias = tuple[float, bool, float | None, str, str, int, bool, int | None, float | None, bool, bool]
+LockOptions: TypeAlias = tuple[LockValues, _native.Settings]
+
+@functools.lru_cache(maxsize=128, typed=True)
+def _convert_lock_options(ttl: Duration, renew: bool, max_hold: Duration | None, label: str, group: str, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, confirm_release: bool, outlast_outage: bool) -> LockOptions:
+    ...
+
+def lock_options(*given: Any) -> LockOptions:
     ...
 CallbackT = TypeVar('CallbackT', bound=Callable[..., object])
 
-def deferred(value: object) -> str | None:
+def deferred_kind(value: object) -> str | None:
     ...
 
-def callback(value: CallbackT, what: str, *, may_be: str | None=None) -> CallbackT:
+def check_callback(value: CallbackT, name: str, *, allow: str | None=None) -> CallbackT:
     ...
 
-def on_lost(value: CallbackT) -> CallbackT:
+def check_on_lost(value: CallbackT) -> CallbackT:
     ...
 
-def optional_pem(value: Pem | None, what: str) -> str | bytes | None:
+def optional_pem(value: Pem | None, name: str) -> str | bytes | None:
     ...
 
 def tls_parts(ca: Pem | None, cert: Pem | None, key: Pem | None, server_name: str | None, min_version: str | None, danger_accept_invalid_certs: bool | None) -> TlsParts:

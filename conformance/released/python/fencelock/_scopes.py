@@ -9,101 +9,101 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 from weakref import ref
-from fencelock import _ending, _green
+from fencelock import _ending, _greenlets
 from fencelock.errors import NotHeldError, WouldDeadlockError, WouldDeadlockTimeoutError
 if TYPE_CHECKING:
-    from fencelock._shared import LeaseBase
+    from fencelock._base import LeaseBase
 
-class Holding(Protocol):
+class SupportsIsHeld(Protocol):
 
     def is_held(self) -> bool:
         ...
-Held = TypeVar('Held', bound=Holding)
-Entry: TypeAlias = 'tuple[FrameType | None, Held, Origin | None]'
-Key: TypeAlias = tuple[str, str, str]
-Place: TypeAlias = 'tuple[int, ref[object] | None, ref[object] | None]'
+HeldT = TypeVar('HeldT', bound=SupportsIsHeld)
+Entry: TypeAlias = 'tuple[FrameType | None, HeldT, FrameInfo | None]'
+LockKey: TypeAlias = tuple[str, str, str]
+CallerId: TypeAlias = 'tuple[int, ref[object] | None, ref[object] | None]'
 
-class Origin:
+class FrameInfo:
     __slots__ = ('frame', 'is_generator', 'module', 'owner')
 
     def __init__(self, entering: FrameType | None, *, with_owner: bool=True) -> None:
-        self.frame = frame = statement(entering)
+        self.frame = frame = find_with_frame(entering)
         self.module = None if frame is None else frame.f_globals.get('__name__')
         self.is_generator = frame is not None and frame.f_code.co_flags & inspect.CO_GENERATOR != 0
-        self.owner = _owner(frame) if with_owner else None
+        self.owner = _frame_self(frame) if with_owner else None
 
-class Entries(Generic[Held]):
+class Entries(Generic[HeldT]):
     __slots__ = ('_name', 'inside')
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self.inside: list[Entry[Held]] = []
+        self.inside: list[Entry[HeldT]] = []
 
-    def entry(self) -> Entry[Held]:
+    def find_exiting(self) -> Entry[HeldT]:
         ...
 
-    def end(self, entry: Entry[Held]) -> None:
+    def remove(self, entry: Entry[HeldT]) -> None:
         ...
 
-    def _entry_of(self, frame: FrameType | None) -> Entry[Held]:
+    def _find_by_frame(self, frame: FrameType | None) -> Entry[HeldT]:
         ...
 
-def statement(frame: FrameType | None) -> FrameType | None:
+def find_with_frame(frame: FrameType | None) -> FrameType | None:
     ...
 
-def _owner(frame: FrameType | None) -> object:
+def _frame_self(frame: FrameType | None) -> object:
     ...
-_CONTEXTLIB = vars(contextlib)
-_PASSING_ON = {'__enter__', '__exit__', '__aenter__', '__aexit__'}
-_RUNNING_OTHERS = {'anyio', 'asgiref', 'asyncio', 'concurrent', 'threading', 'trio'}
+_CONTEXTLIB_GLOBALS = vars(contextlib)
+_CONTEXT_MANAGER_METHODS = {'__enter__', '__exit__', '__aenter__', '__aexit__'}
+_EXECUTOR_PACKAGES = {'anyio', 'asgiref', 'asyncio', 'concurrent', 'threading', 'trio'}
 
-class _Thread(threading.local):
+class _ThreadNumber(threading.local):
     numbers = itertools.count()
 
     def __init__(self) -> None:
         self.number = next(self.numbers)
-        _ending.watch()
-this_thread = _Thread()
-Scope: TypeAlias = 'tuple[Key, Place, ref[LeaseBase], Scope | None]'
-_inside: ContextVar[Scope | None] = ContextVar('fencelock_inside', default=None)
-innermost = _inside.get
-in_tasks: dict[Key, tuple[Place, ref[LeaseBase]]] = {}
+        _ending.register_exit_hook()
+this_thread = _ThreadNumber()
+Scope: TypeAlias = 'tuple[LockKey, CallerId, ref[LeaseBase], Scope | None]'
+_current_scope: ContextVar[Scope | None] = ContextVar('fencelock_inside', default=None)
+innermost_scope = _current_scope.get
+task_scopes: dict[LockKey, tuple[CallerId, ref[LeaseBase]]] = {}
 
-def begin_scope(lease: LeaseBase, place: Place) -> None:
+def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
     ...
 
 def end_scope(lease: LeaseBase) -> None:
     ...
 
-def would_deadlock(message: str, key: Key, *, limited: bool) -> WouldDeadlockError:
+def deadlock_error(message: str, key: LockKey, *, has_timeout: bool) -> WouldDeadlockError:
     ...
 
-def refuse_inner(key: Key, *, limited: bool) -> None:
+def check_not_nested(key: LockKey, *, has_timeout: bool) -> None:
     ...
 
-def refuse_to_block_holder(key: Key, *, limited: bool) -> None:
+def check_holder_not_blocked(key: LockKey, *, has_timeout: bool) -> None:
     ...
 
-def surrounding() -> Iterator[LeaseBase]:
+def enclosing_leases() -> Iterator[LeaseBase]:
     ...
 
-def _others_may_end(lease: LeaseBase | None) -> bool:
+def _can_end_elsewhere(lease: LeaseBase | None) -> bool:
     ...
 
-def _waits_for_its_end(lease: LeaseBase | None) -> bool:
+def _is_held_indefinitely(lease: LeaseBase | None) -> bool:
     ...
 
-def here(task: object=None) -> Place:
+def current_caller(task: object=None) -> CallerId:
     ...
 
-def in_event_loop() -> bool:
+def is_in_event_loop() -> bool:
     ...
 
 def trio_task() -> object:
     ...
 
-def _in_asyncio() -> bool:
+def _is_in_asyncio() -> bool:
     ...
 
-def in_signal_handler() -> bool:
+def is_in_signal_handler() -> bool:
     ...

@@ -2,18 +2,22 @@ from __future__ import annotations
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 from fencelock import _native, _redis_clients
-from fencelock._options import TlsParts, url_text
+from fencelock._base import ClientBase
+from fencelock._options import TlsParts, check_url
 from fencelock._redis_clients import Server
-from fencelock._shared import ClientBase
 ClientT = TypeVar('ClientT', bound=ClientBase)
-_read: WeakKeyDictionary[object, Server] = WeakKeyDictionary()
+_server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
 _clients: dict[tuple[type, Server], Any] = {}
+_provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionary()
 
 def resolve(given: object, tls: TlsParts) -> Server:
     ...
 
-def of_client(client: object) -> Server:
+def login_of(client: object) -> object:
     ...
 
-def shared(kind: type[ClientT], server: Server) -> ClientT:
+def server_of(client: object) -> Server:
+    ...
+
+def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
     ...

@@ -3,8 +3,8 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
-from fencelock import _ending, aio
-from fencelock._shared import LeaseBase, LockBase
+from fencelock import aio
+from fencelock._base import LeaseBase, LockBase
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
 Take: TypeAlias = Callable[..., LeaseBase | None]
@@ -17,17 +17,17 @@ def trace(tracer: Tracer) -> None:
 def untrace() -> None:
     ...
 
-def _blocking(tracer: Tracer, take: Take) -> Take:
+def _wrap_sync(tracer: Tracer, take: Take) -> Take:
     ...
 
-def _awaited(tracer: Tracer, take: AsyncTake) -> AsyncTake:
+def _wrap_async(tracer: Tracer, take: AsyncTake) -> AsyncTake:
     ...
 
-def _begin(tracer: Tracer, lock: LockBase[Any]) -> Span:
+def _start_span(tracer: Tracer, lock: LockBase[Any]) -> Span:
     ...
 
-def _end(span: Span, lease: LeaseBase | None) -> LeaseBase | None:
+def _end_span(span: Span, lease: LeaseBase | None) -> LeaseBase | None:
     ...
 
-def _fail(span: Span, error: BaseException, *, waits: bool) -> None:
+def _fail_span(span: Span, error: BaseException, *, waits: bool) -> None:
     ...

@@ -3,16 +3,19 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-leave: Callable[[], object] | None = None
-_watched = 0
+shut_down: Callable[[], object] | None = None
+_registered_pid = 0
 
-def _leave() -> None:
+def _on_worker_exit() -> None:
     ...
 
-def _leave_after_threads() -> None:
+def _shut_down_after_threads() -> None:
     ...
 
-def watch() -> None:
+def register_finalizer() -> None:
+    ...
+
+def will_be_joined() -> bool:
     ...
 
 def _after_fork() -> None:

@@ -4,11 +4,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never
-from fencelock import _green, _hints, _native, _servers
-from fencelock._options import DEFAULT_GROUP, Duration, Pem, flag, seconds, text, tls_parts
+from fencelock import _greenlets, _hints, _native, _servers
+from fencelock._base import ClientBase, live_clients
+from fencelock._credentials import CredentialsFunction
+from fencelock._locked import LockName, P, R, locked
+from fencelock._options import DEFAULT_GROUP, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
 from fencelock._redis_clients import RedisClient
-from fencelock._scopes import in_event_loop, in_signal_handler, surrounding
-from fencelock._shared import ClientBase, live
+from fencelock._scopes import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
@@ -35,7 +37,7 @@ class Inspection:
     holder: Holder | None = field(init=False, repr=False, compare=False)
 
     def __init__(self, name: str, holders: Iterable[Holder] | Holder | None=(), waiters: int=0, *, holder: Holder | None=None) -> None:
-        """Makes an inspection for tests, from all holders or from the only one."""
+        """Creates an inspection from all holders or from a single one, such as for a test."""
         if isinstance(holders, Holder):
             holders = (holders,)
         known = tuple(holders or ()) or (() if holder is None else (holder,))
@@ -46,23 +48,29 @@ class Inspection:
     def __setstate__(self, state: list[Any]) -> None:
         ...
 
-def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
+def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
     ...
 
-def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, lazy: bool=False) -> Client:
+def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, credentials: CredentialsFunction | None=None, lazy: bool=False) -> Client:
     ...
 
 class Client(ClientBase):
     __slots__ = ()
-    _title = 'fencelock.Client'
+    _display_name = 'fencelock.Client'
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
+    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
+        ...
+
+    def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, R]], Callable[P, R]]:
+        ...
+
+    def adopt(self, text: str, **options: Any) -> Lease:
         ...
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
     def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
@@ -77,7 +85,7 @@ class Client(ClientBase):
     def close(self, grace: Duration=0) -> None:
         ...
     if not TYPE_CHECKING:
-        __aenter__ = _hints.is_synchronous('fencelock.Client')
+        __aenter__ = _hints.sync_only('fencelock.Client')
 
     def __enter__(self) -> Client:
         ...
@@ -85,14 +93,20 @@ class Client(ClientBase):
     def __exit__(self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None) -> None:
         ...
 
-def _would_stop_others() -> bool:
+def _would_stall_thread() -> bool:
     ...
 
 def _close(client: ClientBase, grace: float) -> None:
     ...
 
-def finish_all() -> None:
+def wait_for_grace_periods() -> None:
     ...
 
 def close_all() -> None:
+    ...
+
+def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
+    ...
+
+def finish_all() -> None:
     ...

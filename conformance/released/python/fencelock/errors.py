@@ -1,6 +1,6 @@
 from __future__ import annotations
 import enum
-from typing import ClassVar
+from typing import Any, ClassVar
 from fencelock import _native
 __all__ = ['AcquireCancelledError', 'AcquireTimeoutError', 'BackendError', 'ClosedError', 'DeniedError', 'FencelockError', 'InternalError', 'InvalidArgumentError', 'LockLostError', 'LossReason', 'NotHeldError', 'UnavailableError', 'UnsupportedError', 'WouldDeadlockError']
 
@@ -16,9 +16,10 @@ class LossReason(enum.StrEnum):
 class FencelockError(Exception):
     code: ClassVar[int] = 0
     kind: ClassVar[str] = ''
+    detail: str | None = None
 
     def __init__(self, message: str='', *, lock: str | None=None, retryable: bool=False, ambiguous: bool=False, reason: LossReason | None=None) -> None:
-        """Makes an error, for fencelock and for tests."""
+        """Creates an error. Tests may call this too."""
         super().__init__(message)
         self.lock = lock
         self.retryable = retryable
@@ -71,6 +72,7 @@ class UnsupportedError(FencelockError):
 class BackendError(FencelockError):
     code = 11
     kind = 'backend'
+    replies: list[Any] | None = None
 
 class InternalError(FencelockError):
     code = 12

@@ -6,7 +6,8 @@ from fastapi import Depends, HTTPException
 from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 from fencelock import _servers, aio
-from fencelock._options import Duration, time_to_wait
+from fencelock._deferred import has_kind
+from fencelock._options import Duration, timeout_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.aio import Lease
 from fencelock.errors import AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError, UnavailableError, UnsupportedError, WouldDeadlockError
@@ -18,23 +19,26 @@ def locked(name: str | Callable[..., object], *, timeout: Duration | None=0.5, s
 def _shared_client(url: str | None) -> aio.Client:
     ...
 
-def _describe(client: aio.Client, name: str, options: dict[str, Any]) -> aio.Lock:
+def _create_lock(client: aio.Client, name: str, options: dict[str, Any]) -> aio.Lock:
     ...
 
 async def _acquire(lock: aio.Lock, limit: float | None, status_code: int) -> Lease:
     ...
 
-def _try_again() -> HTTPException:
+def _unavailable_error() -> HTTPException:
     ...
 
 async def _release(lease: Lease) -> None:
     ...
 
-def _outermost(connection: HTTPConnection) -> AsyncExitStack:
+def _handler_yields(connection: HTTPConnection) -> bool:
     ...
 
-def _from_path(template: str) -> Callable[..., object]:
+def _outermost_stack(connection: HTTPConnection) -> AsyncExitStack:
     ...
 
-def _value(connection: HTTPConnection, name: str) -> object:
+def _name_dependency(template: str) -> Callable[..., object]:
+    ...
+
+def _path_value(connection: HTTPConnection, name: str) -> object:
     ...

@@ -3,14 +3,15 @@ import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
-from fencelock import _events, _green, _hints, _native, _options
-from fencelock._scopes import begin_scope, end_scope, here, in_tasks
-from fencelock._shared import LeaseBase
-from fencelock.errors import FencelockError, LockLostError, NotHeldError
+from fencelock import _events, _greenlets, _hints, _native, _options
+from fencelock._base import LeaseBase
+from fencelock._options import Duration, optional_seconds
+from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
+from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 class Lease(LeaseBase):
     __slots__ = ()
-    _title = 'fencelock.Lease'
+    _display_name = 'fencelock.Lease'
 
     def renew(self) -> None:
         ...
@@ -18,13 +19,16 @@ class Lease(LeaseBase):
     def release(self) -> None:
         ...
 
-    def _leave(self) -> None:
+    def detach(self, keep: Duration | None=None) -> str:
+        ...
+
+    def _release_at_scope_end(self) -> None:
         ...
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         ...
     if not TYPE_CHECKING:
-        __aenter__ = _hints.is_synchronous('fencelock.Lease')
+        __aenter__ = _hints.sync_only('fencelock.Lease')
 
     @_native.Entering
     def __enter__(self) -> Lease:
@@ -35,6 +39,12 @@ class Lease(LeaseBase):
         ...
 
 def note_loss(failure: BaseException, loss: LockLostError) -> None:
+    ...
+
+def log_unconfirmed_release(error: FencelockError) -> None:
+    ...
+
+def exit_scope(release: Callable[[], object], failure: BaseException | None) -> None:
     ...
 
 def leave(release: Callable[[], object], failure: BaseException | None) -> None:

@@ -4,44 +4,45 @@ import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
-from fencelock import _ending, _events, _green, _hints, _native
-from fencelock._no_gil import NO_GIL, parking
-from fencelock._options import Duration, deferred, optional_seconds, time_to_wait
-from fencelock._own_waits import taken, told
-from fencelock._scopes import Origin, Place, begin_scope, here, in_tasks, innermost, refuse_inner, refuse_to_block_holder
-from fencelock._shared import LockBase
+from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
+from fencelock._base import LockBase
+from fencelock._deferred import refuse_deferred_work
+from fencelock._no_gil import NO_GIL
+from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
+from fencelock._own_waits import explain_own_wait, this_thread
+from fencelock._scopes import CallerId, FrameInfo, begin_scope, check_holder_not_blocked, check_not_nested, current_caller, innermost_scope, task_scopes
 from fencelock.errors import LockLostError, WouldDeadlockError
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 P = ParamSpec('P')
 R = TypeVar('R')
 
 class Lock(LockBase[Lease]):
     __slots__ = ()
-    _title = 'fencelock.Lock'
+    _display_name = 'fencelock.Lock'
 
     def acquire(self, timeout: Duration | None=None, **refused: Never) -> Lease:
         ...
 
-    def _acquire(self, limit: float | None, place: Place | None) -> Lease:
+    def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         ...
 
-    def _take(self, limit: float | None, place: Place | None) -> Lease:
+    def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         ...
 
     def try_acquire(self, within: Duration | None=None) -> Lease | None:
         ...
 
-    def _try_acquire(self, within: float | None, place: Place | None) -> Lease | None:
+    def _try_acquire(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
         ...
 
-    def _try_take(self, within: float | None, place: Place | None) -> Lease | None:
+    def _try_take(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
         ...
-    _attempt = _try_take
+    _try_take_untraced = _try_take
 
-    def _held(self, native: _native.Lease, place: Place | None) -> Lease:
+    def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         ...
     if not TYPE_CHECKING:
-        __aenter__ = _hints.is_synchronous('fencelock.Lock')
+        __aenter__ = _hints.sync_only('fencelock.Lock')
 
     def __enter__(self) -> Lease:
         ...
@@ -52,9 +53,7 @@ class Lock(LockBase[Lease]):
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         ...
-_ending.waiting_code = Lock._take.__code__
-if NO_GIL:
-    Lock._take = parking(Lock._take)
+_own_waits.acquire_code = Lock._take.__code__
 
-def _refuse_deferred(function: Callable[P, R]) -> None:
+def _reject_async_or_generator(function: Callable[P, R]) -> None:
     ...

@@ -6,8 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
-from fencelock import _events, _forks, _green, _native
-from fencelock._options import callback
+from fencelock import _events, _forks, _greenlets, _native
+from fencelock._options import check_callback
 __all__ = ['INSTRUMENTS', 'Instrument', 'Listener', 'Series', 'flush', 'subscribe']
 
 @dataclass(frozen=True, slots=True)
@@ -25,8 +25,8 @@ class Series:
     values: tuple[float, ...]
 Listener: TypeAlias = Callable[[Sequence[Series]], object]
 INSTRUMENTS: Final[Mapping[str, Instrument]] = MappingProxyType({name: Instrument(name, kind, unit, description, tuple(buckets)) for name, kind, unit, description, buckets in _native.instruments()})
-_INTERVAL: Final = 1.0
-_PATIENCE: Final = 1.0
+_COLLECT_INTERVAL: Final = 1.0
+_LISTENER_TIMEOUT: Final = 1.0
 
 @dataclass(eq=False, slots=True)
 class _Subscription:
@@ -35,9 +35,9 @@ class _Subscription:
     is_failing: bool = False
 _subscriptions: list[_Subscription] = []
 _mutex = threading.RLock()
-_is_taking = False
-_taker: object = None
-_zeros: dict[object, Series] = {}
+_is_collecting = False
+_collector_token: object = None
+_zero_counters: dict[object, Series] = {}
 
 def subscribe(listener: Listener) -> Callable[[], None]:
     ...
@@ -45,37 +45,38 @@ def subscribe(listener: Listener) -> Callable[[], None]:
 def flush() -> None:
     ...
 
+@_events.at_exit
 def _flush_unless_stuck() -> None:
     ...
 
 def _unsubscribe(subscription: _Subscription) -> None:
     ...
 
-def _take() -> None:
+def _collect() -> None:
     ...
 
-def _tell(subscription: _Subscription, taken: Sequence[Series]) -> None:
+def _call_listener(subscription: _Subscription, collected: Sequence[Series]) -> None:
     ...
 
 @_events.at_start
-def _start() -> None:
+def _start_collector() -> None:
     ...
 
-def _run(token: object) -> None:
+def _run_collector(token: object) -> None:
     ...
 
 @_events.at_stop
-def _stop() -> None:
+def _stop_collector() -> None:
     ...
 
 def _before_fork() -> None:
     ...
 
-def _in_parent() -> None:
+def _after_fork_in_parent() -> None:
     ...
 
 @_forks.after_fork
-def _in_child() -> None:
+def _after_fork_in_child() -> None:
     ...
 if hasattr(os, 'register_at_fork'):
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent)
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)

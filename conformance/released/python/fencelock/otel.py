@@ -19,39 +19,39 @@ class _Recorder:
         self.provider = None if provider is metrics.get_meter_provider() else provider
         self.levels: Sequence[Series] = ()
         self.was_collected = False
-        self._record: dict[str, Callable[..., None]] = {}
+        self._record_by_name: dict[str, Callable[..., None]] = {}
         meter = metrics.get_meter(_SCOPE, __version__, provider)
-        for name, one in INSTRUMENTS.items():
-            about = (one.unit, one.description)
-            if one.kind == 'counter':
-                self._record[name] = meter.create_counter(name, *about).add
-            elif one.kind == 'histogram':
-                self._record[name] = meter.create_histogram(name, *about, explicit_bucket_boundaries_advisory=list(one.buckets)).record
+        for name, definition in INSTRUMENTS.items():
+            metadata = (definition.unit, definition.description)
+            if definition.kind == 'counter':
+                self._record_by_name[name] = meter.create_counter(name, *metadata).add
+            elif definition.kind == 'histogram':
+                self._record_by_name[name] = meter.create_histogram(name, *metadata, explicit_bucket_boundaries_advisory=list(definition.buckets)).record
             else:
-                observe = functools.partial(_observe, self.provider, name)
-                meter.create_observable_up_down_counter(name, [observe], *about)
+                observe = functools.partial(_observe_level, self.provider, name)
+                meter.create_observable_up_down_counter(name, [observe], *metadata)
 
-    def hear(self, taken: Sequence[Series]) -> None:
+    def on_collection(self, collected: Sequence[Series]) -> None:
         ...
 
-    def record(self, taken: Sequence[Series]) -> None:
+    def record(self, collected: Sequence[Series]) -> None:
         ...
 _recorder: _Recorder | None = None
 _unsubscribe: Callable[[], None] | None = None
 
-def _observe(provider: metrics.MeterProvider | None, name: str, _options: metrics.CallbackOptions) -> list[metrics.Observation]:
+def _observe_level(provider: metrics.MeterProvider | None, name: str, _options: metrics.CallbackOptions) -> list[metrics.Observation]:
     ...
 
 def instrument(meter_provider: metrics.MeterProvider | None=None, tracer_provider: trace.TracerProvider | None=None) -> None:
     ...
 
-def _hear(taken: Sequence[Series]) -> None:
+def _on_collection(collected: Sequence[Series]) -> None:
     ...
 
 def uninstrument() -> None:
     ...
 
-def _check(provider: object, what: str, method: str) -> None:
+def _check_provider(provider: object, what: str, method: str) -> None:
     ...
 
 class Instrumentor:

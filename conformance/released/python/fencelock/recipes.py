@@ -1,18 +1,20 @@
 from __future__ import annotations
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
-from fencelock import _green, _native
+from fencelock import _greenlets, _native
+from fencelock._base import LeaseBase, LockBase
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, callback, optional_seconds, text, time_to_wait
-from fencelock._scopes import Entries, Origin, Place, here, refuse_inner
-from fencelock._shared import LeaseBase, LockBase
+from fencelock._options import Duration, check_callback, check_str, optional_seconds, timeout_seconds
+from fencelock._scopes import CallerId, Entries, FrameInfo, check_not_nested, current_caller
+from fencelock._watch import Watch
 from fencelock.errors import InvalidArgumentError, LockLostError
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 if TYPE_CHECKING:
     from fencelock.client import Client, Holder
@@ -23,7 +25,7 @@ class LocksBase(Generic[LockT]):
     __slots__ = ('_first', '_locks')
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
-        """Made by `Client.lock_all` only."""
+        """Not for direct use: call `Client.lock_all`."""
         self._locks = tuple(islice(locks, 101))
         for lock in self._locks:
             if not isinstance(lock, kind):
@@ -31,9 +33,13 @@ class LocksBase(Generic[LockT]):
         if not self._locks:
             raise InvalidArgumentError('lock_all() was given no locks; give at least one')
         first, *others = self._locks
-        self._first = first._taking(first._native.with_others([lock._native for lock in others]))
+        self._first = first._with_native(first._native.with_others([lock._native for lock in others]))
+        self._first._others = tuple(others)
 
-    def _refuse_inner(self, *, limited: bool) -> None:
+    def _check_not_nested(self, *, has_timeout: bool) -> None:
+        ...
+
+    def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
         ...
 
     def __repr__(self) -> str:
@@ -48,7 +54,7 @@ class Leases(tuple[Lease, ...]):
     def release(self) -> None:
         ...
 
-    def _leave(self) -> None:
+    def _release_at_scope_end(self) -> None:
         ...
 
     @_native.Entering
@@ -63,20 +69,20 @@ class Locks(LocksBase[Lock]):
     __slots__ = ('_entries',)
 
     def __init__(self, locks: Iterable[Lock]) -> None:
-        """Made by `Client.lock_all` only."""
+        """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
         self._entries: Entries[Leases] = Entries(self._first.name)
 
     def acquire(self, timeout: Duration | None=None) -> Leases:
         ...
 
-    def _acquire(self, limit: float | None, place: Place | None) -> Leases:
+    def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
         ...
 
     def try_acquire(self) -> Leases | None:
         ...
 
-    def _with_others(self, first: Lease, place: Place | None) -> Leases:
+    def _hand_over(self, first: Lease, caller_id: CallerId | None) -> Leases:
         ...
 
     def __enter__(self) -> Leases:
@@ -90,7 +96,7 @@ class Election:
     __slots__ = ('_client', '_lock')
 
     def __init__(self, client: Client, lock: Lock) -> None:
-        """Made by `Client.election` only."""
+        """Not for direct use: call `Client.election`."""
         self._client = client
         self._lock = lock
 
@@ -99,9 +105,12 @@ class Election:
 
     def leader(self) -> Holder | None:
         ...
+
+    def watch(self) -> Iterator[Holder | None]:
+        ...
 Job = Callable[[], object] | Callable[[Lease], object]
 
-def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
+def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
     ...
 
 def once_lock(lock: LockT, tick: str, keep: Duration | None) -> LockT:
@@ -111,4 +120,7 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     ...
 
 def _mark_done(lease: _native.Lease) -> None:
+    ...
+
+def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
     ...

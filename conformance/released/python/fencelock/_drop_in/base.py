@@ -1,56 +1,71 @@
 from __future__ import annotations
-import hashlib
+import functools
 import itertools
 import math
 import sys
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 from fencelock import _servers
+from fencelock._base import ClientBase, LeaseBase, LockBase
 from fencelock._drop_in import holdings
-from fencelock._options import shown
-from fencelock._redis_clients import is_fake, is_mock, library_of
-from fencelock._shared import ClientBase, LeaseBase
-from fencelock.errors import FencelockError, InvalidArgumentError
-if TYPE_CHECKING:
-    from fencelock.client import Inspection
+from fencelock._drop_in.holdings import Holding
+from fencelock._options import check_bool, short_repr
+from fencelock._redis_clients import find_replaced_method, is_fake, is_mock, library_of
+from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 ClientT = TypeVar('ClientT', bound=ClientBase)
+LockT = TypeVar('LockT', bound=LockBase[Any])
 RENEWED_TTL: Final = 30.0
-SHORT_WAIT: Final = 5.0
-QUEUED_TTL: Final = 10.0
-SHORTEST: Final = 0.05
-LONGEST: Final = 86400.0
+CHECK, RELEASE, SET, ADD, REPLACE = (0, 1, 2, 3, 6)
+_TOKEN_PREFIX: Final = b'fl1-'
+_SCRIPTS: Final = {action: (f'lua_{action}', f'LUA_{action.upper()}_SCRIPT') for action in ('release', 'extend', 'reacquire')}
 _ERRORS: Final = {'unavailable': 'ConnectionError', 'closed': 'ConnectionError', 'denied': 'AuthenticationError', 'lost': 'LockNotOwnedError', 'not_held': 'LockNotOwnedError', 'would_deadlock': 'LockError'}
-_REPLACED: Final = ('acquire', 'do_release', 'do_extend', 'do_reacquire')
+_REPLACED_METHODS: Final = ('acquire', 'do_release', 'do_extend', 'do_reacquire')
 _fake_fences: Final = itertools.count(1)
 
-class Base(Generic[ClientT]):
+@functools.lru_cache(maxsize=64)
+def _classes_after_mixin(lock_class: type, library: str) -> tuple[type, ...]:
+    ...
+
+class DropInBase(Generic[ClientT]):
     _library: ClassVar[str]
-    _kind: type[ClientT]
-    _is_entering = False
+    _lock_module: ClassVar[str]
+    _client_class: type[ClientT]
     name: Any
     timeout: Any
     blocking: Any
     blocking_timeout: Any
     local: Any
 
-    def __init__(self, *args: Any, client: ClientT | None=None, **options: Any) -> None:
-        """Takes the arguments of the library's `Lock`, and `client`. Nothing is sent."""
-        self._has_own_client = client is not None
+    def __init__(self, *args: Any, client: ClientT | None=None, renew: bool=False, **options: Any) -> None:
+        """Takes the arguments of the library's `Lock`, plus `client` and `renew`. Does no I/O."""
+        self._has_explicit_client = client is not None
+        self._renews = check_bool(renew, 'renew')
         super().__init__(*args, **options)
-        self._theirs = getattr(self, self._library)
-        self._refuse_hidden_overrides()
-        if client is not None and (not isinstance(client, self._kind)):
-            raise self._refusal(f'client is of type {type(client).__name__}; give a {self._kind._title}')
-        if client is None and (library := library_of(self._theirs)) != self._library:
+        self._library_client = getattr(self, self._library)
+        self._reject_hidden_overrides()
+        if client is not None and (not isinstance(client, self._client_class)):
+            raise self._invalid_argument(f'client is of type {type(client).__name__}; give a {self._client_class._display_name}')
+        if client is None and (library := library_of(self._library_client)) != self._library:
             advice = f'use fencelock.{library}' if library else f'give one of {self._library}-py'
-            raise self._refusal(f'the client is a {type(self._theirs).__name__}; {advice}')
-        self._is_fake = client is None and is_fake(self._theirs)
+            raise self._invalid_argument(f'the client is a {type(self._library_client).__name__}; {advice}')
+        self._is_fake = client is None and is_fake(self._library_client)
         if not self._is_fake:
-            self._client = client or self._shared_client()
+            self._last_client = client or self._shared_client()
+            self._login = None if client else _servers.login_of(self._library_client)
+
+    @property
+    def _client(self) -> ClientT:
+        ...
 
     def register_scripts(self) -> None:
         ...
 
-    def _refuse_hidden_overrides(self) -> None:
+    def _register_scripts_by_class(self) -> None:
+        ...
+
+    def _library_class(self) -> object:
+        ...
+
+    def _reject_hidden_overrides(self) -> None:
         ...
 
     def _shared_client(self) -> ClientT:
@@ -60,16 +75,22 @@ class Base(Generic[ClientT]):
     def fence(self) -> int:
         ...
 
-    def _refusal(self, text: str) -> InvalidArgumentError:
+    def _find_holding(self, token: bytes) -> Holding | None:
         ...
 
-    def _error(self, kind: str, text: str) -> Exception:
+    def _invalid_argument(self, text: str) -> InvalidArgumentError:
         ...
 
-    def _translated(self, error: FencelockError) -> Exception:
+    def _library_error(self, kind: str, text: str) -> Exception:
         ...
 
-    def _not_owned(self, action: str) -> Exception:
+    def _translate_error(self, error: FencelockError) -> Exception:
+        ...
+
+    def _not_owned_error(self, action: str) -> Exception:
+        ...
+
+    def _to_bytes(self, value: object) -> bytes:
         ...
 
     def _key(self) -> str:
@@ -78,41 +99,53 @@ class Base(Generic[ClientT]):
     def _seconds(self, time: Any, what: str) -> float:
         ...
 
-    def _ttl(self, time: float) -> float:
+    def _expiry_seconds(self) -> float:
         ...
 
-    def _timeout(self) -> float:
+    def _wait_timeout(self, blocking: bool | None, blocking_timeout: object) -> float | None:
         ...
 
-    def _plan(self, blocking: bool | None, blocking_timeout: object, token: object) -> tuple[float, bool, float | None]:
+    def _check_acquire(self, token: object) -> None:
         ...
 
-    def _queued_ttl(self, ttl: float, renew: bool) -> float:
+    def _apply_expiry_and_token(self, lock: LockT, token: object) -> LockT:
         ...
 
-    def _is_on_zookeeper(self) -> bool:
+    def _record_acquire(self, lease: LeaseBase, token: object) -> Literal[True]:
         ...
 
-    def _keep(self, lease: LeaseBase | None) -> bool:
+    def _record_fake_acquire(self, is_held: bool) -> bool:
         ...
 
-    def _keep_fake(self, is_held: bool) -> bool:
+    def _has_custom_script(self, action: str) -> bool:
         ...
 
-    def _our(self, token: object) -> str | None:
+    def _runs_script(self, action: str) -> bool:
         ...
 
-    def _extension(self, additional_time: object) -> float:
+    def _reacquires_by_script(self, timeout: float) -> bool:
         ...
 
-    def _extended(self, token: str, was_held: object) -> Literal[True]:
+    def _lease_fence(self) -> int | None:
         ...
 
-    def _is_owned(self, seen: Inspection) -> bool:
+    def _action_arguments(self, token: object, action: int, time: float) -> tuple[object, ...]:
         ...
 
-def remaining(seen: Inspection) -> float:
-    ...
+    def _may_be_lease(self) -> bool:
+        ...
 
-def _bytes(token: object) -> bytes:
-    ...
+    def _reject_if_renewed(self) -> None:
+        ...
+
+    def _no_expiry_error(self) -> Exception:
+        ...
+
+    def _expiry_action(self, action: int, given: object) -> tuple[int, float]:
+        ...
+
+    def _check_extended(self, left: float | None) -> Literal[True]:
+        ...
+
+    def _check_owned(self, left: float | None, action: str) -> Literal[True]:
+        ...

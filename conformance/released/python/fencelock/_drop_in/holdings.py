@@ -2,30 +2,28 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 if TYPE_CHECKING:
-    from fencelock._shared import LeaseBase
-FORGET_AT: Final = 64
+    from fencelock import _native
+    from fencelock._base import LeaseBase
+PRUNE_AT: Final = 64
 
 class Holding:
-    __slots__ = ('__weakref__', '_lock', 'is_renewed', 'native', 'token')
+    __slots__ = ('__weakref__', '_lease', 'fence', 'is_renewed', 'native', 'token')
 
-    def __init__(self, lease: LeaseBase) -> None:
-        self.native, self.is_renewed = (lease._native, lease._lock._renew)
-        self._lock = lease._lock
-        self.token = self.native.owner_token().encode()
+    def __init__(self, token: bytes, fence: int, lease: LeaseBase | None=None) -> None:
+        self.token, self.fence = (token, fence)
+        self.native = None if lease is None else lease._native
+        self.is_renewed = lease is not None and lease._lock._renew
+        self._lease = lease
 
-    def leave_to_expire(self) -> None:
+    def __del__(self) -> None:
         ...
-    __del__ = leave_to_expire
-_known: WeakValueDictionary[bytes, Holding] = WeakValueDictionary()
+_by_token: WeakValueDictionary[bytes, Holding] = WeakValueDictionary()
 _renewed: dict[bytes, Holding] = {}
-_most = FORGET_AT
-find = _known.get
+_prune_at = PRUNE_AT
+find = _by_token.get
 
-def keep(lease: LeaseBase) -> Holding:
+def register(holding: Holding) -> None:
     ...
 
-def take(token: bytes) -> Holding | None:
-    ...
-
-def leave_to_expire() -> None:
+def take_lease(token: bytes) -> _native.Lease | None:
     ...

@@ -4,24 +4,24 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar
 from fencelock import _hints
 
-class Scope(Protocol):
+class AsyncContext(Protocol):
 
     async def __aenter__(self) -> Self:
         ...
 
     async def __aexit__(self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None, /) -> None:
         ...
-ScopeT = TypeVar('ScopeT', bound=Scope)
+ContextT = TypeVar('ContextT', bound=AsyncContext)
 
-class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
+class Entering(Coroutine[Any, Any, ContextT], Generic[ContextT]):
     __slots__ = ('_coroutine', '_result')
 
-    def __init__(self, coroutine: Coroutine[Any, Any, ScopeT]) -> None:
-        """Made by fencelock's functions."""
+    def __init__(self, coroutine: Coroutine[Any, Any, ContextT]) -> None:
+        """Wraps `coroutine` without starting it."""
         self._coroutine = coroutine
-        self._result: ScopeT | None = None
+        self._result: ContextT | None = None
     if not TYPE_CHECKING:
-        __enter__ = _hints.is_asynchronous('a call of fencelock.aio')
+        __enter__ = _hints.async_only('a call of fencelock.aio')
 
         def __getattr__(self, name: str) -> NoReturn:
             ...
@@ -29,7 +29,7 @@ class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
     def __repr__(self) -> str:
         ...
 
-    def __await__(self) -> Generator[Any, Any, ScopeT]:
+    def __await__(self) -> Generator[Any, Any, ContextT]:
         ...
 
     def send(self, value: Any) -> Any:
@@ -41,7 +41,7 @@ class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
     def close(self) -> None:
         ...
 
-    async def __aenter__(self) -> ScopeT:
+    async def __aenter__(self) -> ContextT:
         ...
 
     async def __aexit__(self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None) -> None:

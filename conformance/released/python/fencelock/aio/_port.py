@@ -2,22 +2,22 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, ParamSpec, TypeAlias, cast
 from weakref import ref
 from fencelock import _events, _forks, _native
-from fencelock._outcomes import Awaited, Begin, Outcomes
+from fencelock._completions import BeginOperation, CompletionQueue, Receiver
 from fencelock._scopes import trio_task
 from fencelock.aio import _proactor
-from fencelock.errors import FencelockError, UnsupportedError
+from fencelock.errors import UnsupportedError
 P = ParamSpec('P')
 Future: TypeAlias = 'asyncio.Future[Any]'
-Waiting: TypeAlias = dict[int, Awaited]
+Receivers: TypeAlias = dict[int, Receiver]
 
-class Unswerving(asyncio.Future[Any]):
-    number: int | None = None
-    refused = False
-    successor: Unswerving | None = None
+class UncancellableFuture(asyncio.Future[Any]):
+    operation_id: int | None = None
+    ignored_cancel = False
+    successor: UncancellableFuture | None = None
 
     def cancel(self, msg: object=None) -> bool:
         ...
@@ -28,30 +28,33 @@ def running_loop() -> asyncio.AbstractEventLoop:
 def current_task() -> object:
     ...
 
-class Port(Outcomes[Awaited]):
-    __slots__ = ('loop', 'unswerving')
+class Port(CompletionQueue[Receiver]):
+    __slots__ = ('loop', 'uncancellable_future')
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__()
         self.loop = ref(loop)
-        self.unswerving: type[Unswerving] = getattr(loop, 'unswerving', Unswerving)
+        self.uncancellable_future: type[UncancellableFuture] = getattr(loop, 'uncancellable_future', UncancellableFuture)
         try:
-            loop.add_reader(self.native.fileno(), self.deliver)
+            loop.add_reader(self.native.fileno(), self._handle_readable)
         except NotImplementedError:
-            if _proactor.add_reader(loop, self.native.fileno(), self.deliver):
+            if _proactor.add_reader(loop, self.native.fileno(), self._handle_readable):
                 return
             raise UnsupportedError(f"the event loop {type(loop).__name__} can't watch descriptors (add_reader); use asyncio's SelectorEventLoop or uvloop") from None
 
-    def expect(self, number: int, future: Future) -> None:
+    def _handle_readable(self) -> None:
         ...
 
-class _Watch:
-    __slots__ = ('_context', '_loop', '_operation', '_told')
+    def register(self, operation_id: int, future: Future) -> None:
+        ...
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, told: Callable[[str], object]) -> None:
+class _LossCallback:
+    __slots__ = ('_callback', '_context', '_loop', '_operation')
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, callback: Callable[[str], object]) -> None:
         self._loop = ref(loop)
         self._context = contextvars.copy_context()
-        self._told = told
+        self._callback = callback
         self._operation: _native.Operation | None = None
 
     def begin(self, port: Port, lease: _native.Lease) -> None:
@@ -66,31 +69,40 @@ class _Watch:
     def set_exception(self, failure: BaseException) -> None:
         ...
 
-def watch(lease: _native.Lease, told: Callable[[str], object]) -> None:
+def call_on_loss(lease: _native.Lease, callback: Callable[[str], object]) -> None:
     ...
 
-def _give_up(number: int, operation: object, future: Future) -> None:
+def _cancel_operation(operation_id: int, operation: object, future: Future) -> None:
     ...
 
-async def outcome(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:
+def run_operation(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, Any]:
     ...
 
-async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None:
+async def run_observed(on_future: Callable[[Future], object] | None, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Any:
     ...
 
-async def _behind_shield(first: Unswerving, successor: Unswerving) -> None:
+async def run_uncancellable(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> None:
     ...
 
-def _note_failure(cancelled: asyncio.CancelledError, future: Future) -> None:
+async def _wait_shielded(original: UncancellableFuture, successor: UncancellableFuture) -> None:
     ...
 
-def leave_at_once(lease: _native.Lease) -> bool:
+def _add_failure_note(cancelled: asyncio.CancelledError, future: Future) -> None:
+    ...
+
+def release_without_waiting(lease: _native.Lease) -> bool:
     ...
 _ports: dict[int, ref[Port]] = {}
 
-def _find(loop: asyncio.AbstractEventLoop) -> Port | None:
+def _find_port(loop: asyncio.AbstractEventLoop) -> Port | None:
     ...
 
-def here(loop: asyncio.AbstractEventLoop) -> Port:
+def active_loops() -> list[asyncio.AbstractEventLoop]:
+    ...
+
+def count_operations(loop: asyncio.AbstractEventLoop) -> int:
+    ...
+
+def get_port(loop: asyncio.AbstractEventLoop) -> Port:
     ...
 _forks.after_fork(_ports.clear)

@@ -9,14 +9,14 @@ class _Reader:
 
     def __init__(self, proactor: Any, descriptor: int, call: Callable[[], object]) -> None:
         self._proactor = proactor
-        self._call = call
+        self._on_readable = call
         self._socket = socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM)
         weakref.finalize(self, self._socket.close).atexit = False
 
     def receive(self) -> None:
         ...
 
-    def _received(self, received: asyncio.Future[bytes]) -> None:
+    def _on_received(self, received: asyncio.Future[bytes]) -> None:
         ...
 
 def add_reader(loop: asyncio.AbstractEventLoop, descriptor: int, call: Callable[[], object]) -> bool:

@@ -1,45 +1,59 @@
 from __future__ import annotations
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 from fencelock import _hints, _native, _servers
-from fencelock._options import DEFAULT_GROUP, Duration, Pem, flag, seconds, text, tls_parts
+from fencelock._base import ClientBase
+from fencelock._credentials import CredentialsFunction, RunCoroutine
+from fencelock._locked import LockName, P, R, locked_async
+from fencelock._options import DEFAULT_GROUP, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
 from fencelock._redis_clients import RedisClient
-from fencelock._shared import ClientBase
+from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome, unswerving
+from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
-from fencelock.aio.lock import Lock, OnLoss
+from fencelock.aio.lock import Lock, OnLoss, check_on_loss
 from fencelock.aio.recipes import Election, Job, Locks, run_once
-from fencelock.client import Inspection, inspection
+from fencelock.client import Inspection, to_inspection
 from fencelock.recipes import once_lock
 
 @overload
-def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., lazy: Literal[False]=...) -> Entering[Client]:
+def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., credentials: CredentialsFunction | None=..., lazy: Literal[False]=...) -> Entering[Client]:
     ...
 
 @overload
-def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., lazy: Literal[True]) -> Client:
+def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., credentials: CredentialsFunction | None=..., lazy: Literal[True]) -> Client:
     ...
 
-def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, lazy: bool=False) -> Entering[Client] | Client:
+def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, credentials: CredentialsFunction | None=None, lazy: bool=False) -> Entering[Client] | Client:
     ...
 
-async def _connected(client: Client) -> Client:
+async def _connect(client: Client) -> Client:
     ...
-_connected.__qualname__ = 'fencelock.aio.connect'
+_connect.__qualname__ = 'fencelock.aio.connect'
 
 class Client(ClientBase):
     __slots__ = ()
-    _title = 'fencelock.aio.Client'
+    _display_name = 'fencelock.aio.Client'
+    _is_async = True
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
+    @staticmethod
+    def _coroutine_runner() -> RunCoroutine:
+        ...
+
+    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
+        ...
+
+    def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
+        ...
+
+    def adopt(self, text: str, **options: Any) -> Entering[Lease]:
         ...
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
     async def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
@@ -57,7 +71,7 @@ class Client(ClientBase):
     async def aclose(self) -> None:
         ...
     if not TYPE_CHECKING:
-        __enter__ = _hints.is_asynchronous('fencelock.aio.Client')
+        __enter__ = _hints.async_only('fencelock.aio.Client')
 
     def __await__(self) -> Generator[Any, Any, Client]:
         ...

@@ -3,32 +3,36 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
-from fencelock import _events, _hints, _options
-from fencelock._scopes import begin_scope, end_scope, here
-from fencelock._shared import LeaseBase
-from fencelock.aio._body import Body
-from fencelock.aio._port import current_task, leave_at_once, outcome, unswerving, watch
+from fencelock import _hints, _options
+from fencelock._base import LeaseBase
+from fencelock._options import Duration, optional_seconds
+from fencelock._scopes import begin_scope, current_caller, end_scope
+from fencelock.aio._cancel_on_loss import CancelOnLoss
+from fencelock.aio._port import call_on_loss, current_task, release_without_waiting, run_operation, run_uncancellable
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
-from fencelock.lease import note_loss
+from fencelock.lease import log_unconfirmed_release, note_loss
 if TYPE_CHECKING:
     from fencelock import _native
     from fencelock.aio.lock import Lock
 RELEASE_LIMIT: Final = 1.0
 
 class Lease(LeaseBase):
-    __slots__ = ('_bodies', '_cancels')
-    _title = 'fencelock.aio.Lease'
+    __slots__ = ('_cancellers', '_cancels_on_loss')
+    _display_name = 'fencelock.aio.Lease'
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
-        """Made by `Lock.acquire` only."""
+        """Not for direct use: call `Lock.acquire`."""
         LeaseBase.__init__(self, native, lock)
-        self._cancels = lock._on_loss == 'cancel'
-        self._bodies: list[Body] = []
+        self._cancels_on_loss = lock._on_loss == 'cancel'
+        self._cancellers: list[CancelOnLoss] = []
 
     async def renew(self) -> None:
         ...
 
     async def release(self) -> None:
+        ...
+
+    async def detach(self, keep: Duration | None=None) -> str:
         ...
 
     async def wait_lost(self) -> LossReason | None:
@@ -37,10 +41,10 @@ class Lease(LeaseBase):
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         ...
 
-    def _begin_body(self, task: Any) -> None:
+    def _cancel_block_on_loss(self, task: Any) -> None:
         ...
     if not TYPE_CHECKING:
-        __enter__ = _hints.is_asynchronous('fencelock.aio.Lease')
+        __enter__ = _hints.async_only('fencelock.aio.Lease')
 
     async def __aenter__(self) -> Lease:
         ...

@@ -1,19 +1,20 @@
 from __future__ import annotations
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
+from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, callback, time_to_wait
-from fencelock._scopes import Entries, Origin, Place, begin_scope, here, statement
+from fencelock._options import Duration, check_callback, timeout_seconds
+from fencelock._scopes import CallerId, Entries, FrameInfo, begin_scope, current_caller, find_with_frame
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import current_task, outcome
+from fencelock.aio._port import current_task, run_operation
+from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
-from fencelock.errors import LockLostError
-from fencelock.recipes import LocksBase, arguments
+from fencelock.recipes import LocksBase, job_arguments
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
     from fencelock.client import Holder
@@ -37,20 +38,17 @@ class Locks(LocksBase[Lock]):
     __slots__ = ('_entries',)
 
     def __init__(self, locks: Iterable[Lock]) -> None:
-        """Made by `Client.lock_all` only."""
+        """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
         self._entries: Entries[Leases] = Entries(self._first.name)
 
     def acquire(self, timeout: Duration | None=None) -> Entering[Leases]:
         ...
 
-    async def _acquire(self, limit: float | None, place: Place | None) -> Leases:
+    async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
         ...
 
     async def try_acquire(self) -> Leases | None:
-        ...
-
-    def _with_others(self, first: Lease, place: Place | None) -> Leases:
         ...
 
     async def __aenter__(self) -> Leases:
@@ -63,7 +61,7 @@ class Election:
     __slots__ = ('_client', '_lock')
 
     def __init__(self, client: Client, lock: Lock) -> None:
-        """Made by `Client.election` only."""
+        """Not for direct use: call `Client.election`."""
         self._client = client
         self._lock = lock
 
@@ -71,6 +69,9 @@ class Election:
         ...
 
     async def leader(self) -> Holder | None:
+        ...
+
+    def watch(self) -> AsyncIterator[Holder | None]:
         ...
 Job = Callable[[], object] | Callable[[Lease], object]
 

@@ -9,7 +9,9 @@ import celery
 from celery.exceptions import Retry
 from kombu.utils import json
 from fencelock import _events, _native, _servers
-from fencelock._options import Duration, seconds, time_to_wait
+from fencelock._deferred import refuse_deferred_work
+from fencelock._names import NameFormatter
+from fencelock._options import Duration, timeout_seconds, to_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
@@ -27,7 +29,7 @@ class LockedTask(celery.Task):
     lock_timeout: Duration | None = None
     lock_ttl: Duration = _native.DEFAULT_TTL
     lock_client: Client | None = None
-    _refused_options: Sequence[str] = ('once', 'lock_expiry', 'raise_on_duplicate')
+    _rejected_options: Sequence[str] = ('once', 'lock_expiry', 'raise_on_duplicate')
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         """Checks the options. Celery calls this once for each task.
@@ -37,23 +39,23 @@ class LockedTask(celery.Task):
         """
         super().__init__(*args, **kwargs)
         self._parameters = inspect.signature(self.run)
-        seconds(self.lock_countdown, 'lock_countdown')
-        seconds(self.lock_ttl, 'lock_ttl')
-        time_to_wait(self.lock_timeout)
+        to_seconds(self.lock_countdown, 'lock_countdown')
+        to_seconds(self.lock_ttl, 'lock_ttl')
+        timeout_seconds(self.lock_timeout)
         if self.when_locked not in ('skip', 'retry', 'wait'):
-            self._refuse(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
+            self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
         if self.lock_client is not None and (not isinstance(self.lock_client, Client)):
-            self._refuse('give as lock_client what fencelock.connect(lazy=True) returns')
-        if (unknown := (set(self._chosen() or ()) - self._parameters.parameters.keys())):
-            self._refuse(f'it has no parameter {min(unknown)!r}; correct unique_on')
-        for option in self._refused_options:
+            self._reject('give as lock_client what fencelock.connect(lazy=True) returns')
+        if (unknown := (set(self._key_arguments() or ()) - self._parameters.parameters.keys())):
+            self._reject(f'it has no parameter {min(unknown)!r}; correct unique_on')
+        for option in self._rejected_options:
             if getattr(self, option, None) is not None:
-                self._refuse(f'{option} is about queued tasks; use unique_on and when_locked')
+                self._reject(f'{option} is about queued tasks; use unique_on and when_locked')
 
-    def _refuse(self, why: str) -> NoReturn:
+    def _reject(self, why: str) -> NoReturn:
         ...
 
-    def _chosen(self) -> Sequence[str] | None:
+    def _key_arguments(self) -> Sequence[str] | None:
         ...
 
     def _default_client(self) -> Client:
@@ -66,10 +68,10 @@ class LockedTask(celery.Task):
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
         ...
 
-    def _name_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+    def _lock_name_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         ...
 
-    def _text_without_json(self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception) -> str:
+    def _fallback_key(self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception) -> str:
         ...
 
     def _takes_lock(self) -> bool:
@@ -87,7 +89,7 @@ class LockedTask(celery.Task):
     def _is_duplicate(self, lock: Lock) -> bool:
         ...
 
-    def _queue_again(self, error: Exception | None) -> NoReturn:
+    def _requeue(self, error: Exception | None) -> NoReturn:
         ...
 
 class _NotRunningError(NotHeldError, AttributeError):

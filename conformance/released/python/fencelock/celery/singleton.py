@@ -7,7 +7,7 @@ __all__ = ['DuplicateTaskError', 'Singleton', 'clear_locks']
 
 class Singleton(celery_singleton.Singleton, QueuedTask):
 
-    def _chosen(self) -> Sequence[str] | None:
+    def _key_arguments(self) -> Sequence[str] | None:
         ...
 
     def _library_key(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:

@@ -1,10 +1,13 @@
 from __future__ import annotations
+import sys
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
-from fencelock._drop_in.base import Base
-LockT = TypeVar('LockT', bound=Base[Any])
-SETTING: Final = 'FENCELOCK_CLIENT'
+from typing import Any, Final, TypeVar, cast
+from fencelock._drop_in.base import DropInBase
+LockT = TypeVar('LockT', bound=DropInBase[Any])
 _OPTIONS: Final = ('timeout', 'sleep', 'blocking', 'blocking_timeout', 'thread_local', 'raise_on_release_error')
 
-def replaced(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
+def drop_in_options(settings: Mapping[str, Any]) -> dict[str, Any]:
+    ...
+
+def to_drop_in(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
     ...

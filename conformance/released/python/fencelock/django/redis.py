@@ -1,7 +1,7 @@
 from __future__ import annotations
 from typing import Any
 from django_redis import client
-from fencelock.django._locks import replaced
+from fencelock.django._locks import to_drop_in
 from fencelock.redis import Lock
 __all__ = ['DefaultClient', 'HerdClient', 'LockMixin', 'SentinelClient', 'ShardClient']
 

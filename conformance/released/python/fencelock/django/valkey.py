@@ -2,9 +2,7 @@ from __future__ import annotations
 from typing import Any
 from django_valkey import client
 from django_valkey.async_cache.client import default
-from valkey.asyncio.lock import Lock as TheirAsyncLock
-from valkey.lock import Lock as TheirLock
-from fencelock.django._locks import replaced
+from fencelock.django._locks import to_drop_in
 from fencelock.valkey import Lock
 from fencelock.valkey.asyncio import Lock as AsyncLock
 __all__ = ['AsyncDefaultClient', 'AsyncLockMixin', 'DefaultClient', 'LockMixin', 'SentinelClient']

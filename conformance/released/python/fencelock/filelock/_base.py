@@ -10,21 +10,21 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 from weakref import WeakValueDictionary, finalize
 from fencelock import _forks
-from fencelock._scopes import here
-from fencelock._shared import ClientBase, LeaseBase
-from fencelock.errors import InvalidArgumentError, NotHeldError, WouldDeadlockError
+from fencelock._base import ClientBase, LeaseBase
+from fencelock._scopes import CallerId, current_caller
+from fencelock.errors import FencelockError, InvalidArgumentError, NotHeldError, UnsupportedError, WouldDeadlockError
 from fencelock.filelock import _holds, _system
 from fencelock.filelock._holds import Hold
-from fencelock.filelock._waits import Wait, flag, interval, number
+from fencelock.filelock._waits import Deadline, check_blocking, to_interval, to_seconds
 UNSET: Final = -1
 _singletons: WeakValueDictionary[tuple[type, str], BaseFileLock] = WeakValueDictionary()
-_making = threading.RLock()
+_singleton_mutex = threading.RLock()
 
 @_forks.after_fork
-def _forget() -> None:
+def _after_fork() -> None:
     ...
 
-class _Singletons(ABCMeta):
+class _SingletonMeta(ABCMeta):
     if not TYPE_CHECKING:
 
         def __call__(cls, *args: Any, **options: Any) -> Any:
@@ -40,30 +40,30 @@ class State:
         self.blocking = blocking
         self.poll_interval = poll_interval
         self.hold: Hold | None = None
-        self.releasing = 0
-        'The process in which a release is under way; 0 for none.'
-        self.gates: dict[int, Any] = {}
+        self.releasing_pid = 0
+        'The id of the process in which a release is in progress; 0 for none.'
+        self.mutexes: dict[int, Any] = {}
 
 class _ThreadState(State, threading.local):
     pass
 
-class BaseFileLock(metaclass=_Singletons):
-    _client_kind: ClassVar[type[ClientBase]]
+class BaseFileLock(metaclass=_SingletonMeta):
+    _client_class: ClassVar[type[ClientBase]]
 
     def __init__(self, lock_file: str | os.PathLike[str], timeout: float=-1, mode: int=UNSET, thread_local: bool=True, *, blocking: bool=True, is_singleton: bool=False, poll_interval: float=0.05, lifetime: float | None=None, context_error_policy: str='chain', close_error_policy: str='default', fallback_to_soft: bool=True, preserve_lock_file: bool=False, on_acquired: Callable[[int], object] | None=None, client: ClientBase | None=None) -> None:
-        """Describes the lock. No file is opened."""
+        """Creates the lock object, without opening the file."""
         self._holds: set[Hold] = set()
         finalize(self, _holds.free, self._holds, of_live_threads=True).atexit = False
         if context_error_policy != 'chain':
             raise InvalidArgumentError("context_error_policy must be 'chain'; leave it out")
         if close_error_policy not in ('default', 'suppress'):
             raise InvalidArgumentError("close_error_policy must be 'default' or 'suppress'")
-        if client is not None and (not isinstance(client, self._client_kind)):
-            raise InvalidArgumentError(f'client must be a {self._client_kind._title}')
+        if client is not None and (not isinstance(client, self._client_class)):
+            raise InvalidArgumentError(f'client must be a {self._client_class._display_name}')
         self._lock_file = os.fspath(lock_file)
-        self._mode = _checked_mode(mode)
+        self._mode = _check_mode(mode)
         self._client = client
-        self._state = (_ThreadState if thread_local else State)(number(timeout, 'timeout'), flag(blocking), interval(poll_interval))
+        self._state = (_ThreadState if thread_local else State)(to_seconds(timeout, 'timeout'), check_blocking(blocking), to_interval(poll_interval))
         self.is_singleton = is_singleton
         self.lifetime = lifetime
         self.context_error_policy = context_error_policy
@@ -134,29 +134,41 @@ class BaseFileLock(metaclass=_Singletons):
     def _is_for(self, path: str) -> bool:
         ...
 
-    def _gate(self, kind: Callable[[], object]) -> Any:
+    def _get_mutex(self, kind: Callable[[], object]) -> Any:
         ...
 
-    def _wait(self, timeout: float | None, poll_interval: float | None, blocking: bool | None, cancel_check: Callable[[], bool] | None) -> Wait:
+    def _make_deadline(self, timeout: float | None, poll_interval: float | None, blocking: bool | None, cancel_check: Callable[[], bool] | None) -> Deadline:
         ...
 
-    def _enter_again(self) -> bool:
+    def _try_reenter(self) -> bool:
         ...
 
-    def _path(self, wait: Wait) -> str:
+    def _prepare_path(self, deadline: Deadline) -> str:
         ...
 
-    def _try_file(self, path: str, lease: LeaseBase) -> bool:
+    def _is_blocked_by_caller(self, caller_id: CallerId) -> bool:
         ...
 
-    def _leave(self, force: bool) -> LeaseBase | None:
+    def _store_lock(self, name: str) -> Any:
+        ...
+
+    def _handle_store_error(self, error: FencelockError) -> None:
+        ...
+
+    def _try_lock_file(self, path: str, lease: LeaseBase | None) -> bool:
+        ...
+
+    def _decrement(self, force: bool) -> LeaseBase | None:
         ...
 
 class _NotLockedError(NotHeldError, AttributeError):
     pass
 
-def count_as_filelocks(kind: type) -> None:
+class _NoStoreError(UnsupportedError, AttributeError):
+    pass
+
+def register_with_filelock(kind: type) -> None:
     ...
 
-def _checked_mode(mode: int) -> int | None:
+def _check_mode(mode: int) -> int | None:
     ...

@@ -1,19 +1,31 @@
 from __future__ import annotations
 import contextlib
 import hashlib
+import logging
 import os
 import threading
-from typing import TypeVar
-from fencelock import _native, _servers
+from typing import Any, TypeVar
+from fencelock import _events, _native, _servers
+from fencelock._base import ClientBase, LeaseBase, LockBase
 from fencelock._redis_clients import Server
-from fencelock._scopes import Place
-from fencelock._shared import ClientBase, LeaseBase
+from fencelock._scopes import CallerId
 from fencelock.errors import FencelockError
 from fencelock.filelock import _system
 ClientT = TypeVar('ClientT', bound=ClientBase)
+LockT = TypeVar('LockT', bound=LockBase[Any])
 held: dict[str, Hold] = {}
+_logged_urls: set[str] = set()
+
+def _store_url() -> str:
+    ...
 
 def default_client(kind: type[ClientT]) -> ClientT:
+    ...
+
+def without_retries(lock: LockT) -> LockT:
+    ...
+
+def log_failure(error: FencelockError) -> None:
     ...
 
 def resolve(lock_file: str) -> str:
@@ -24,11 +36,11 @@ def lock_name(path: str) -> str:
 
 class Hold:
 
-    def __init__(self, path: str, lease: LeaseBase, descriptor: int, place: Place) -> None:
+    def __init__(self, path: str, lease: LeaseBase | None, descriptor: int, caller_id: CallerId) -> None:
         self.path = path
         self.lease = lease
         self.descriptor = descriptor
-        self.place = place
+        self.caller_id = caller_id
         self.thread = threading.current_thread()
         self.count = 1
         held[path] = self
@@ -39,7 +51,7 @@ class Hold:
 def free(holds: set[Hold], *, of_live_threads: bool) -> None:
     ...
 
-def _forget() -> None:
+def _after_fork() -> None:
     ...
 if hasattr(os, 'register_at_fork'):
-    os.register_at_fork(after_in_child=_forget)
+    os.register_at_fork(after_in_child=_after_fork)

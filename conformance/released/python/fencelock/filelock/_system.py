@@ -4,7 +4,7 @@ import os
 import sys
 if sys.platform == 'win32':
     import msvcrt
-    _FLAGS = os.O_RDWR
+    _OPEN_FLAGS = os.O_RDWR
 
     def _lock(descriptor: int) -> None:
         ...
@@ -13,7 +13,7 @@ if sys.platform == 'win32':
         ...
 else:
     import fcntl
-    _FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK
+    _OPEN_FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK
 
     def _lock(descriptor: int) -> None:
         ...

@@ -20,32 +20,32 @@ if not TYPE_CHECKING:
     with contextlib.suppress(ImportError):
         from filelock import Timeout
 
-def number(value: object, what: str) -> float:
+def to_seconds(value: object, what: str) -> float:
     ...
 
-def interval(value: object, what: str='poll_interval') -> float:
+def to_interval(value: object, what: str='poll_interval') -> float:
     ...
 
-def flag(value: object) -> bool:
+def check_blocking(value: object) -> bool:
     ...
 
-class Wait:
+class Deadline:
 
     def __init__(self, lock_file: str, timeout: float, poll_interval: float, cancel_check: Callable[[], bool] | None) -> None:
         if math.isnan(timeout):
             raise ValueError('timeout must be a number of seconds, not nan')
         self._lock_file = lock_file
-        self._end = math.inf if timeout < 0 else time.monotonic() + timeout
+        self._expires_at = math.inf if timeout < 0 else time.monotonic() + timeout
         self._poll_interval = min(poll_interval, threading.TIMEOUT_MAX)
         self._cancel_check = cancel_check
 
-    def is_endless(self) -> bool:
+    def is_unbounded(self) -> bool:
         ...
 
-    def pause(self) -> float:
+    def poll_delay(self) -> float:
         ...
 
-    def in_queue(self) -> float | None:
+    def queue_timeout(self) -> float | None:
         ...
 
     def check(self) -> None:

@@ -1,6 +1,6 @@
-from valkey.asyncio.lock import Lock as _Theirs
-from fencelock._drop_in.awaiting import Awaiting
+from valkey.asyncio.lock import Lock as _LibraryLock
+from fencelock._drop_in.asynchronous import AsyncDropIn
 __all__ = ['Lock']
 
-class Lock(Awaiting, _Theirs):
+class Lock(AsyncDropIn, _LibraryLock):
     _library = 'valkey'

@@ -1,20 +1,20 @@
 from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
-from fencelock.aio._port import here
+from fencelock.aio._port import get_port
 if TYPE_CHECKING:
     from fencelock import _native
-    from fencelock.aio._port import Waiting
+    from fencelock.aio._port import Receivers
 
-class Body:
-    __slots__ = ('_cancelled', '_cancelling', '_number', '_task', '_waiting')
+class CancelOnLoss:
+    __slots__ = ('_cancel_count_at_entry', '_cancelled', '_operation_id', '_receivers', '_task')
 
     def __init__(self, task: asyncio.Task[Any] | None, lease: _native.Lease | None) -> None:
-        """Begins the body in the running task. If a lease is given, its loss cancels the task."""
+        """Starts watching `lease` for `task`. If either is None, nothing is ever cancelled."""
         self._task = task
-        self._cancelling = 0 if task is None else task.cancelling()
+        self._cancel_count_at_entry = 0 if task is None else task.cancelling()
         self._cancelled = False
-        self._waiting: Waiting | None = None
+        self._receivers: Receivers | None = None
         if task is not None and lease is not None:
             self._watch(task.get_loop(), lease)
 
@@ -30,7 +30,7 @@ class Body:
     def set_exception(self, failure: BaseException) -> None:
         ...
 
-    def lost(self, _reason: str) -> None:
+    def cancel_block(self, _reason: str) -> None:
         ...
 
     def end(self, exc: BaseException | None) -> bool:

@@ -9,15 +9,15 @@ from importlib import import_module
 from typing import Any, ParamSpec
 from weakref import WeakKeyDictionary, ref
 from fencelock import _forks, _native
-from fencelock._outcomes import Begin, Outcomes
+from fencelock._completions import BeginOperation, CompletionQueue
 P = ParamSpec('P')
 
-class Wait:
-    __slots__ = ('_pause', '_wake', 'failure', 'over', 'result')
+class Waiter:
+    __slots__ = ('_pause', '_wake', 'failure', 'is_complete', 'result')
 
     def __init__(self, pause: Callable[[], object], wake: Callable[[], object]) -> None:
         self._pause, self._wake = (pause, wake)
-        self.over = False
+        self.is_complete = False
         self.result: Any = None
         self.failure: BaseException | None = None
 
@@ -33,46 +33,46 @@ class Wait:
     def set_exception(self, failure: BaseException) -> None:
         ...
 
-class Hub(Outcomes[Wait]):
+class Hub(CompletionQueue[Waiter]):
     __slots__ = ()
 
-    def new_wait(self) -> Wait:
+    def new_waiter(self) -> Waiter:
         ...
 
-    def forget(self) -> None:
+    def stop_watching(self) -> None:
         ...
 
-    def run(self, begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:
+    def run(self, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Any:
         ...
 
-    def begin(self, begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> tuple[int, Wait, object]:
+    def begin(self, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> tuple[int, Waiter, object]:
         ...
 
-    def finish(self, number: int, wait: Wait, operation: object) -> Any:
+    def finish(self, operation_id: int, waiter: Waiter, operation: object) -> Any:
         ...
 
     def next_event(self) -> _native._Event | None:
         ...
 
 class GeventHub(Hub):
-    __slots__ = ('_busy', '_counted', '_new_event', '_watcher')
+    __slots__ = ('_active_waits', '_new_event', '_ref_watcher', '_watcher')
 
     def __init__(self, hub: Any) -> None:
         super().__init__()
         self._new_event = import_module('gevent.event').Event
-        self._busy = 0
+        self._active_waits = 0
         self._watcher = hub.loop.io(self.native.fileno(), 1, ref=False)
-        self._counted = getattr(self._watcher, '_watcher_ref', None) or self._watcher
-        self._counted.ref = False
+        self._ref_watcher = getattr(self._watcher, '_watcher_ref', None) or self._watcher
+        self._ref_watcher.ref = False
         self._watcher.start(_deliver, ref(self))
 
-    def new_wait(self) -> Wait:
+    def new_waiter(self) -> Waiter:
         ...
 
-    def forget(self) -> None:
+    def stop_watching(self) -> None:
         ...
 
-    def finish(self, number: int, wait: Wait, operation: object) -> Any:
+    def finish(self, operation_id: int, waiter: Waiter, operation: object) -> Any:
         ...
 
     def next_event(self) -> _native._Event | None:
@@ -85,38 +85,38 @@ class EventletHub(Hub):
         super().__init__()
         self._new_event = import_module('eventlet.event').Event
         self._hub = ref(hub)
-        known = ref(self)
+        our_hub = ref(self)
 
-        def readable(_descriptor: int) -> None:
-            _deliver(known)
+        def on_readable(_descriptor: int) -> None:
+            _deliver(our_hub)
 
-        def closed(_error: object=None) -> None:
+        def on_closed(_error: object=None) -> None:
             """Does nothing, as only fencelock closes the descriptor."""
-        self._listener = hub.add(hub.READ, self.native.fileno(), readable, closed, closed)
+        self._listener = hub.add(hub.READ, self.native.fileno(), on_readable, on_closed, on_closed)
 
-    def new_wait(self) -> Wait:
+    def new_waiter(self) -> Waiter:
         ...
 
-    def forget(self) -> None:
+    def stop_watching(self) -> None:
         ...
 
-def _deliver(known: Callable[[], Hub | None]) -> None:
+def _deliver(our_hub: Callable[[], Hub | None]) -> None:
     ...
 _hubs: WeakKeyDictionary[Any, Hub] = WeakKeyDictionary()
 
-def _library() -> tuple[Callable[[Any], Hub], Any, Any] | None:
+def _find_hub() -> tuple[Callable[[Any], Hub], Any, Any] | None:
     ...
 
 def _gevent_will_run_this_thread(gevent: Any) -> bool:
     ...
 
-def here() -> Hub | None:
+def current_hub() -> Hub | None:
     ...
 
-def in_hub() -> bool:
+def is_hub_callback() -> bool:
     ...
 
-def greenlet() -> object:
+def current_greenlet() -> object:
     ...
 
 def start_daemon(run: Callable[[], object], name: str) -> threading.Thread | None:
@@ -128,7 +128,7 @@ def join(thread: threading.Thread, seconds: float) -> None:
 def sleep_in_background(seconds: float) -> None:
     ...
 
-def _start_new_thread() -> Callable[..., object] | None:
+def _real_thread_starter() -> Callable[..., object] | None:
     ...
 
 @_forks.after_fork

@@ -12,5 +12,5 @@ export type Connect = (address: {
     secureTransport: "on" | "off";
     allowHalfOpen: false;
 }) => Socket;
-export declare function dialBy(connect: Connect): Dial;
+export declare function createDial(connect: Connect): Dial;
 export {};

@@ -7,18 +7,18 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any, NoReturn, ParamSpec, Self, TypeVar, cast
-from fencelock.aio import Client, Lease
+from fencelock.aio import Client, Lease, Lock
 from fencelock.errors import AcquireTimeoutError, FencelockError
 from fencelock.filelock import _holds
-from fencelock.filelock._base import UNSET, BaseFileLock, count_as_filelocks
-from fencelock.filelock._waits import Wait
+from fencelock.filelock._base import UNSET, BaseFileLock, register_with_filelock
+from fencelock.filelock._waits import Deadline
 P = ParamSpec('P')
 R = TypeVar('R')
 
 class AsyncAcquireReturnProxy:
 
     def __init__(self, lock: AsyncFileLock) -> None:
-        """Made by `acquire`."""
+        """Not for direct use: call `acquire`."""
         self.lock = lock
 
     async def __aenter__(self) -> AsyncFileLock:
@@ -28,10 +28,10 @@ class AsyncAcquireReturnProxy:
         ...
 
 class AsyncFileLock(BaseFileLock):
-    _client_kind = Client
+    _client_class = Client
 
     def __init__(self, lock_file: str | os.PathLike[str], timeout: float=-1, mode: int=UNSET, thread_local: bool=False, *, loop: asyncio.AbstractEventLoop | None=None, run_in_executor: bool=True, executor: Executor | None=None, **options: Any) -> None:
-        """Describes the lock. No file is opened."""
+        """Creates the lock object, without opening the file."""
         super().__init__(lock_file, timeout, mode, thread_local, **options)
         self.loop = loop
         self.run_in_executor = run_in_executor
@@ -40,7 +40,10 @@ class AsyncFileLock(BaseFileLock):
     async def acquire(self, timeout: float | None=None, poll_interval: float | None=None, *, blocking: bool | None=None, cancel_check: Callable[[], bool] | None=None) -> AsyncAcquireReturnProxy:
         ...
 
-    async def _take(self, wait: Wait) -> None:
+    async def _acquire_file(self, deadline: Deadline) -> None:
+        ...
+
+    async def _acquire_lease(self, path: str, deadline: Deadline) -> Lease | None:
         ...
 
     async def release(self, force: bool=False) -> None:
@@ -58,7 +61,7 @@ class AsyncFileLock(BaseFileLock):
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:
         ...
-count_as_filelocks(AsyncFileLock)
+register_with_filelock(AsyncFileLock)
 
 async def _release(lease: Lease) -> None:
     ...

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
 from fencelock import _native
 P = ParamSpec('P')
-Begin: TypeAlias = Callable[Concatenate[_native.Port, int, P], object]
+BeginOperation: TypeAlias = Callable[Concatenate[_native.Port, int, P], object]
 
-class Awaited(Protocol):
+class Receiver(Protocol):
 
     def done(self) -> bool:
         ...
@@ -16,15 +16,18 @@ class Awaited(Protocol):
 
     def set_exception(self, exception: Any, /) -> None:
         ...
-AwaitedT = TypeVar('AwaitedT', bound=Awaited)
+ReceiverT = TypeVar('ReceiverT', bound=Receiver)
 
-class Outcomes(Generic[AwaitedT]):
-    __slots__ = ('__weakref__', 'native', 'numbers', 'waiting')
+class CompletionQueue(Generic[ReceiverT]):
+    __slots__ = ('__weakref__', 'native', 'operation_ids', 'receivers')
 
     def __init__(self) -> None:
         self.native = _native.Port()
-        self.numbers = itertools.count()
-        self.waiting: dict[int, AwaitedT] = {}
+        self.operation_ids = itertools.count()
+        self.receivers: dict[int, ReceiverT] = {}
 
     def deliver(self) -> None:
+        ...
+
+    def dispatch(self, results: list[tuple[int, bool, Any]]) -> None:
         ...
