@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from metrics import server
 from shell import HANG_LIMIT, PROGRAM, Terminal
 
 TIER = os.environ.get("FENCELOCK_TIER", "")
@@ -56,6 +57,29 @@ def start() -> Iterator[Callable[..., subprocess.Popen[str]]]:
     for process in running:
         process.kill()
         process.communicate(timeout=HANG_LIMIT)
+
+
+@pytest.fixture(scope="session")
+def shared_postgres() -> Iterator[str]:
+    with server("postgres") as url:
+        yield url
+
+
+RESET_POSTGRES = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid();
+DROP PUBLICATION IF EXISTS everything;
+DROP SCHEMA IF EXISTS fencelock CASCADE;
+DROP ROLE IF EXISTS app;
+"""
+
+
+@pytest.fixture
+def postgres(shared_postgres: str) -> str:
+    """The URL of a PostgreSQL without fencelock's schema. A new server would cost seconds."""
+    command = ["psql", "-Xq", "-v", "ON_ERROR_STOP=1", shared_postgres]
+    subprocess.run(command, input=RESET_POSTGRES, text=True, check=True, timeout=HANG_LIMIT)
+    return shared_postgres
 
 
 @pytest.fixture

@@ -28,6 +28,10 @@ def lint(text: str) -> None:
 def server(*arguments: str) -> Iterator[str]:
     """Starts a private server, by default a Redis, and yields its URL."""
     command = [str(Path(PROGRAM).with_name("fencelock-testserver")), *arguments]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as it:
+    # A server may outlive the working folder of the test that has started it.
+    folder = Path(PROGRAM).parent
+    with subprocess.Popen(
+        command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as it:
         assert it.stdout
         yield it.stdout.readline().strip()

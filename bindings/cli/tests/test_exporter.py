@@ -71,7 +71,9 @@ def waiters(name: str) -> int:
 @pytest.fixture
 def backend(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
-        if request.param != "file":
+        if request.param == "postgres":
+            monkeypatch.setenv("FENCELOCK_URL", request.getfixturevalue("postgres"))
+        elif request.param != "file":
             arguments = [] if request.param == "redis" else [request.param]
             monkeypatch.setenv("FENCELOCK_URL", stack.enter_context(server(*arguments)))
         yield

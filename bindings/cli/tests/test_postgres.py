@@ -8,10 +8,10 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from metrics import server
 from screen import Screen
 from shell import PROGRAM, SHORT_WAIT, Terminal, fencelock
 
@@ -20,15 +20,11 @@ pytestmark = pytest.mark.ci
 
 @pytest.fixture
 def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    command = [
-        Path(PROGRAM).with_name("fencelock-testserver"),
-        getattr(request, "param", "postgres"),
-    ]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as server:
-        assert server.stdout
-        yield server.stdout.readline().strip()
+    if getattr(request, "param", "postgres") == "postgres":
+        yield request.getfixturevalue("postgres")
+    else:
+        with server(request.param) as own:
+            yield own
 
 
 def psql(url: str, sql: str) -> None:

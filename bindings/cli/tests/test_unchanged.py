@@ -16,15 +16,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from metrics import server
 from shell import HANG_LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
-
-
-@contextmanager
-def server(*arguments: str) -> Iterator[str]:
-    command = [str(Path(PROGRAM).with_name("fencelock-testserver")), *arguments]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as it:
-        assert it.stdout
-        yield it.stdout.readline().strip()
 
 
 @contextmanager
@@ -141,58 +134,58 @@ def test_the_doctor_names_a_command_that_redis_forbids() -> None:
 
 
 @pytest.mark.ci
-def test_postgres_gets_no_schema(terminal: Terminal) -> None:
-    with server("postgres") as url:
-        look(url, terminal)
-        assert psql(url, "SELECT to_regnamespace('fencelock')") == "\n"
+def test_postgres_gets_no_schema(postgres: str, terminal: Terminal) -> None:
+    look(postgres, terminal)
+    assert psql(postgres, "SELECT to_regnamespace('fencelock')") == "\n"
 
 
 @pytest.mark.ci
-def test_an_exporter_sees_the_locks_of_a_schema_that_comes_later() -> None:
-    with server("postgres") as url, exporter(url) as address:
+def test_an_exporter_sees_the_locks_of_a_schema_that_comes_later(postgres: str) -> None:
+    with exporter(postgres) as address:
         scrape(address)
-        with subprocess.Popen([PROGRAM, "run", "a", "--url", url, "cat"], stdin=subprocess.PIPE):
+        with subprocess.Popen(
+            [PROGRAM, "run", "a", "--url", postgres, "cat"], stdin=subprocess.PIPE
+        ):
             held = 'fencelock_server_holders{fencelock_group="default"} 1'
             eventually(lambda: held in scrape(address), "the exporter sees the holder")
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("version", [1, 2])
-def test_postgres_keeps_its_rows_and_its_schema(version: int, terminal: Terminal) -> None:
+def test_postgres_keeps_its_rows_and_its_schema(
+    postgres: str, version: int, terminal: Terminal
+) -> None:
     tables = ["lock", "client", "boot", "used", "tidying", "version()"]
     rows = " UNION ALL ".join(f"SELECT t::text FROM fencelock.{table} t" for table in tables)
-    with server("postgres") as url:
-        take_a_lock(url)
-        psql(
-            url,
-            "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) "
-            f"LANGUAGE sql AS 'SELECT {version}, 1'",
-        )
-        before = psql(url, rows)
-        look(url, terminal)
-        assert psql(url, rows) == before
+    take_a_lock(postgres)
+    psql(
+        postgres,
+        "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) "
+        f"LANGUAGE sql AS 'SELECT {version}, 1'",
+    )
+    before = psql(postgres, rows)
+    look(postgres, terminal)
+    assert psql(postgres, rows) == before
 
 
 @pytest.mark.ci
-def test_the_doctor_finds_a_role_that_may_not_lock() -> None:
-    with server("postgres") as url:
-        psql(url, "CREATE ROLE app LOGIN")
-        as_app = f"postgres://app@127.0.0.1:{urlsplit(url).port}/postgres"
-        grant = fencelock("postgres-schema", "--grant", "app").stdout
-        for sql, code in [("", 1), (grant, 0), ("REVOKE UPDATE ON fencelock.lock FROM app", 1)]:
-            psql(url, sql or "SELECT")
-            done = fencelock("doctor", "--url", as_app)
-            assert (done.returncode, "--grant" in done.stdout) == (code, code == 1), done.stdout
+def test_the_doctor_finds_a_role_that_may_not_lock(postgres: str) -> None:
+    psql(postgres, "CREATE ROLE app LOGIN")
+    as_app = f"postgres://app@127.0.0.1:{urlsplit(postgres).port}/postgres"
+    grant = fencelock("postgres-schema", "--grant", "app").stdout
+    for sql, code in [("", 1), (grant, 0), ("REVOKE UPDATE ON fencelock.lock FROM app", 1)]:
+        psql(postgres, sql or "SELECT")
+        done = fencelock("doctor", "--url", as_app)
+        assert (done.returncode, "--grant" in done.stdout) == (code, code == 1), done.stdout
 
 
 @pytest.mark.ci
-def test_the_probe_takes_locks_and_keeps_the_pause_of_postgres() -> None:
-    with server("postgres") as url:
-        take_a_lock(url, ttl="9s")
-        done = fencelock("doctor", "--probe", "--json", "--url", url)
-        found = [json.loads(line)["what"] for line in done.stdout.splitlines()]
-        assert any(what.startswith("a waiter gets the lock") for what in found), found
-        assert psql(url, "SELECT longest FROM fencelock.used") == "9000\n"
+def test_the_probe_takes_locks_and_keeps_the_pause_of_postgres(postgres: str) -> None:
+    take_a_lock(postgres, ttl="9s")
+    done = fencelock("doctor", "--probe", "--json", "--url", postgres)
+    found = [json.loads(line)["what"] for line in done.stdout.splitlines()]
+    assert any(what.startswith("a waiter gets the lock") for what in found), found
+    assert psql(postgres, "SELECT longest FROM fencelock.used") == "9000\n"
 
 
 def node_versions(url: str) -> tuple[int, ...]:
