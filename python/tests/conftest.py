@@ -211,6 +211,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             kinds.remove("file")
         if "file" in marked:
             kinds.remove("redis")
+        if "program" in metafunc.fixturenames and "each_store" not in marked and not LONG:
+            # An interpreter is slow to start, and most of these tests don't depend on the store.
+            del kinds[1:]
         metafunc.parametrize("url", kinds, indirect=True)
 
 

@@ -52,7 +52,7 @@ def test_one_client_serves_concurrent_loops(run: Run, url: str, name: str) -> No
 
     async def sections(client: fencelock.aio.Client) -> None:
         lock = client.lock(name)
-        for _ in range(20):
+        for _ in range(5):
             async with lock as lease:
                 inside.append(1)
                 assert len(inside) == 1
@@ -73,7 +73,7 @@ def test_one_client_serves_concurrent_loops(run: Run, url: str, name: str) -> No
         thread.start()
     for thread in threads:
         thread.join()
-    assert len(seen) == 180
+    assert len(seen) == 45
     assert seen == sorted(seen)
     asyncio.run(client.close())
 

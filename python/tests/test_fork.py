@@ -65,6 +65,7 @@ print("parent", flush=True)
 """
 
 
+@pytest.mark.each_store
 def test_child_reconnects_and_the_lease_stays_with_the_parent(
     program: Callable[[str], Program],
 ) -> None:
@@ -164,6 +165,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.each_store
 def test_prefork_workers_share_a_lock(program: Callable[[str], Program]) -> None:
     pool = program(POOL)
     pool.expect("done")

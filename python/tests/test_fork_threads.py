@@ -14,7 +14,7 @@ from fencelock._no_gil import NO_GIL
 
 pytestmark = pytest.mark.unix("fork")
 
-ROUNDS, FORKS = (6, 250) if LONG else (1, 40)
+ROUNDS, FORKS = (6, 250) if LONG else (1, 20)
 
 FORKING = """
 import os, signal, sys, threading
@@ -59,6 +59,7 @@ print("all forks", flush=True)
 """.replace("FORKS", str(FORKS))
 
 
+@pytest.mark.each_store
 @pytest.mark.ci
 @pytest.mark.skipif(NO_GIL, reason="a child can inherit a locked mutex of the interpreter itself")
 @pytest.mark.parametrize("part", range(ROUNDS))

@@ -63,6 +63,7 @@ else:
 """
 
 
+@pytest.mark.each_store
 def test_a_child_forked_in_c_is_notified_of_losses(program: Callable[[str], Program]) -> None:
     assert program(LOSE_A_LEASE.format(begin=FORK)).end() == (0, "told\n")
 

@@ -78,6 +78,7 @@ print("done")
 """
 
 
+@pytest.mark.each_store
 def test_greenlets_exclude_each_other(green: Green) -> None:
     assert green(EXCLUDE).end() == (0, "done\n")
 
@@ -103,7 +104,7 @@ until(lambda: client.inspect(name).waiters == 0)
 
 # Kill the waiter at various moments while the grant is in flight.
 got = []
-for round in range(40):
+for round in range(40 if LONG else 16):
     waiting = spawn(lambda: got.append(lock.acquire()))
     until(lambda: client.inspect(name).waiters == 1)
     lease.release()

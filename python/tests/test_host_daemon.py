@@ -98,6 +98,7 @@ print("parent", flush=True)
 """
 
 
+@pytest.mark.each_store
 def test_daemon_that_closes_every_descriptor_reconnects(
     program: Callable[[str], Program],
 ) -> None:

@@ -67,7 +67,7 @@ WAYS = {
     "exit in a thread": ("start(sys.exit, 5).join()", 0),
     "os._exit in a thread": ("start(os._exit, 6); wait()", 6),
     "threads that go on": (
-        "start(pairs, 300, daemon=False); start(wait, 0.2, daemon=False)",
+        "start(pairs, 300 if LONG else 30, daemon=False); start(wait, 0.2, daemon=False)",
         0,
     ),
     "Ctrl-C": ("start(interrupt_the_wait); wait()", -signal.SIGINT),

@@ -11,14 +11,13 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from conftest import HANG_LIMIT, Program
+from conftest import HANG_LIMIT, LONG, Program
 
 COUNT = """
 import contextlib, os, sys, threading
 import fencelock
 
-ROUNDS = 400
-
+ROUNDS = 400 if LONG else 100
 def count(client):
     with open(os.path.join(os.path.dirname(__file__), "count"), "r+") as file:
         for _ in range(ROUNDS):
@@ -94,7 +93,7 @@ def test_the_store_excludes_while_another_library_opens_it(
     for each in programs:
         each.expect("counted")
         assert each.end()[0] == 0
-    assert int(count.read_text()) == 400 * counts
+    assert int(count.read_text()) == (400 if LONG else 100) * counts
 
 
 CLOSES_ALL = """

@@ -112,6 +112,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.each_store
 @pytest.mark.ci
 @pytest.mark.parametrize("method", get_all_start_methods())
 def test_a_worker_that_ends_leaves_no_lock_behind(

@@ -10,8 +10,8 @@ import pytest
 import fencelock
 from conftest import FORK_IS_MEANT, HANG_LIMIT, LONG
 
-pytestmark = [pytest.mark.file, pytest.mark.unix("fork")]
-ROUNDS = 40 if LONG else 10
+pytestmark = [pytest.mark.ci, pytest.mark.file, pytest.mark.unix("fork")]
+ROUNDS = 40 if LONG else 5
 PROCESSES = 8
 
 

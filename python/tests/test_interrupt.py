@@ -232,6 +232,7 @@ print("done", flush=True)
 """
 
 
+@pytest.mark.each_store
 @pytest.mark.ci
 @pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) -> None:

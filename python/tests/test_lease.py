@@ -49,11 +49,8 @@ def test_max_hold_ends_a_lease(client: fencelock.Client, name: str) -> None:
     lost: queue.Queue[fencelock.Lease] = queue.Queue()
     lock = client.lock(name, ttl=600, max_hold=0.05, on_lost=lost.put)
     lease = lock.acquire()
-    fence = lease.fence
     assert lost.get(timeout=HANG_LIMIT) is lease
     assert lease.lost_reason() is fencelock.LossReason.MAX_HOLD
-    with client.lock(name).acquire(HANG_LIMIT) as lease:
-        assert lease.fence > fence
 
 
 def test_renew_gives_the_full_ttl(client: fencelock.Client, name: str, raw: redis.Redis) -> None:

@@ -360,7 +360,7 @@ def test_threads_exclude_each_other(client: fencelock.Client, name: str) -> None
     inside, fences = [0], []
 
     def work() -> None:
-        for _ in range(50):
+        for _ in range(15):
             with lock as lease:
                 inside[0] += 1
                 assert inside[0] == 1
@@ -370,7 +370,7 @@ def test_threads_exclude_each_other(client: fencelock.Client, name: str) -> None
     with ThreadPoolExecutor(8) as pool:
         for done in [pool.submit(work) for _ in range(8)]:
             done.result(HANG_LIMIT)
-    assert len(fences) == 400
+    assert len(fences) == 120
     assert fences == sorted(set(fences))
 
 

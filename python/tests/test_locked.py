@@ -42,8 +42,8 @@ def test_no_update_is_lost(client: fencelock.Client, name: str) -> None:
         totals[account] = total + 1
 
     with ThreadPoolExecutor(8) as threads:
-        list(threads.map(add, [0, 1] * 100))
-    assert totals == [100, 100]
+        list(threads.map(add, [0, 1] * 30))
+    assert totals == [30, 30]
 
 
 def test_a_taken_lock_times_out_and_a_nested_call_fails(

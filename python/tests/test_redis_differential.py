@@ -24,7 +24,7 @@ import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, LONG, eventually, waiters
 
-SEQUENCES = 150 if LONG else 8
+SEQUENCES = 150 if LONG else 4
 STEPS = 40
 
 # A TTL is either a multiple of 100 s, which outlasts any sequence, or so short that the test waits

@@ -109,6 +109,7 @@ assert sum(counted) == expected
 }
 
 
+@pytest.mark.ci
 @pytest.mark.file
 @pytest.mark.parametrize("race", RACES)
 def test_parallel_threads_do_not_race(program: Callable[[str], Program], race: str) -> None:
