@@ -15,12 +15,13 @@ leases: dict[str, Lock] = {}
 
 # The remaining time to report, in ns. A kazoo lock has no TTL: it lasts as long as its session.
 REMAINING = 60_000_000_000
+HANG_LIMIT = 60
 
 
 def connect(args: Fields) -> str:
     url = urlparse(args["url"])
-    client = KazooClient(hosts=url.netloc + url.path)
-    client.start()
+    client = KazooClient(hosts=url.netloc + url.path, timeout=HANG_LIMIT)
+    client.start(HANG_LIMIT)
     clients[args["client"]] = client
     return "ok"
 

@@ -1,8 +1,6 @@
 //! Bad input and bad server states. Each must give a typed error that says what to do, and leave
 //! nothing on the server.
 
-use std::net::{Ipv4Addr, TcpListener};
-
 use fencelock::ErrorKind;
 use fencelock_conformance::backend::{Backend, UNUSED_TOKEN};
 use fencelock_conformance::line::{DriverError, Fields};
@@ -11,7 +9,7 @@ use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("unreachable_server", unreachable_server).on(Backend::Redis),
+    Scenario::solo("unreachable_server", unreachable_server).quick().on(Backend::Redis),
     Scenario::solo("a_lazy_client_needs_no_server_yet", a_lazy_client_needs_no_server_yet)
         .on(Backend::Redis),
     Scenario::solo("a_wrong_password_is_denied", a_wrong_password_is_denied).on(Backend::Redis),
@@ -21,8 +19,8 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_key_of_another_type_is_left_alone", a_key_of_another_type_is_left_alone)
         .on(Backend::Redis),
     Scenario::solo("invalid_names_are_rejected", invalid_names_are_rejected),
-    Scenario::solo("out_of_range_options_are_rejected", out_of_range_options_are_rejected),
-    Scenario::solo("a_closed_client_rejects_calls", a_closed_client_rejects_calls),
+    Scenario::solo("out_of_range_options_are_rejected", out_of_range_options_are_rejected).quick(),
+    Scenario::solo("a_closed_client_rejects_calls", a_closed_client_rejects_calls).quick(),
     // Queues on ZooKeeper have no length limit, and those on Kubernetes a lower one.
     Scenario::solo("a_full_queue_rejects_new_waiters", a_full_queue_rejects_new_waiters)
         .not_on(Backend::ZooKeeper)
@@ -64,15 +62,14 @@ fn assert_refused(stage: &Stage, acquire: AcquireBuilder) {
 }
 
 fn unreachable_server(stage: &Stage) {
-    let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-    let error = connect_error(stage, &format!("redis://{free}/0"));
+    let party = stage.party(0);
+    stage.server.kill();
+    let error = connect_error(stage, stage.url());
     assert_error(&error, ErrorKind::Unavailable);
     assert_eq!(error.fields.get("retryable"), Some("1"));
 
-    // A server that goes down after the client has connected.
-    let party = stage.party(0);
-    stage.server.kill();
-    assert_error(&party.acquire("x").timeout(2_000).expect_error(), ErrorKind::Unavailable);
+    // This client connected before the server went down.
+    assert_error(&party.acquire("x").timeout(500).expect_error(), ErrorKind::Unavailable);
     assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
 }
 
@@ -89,7 +86,7 @@ fn a_lazy_client_needs_no_server_yet(stage: &Stage) {
     assert_error(&party.acquire("x").timeout(500).expect_error(), ErrorKind::Unavailable);
     assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
     stage.server.restart();
-    party.acquire("x").timeout(10_000).lease().release().unwrap();
+    party.acquire("x").lease().release().unwrap();
 }
 
 fn a_wrong_password_is_denied(stage: &Stage) {
@@ -121,6 +118,7 @@ fn a_missing_permission_is_named(stage: &Stage) {
 
 fn malformed_urls_are_rejected(stage: &Stage) {
     let at = format!("127.0.0.1:{}", stage.server.port());
+    let driver = stage.driver(0);
     for url in [
         String::new(),
         at.clone(),
@@ -141,7 +139,8 @@ fn malformed_urls_are_rejected(stage: &Stage) {
         format!("redis://a b@{at}/0"),
         format!("redis://:%zz@{at}/0"),
     ] {
-        let error = connect_error(stage, &url);
+        let error =
+            stage.connect(driver.clone(), &Fields::default().with("url", &url)).expect_err(&url);
         assert_error(&error, ErrorKind::InvalidArgument);
     }
     assert_eq!(stage.redis::<u64>(&["DBSIZE"]), 0);
@@ -193,17 +192,17 @@ fn a_closed_client_rejects_calls(stage: &Stage) {
     let error = lease.release().unwrap_err();
     assert_error(&error, ErrorKind::Lost);
     assert_eq!(error.loss(), Some("closed"));
-    stage.assert_nothing_left("x");
-    stage.assert_nothing_left("y");
+    stage.await_free("x");
+    stage.await_free("y");
 }
 
 fn a_full_queue_rejects_new_waiters(stage: &Stage) {
     let party = stage.party(0);
-    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
+    stage.plant_holder("x", UNUSED_TOKEN);
     // Overfill the queue, as each attempt first removes a few dead waiters from its head.
-    stage.add_dead_waiters("x", 10_200);
-    // The acquire retries until its timeout, which also limits the wait for the first response.
-    let error = party.acquire("x").timeout(2_000).expect_error();
+    stage.add_dead_waiters("x", 12_000);
+    // The acquire retries until its timeout.
+    let error = party.acquire("x").error_with_timeout(2_000);
     assert_error(&error, ErrorKind::Backend);
     assert!(error.message().contains("10,000"), "{error:?}");
     let (filled, others) = stage.count_dead_waiters("x");
@@ -216,7 +215,7 @@ fn a_full_queue_rejects_new_waiters(stage: &Stage) {
 
 fn a_server_out_of_memory_still_releases(stage: &Stage) {
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(60_000).lease();
+    let lease = party.acquire("x").lease();
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     assert_error(&party.acquire("y").attempt_error(), ErrorKind::Unavailable);
     assert_error(&party.acquire("y").timeout(500).expect_error(), ErrorKind::Unavailable);

@@ -1,12 +1,12 @@
 //! Connections that break, and scripts that the server forgets.
 
 use fencelock_conformance::backend::Backend;
+use fencelock_conformance::party::SectionLoop;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::Stage;
-use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
+use fencelock_conformance::stage::{Stage, eventually};
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::scaled;
+use crate::time::{RENEWED_TTL, assert_needs_no_heartbeat, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("connections_killed_while_waiting", connections_killed_while_waiting)
@@ -40,27 +40,23 @@ fn kill_connections(stage: &Stage) {
 
 fn connections_killed_while_waiting(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").lease();
-    // With this TTL, the waiter's next heartbeat is 9 s away.
-    let waiting = waiter.acquire("x").ttl(30_000).start();
-    stage.await_queue("x", 1);
-    kill_connections(stage);
-    lease.release().unwrap();
-    let next = waiting.lease();
-    let took = elapsed_between(lease.claimed_until(), next.at);
-    assert_within(took, SLACK);
-    next.release().unwrap();
-    stage.assert_nothing_left("x");
+    assert_needs_no_heartbeat(|_| {
+        let lease = holder.acquire("x").lease();
+        let waiting = waiter.acquire("x").start();
+        stage.await_queue("x", 1);
+        kill_connections(stage);
+        lease.release().unwrap();
+        let next = waiting.lease();
+        next.release().unwrap();
+    });
+    stage.await_free("x");
 }
 
 fn a_holder_survives_killed_connections(stage: &Stage) {
-    const TTL: u64 = 3_000;
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(TTL).lease();
+    let lease = party.acquire("x").ttl(RENEWED_TTL).lease();
     kill_connections(stage);
-    while elapsed_between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
-        assert!(lease.is_held());
-    }
+    lease.await_renewal();
     kill_connections(stage);
     lease.release().unwrap();
     stage.assert_nothing_left("x");
@@ -69,14 +65,14 @@ fn a_holder_survives_killed_connections(stage: &Stage) {
 
 fn sections_survive_repeatedly_killed_connections(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let sections = |party: &fencelock_conformance::party::Party| {
-        party.acquire("x").timeout(15_000).sections(200)
-    };
-    let running = [sections(&a), sections(&b)];
-    while running.iter().any(|sections| !sections.is_finished()) {
+    let running = [a, b].map(|party| party.acquire("x").sections(scaled(50, 200)));
+    // The kills are limited, as they could keep clients on a slow machine from making any progress.
+    for _ in 0..10 {
         kill_connections(stage);
-        // Leave time for a release's retry to succeed, as a second failure would be reported.
-        std::thread::sleep(millis(200));
+        if running.iter().all(SectionLoop::is_finished) {
+            break;
+        }
+        std::thread::sleep(millis(50));
     }
     for sections in running {
         sections.finish();
@@ -87,7 +83,7 @@ fn sections_survive_repeatedly_killed_connections(stage: &Stage) {
 fn every_operation_survives_a_script_flush(stage: &Stage) {
     let flush = || stage.redis::<()>(&["SCRIPT", "FLUSH"]);
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(3_000).lease();
+    let lease = holder.acquire("x").ttl(RENEWED_TTL).lease();
     flush();
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
@@ -95,9 +91,7 @@ fn every_operation_survives_a_script_flush(stage: &Stage) {
     lease.renew().unwrap();
     flush();
     // The background renewal must load its script again.
-    while elapsed_between(lease.at, boot_nanos()) < millis(4_000) {
-        assert!(lease.is_held());
-    }
+    lease.await_renewal();
     flush();
     lease.release().unwrap();
     flush();
@@ -107,13 +101,12 @@ fn every_operation_survives_a_script_flush(stage: &Stage) {
 
 fn sections_survive_repeated_script_flushes(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let running = [
-        a.acquire("x").timeout(15_000).sections(100),
-        b.acquire("x").timeout(15_000).sections(100),
-    ];
-    while running.iter().any(|sections| !sections.is_finished()) {
+    let running =
+        [a.acquire("x").sections(scaled(30, 100)), b.acquire("x").sections(scaled(30, 100))];
+    eventually("the sections have ended", || {
         stage.redis::<()>(&["SCRIPT", "FLUSH"]);
-    }
+        running.iter().all(SectionLoop::is_finished).then_some(())
+    });
     for sections in running {
         sections.finish();
     }

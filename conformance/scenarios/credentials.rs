@@ -11,13 +11,13 @@ use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_testserver::{Authority, Issued, TestPostgres, TestServer, create_dir};
 
-use crate::MINUTES;
 use crate::bad_input::assert_error;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_lease_survives_new_credentials", survives_on_redis).on(Backend::Redis),
     Scenario::solo("a_lease_survives_a_new_role", survives_on_postgres).on(Backend::Postgres),
     Scenario::solo("a_new_client_certificate_is_read", a_new_client_certificate_is_read)
+        .needs_tools()
         .on(Backend::Redis),
     Scenario::solo("credentials_are_unsupported_on_a_file", unsupported).on(Backend::File),
     Scenario::solo("credentials_are_unsupported_on_zookeeper", unsupported).on(Backend::ZooKeeper),
@@ -67,8 +67,8 @@ fn rotate(stage: &Stage, url: &str, mut replace_user: impl FnMut(usize)) {
 
     secrets.publish(0);
     let party = stage.connect(driver, &secrets.options(url)).unwrap();
-    let lease = party.acquire("x").ttl(MINUTES).lease();
-    let waiting = party.acquire("x").ttl(MINUTES).start();
+    let lease = party.acquire("x").lease();
+    let waiting = party.acquire("x").start();
     eventually("the waiter is queued", || {
         (party.inspect("x").number("waiters") == Ok(1)).then_some(())
     });

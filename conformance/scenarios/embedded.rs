@@ -7,14 +7,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use fencelock_conformance::backend::Backend;
+use fencelock_conformance::lease::Lease;
 use fencelock_conformance::line::{DriverError, Fields};
-use fencelock_conformance::party::Party;
+use fencelock_conformance::party::{Party, SectionLoop};
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::Stage;
-use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
+use fencelock_conformance::stage::{Stage, eventually};
 
-use crate::{SLACK, elapsed_between, millis, scaled};
+use crate::scaled;
+use crate::time::{EXPIRING_TTL, ROUNDS, assert_needs_no_heartbeat};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_killed_holder_is_known_at_once", a_killed_holder_is_known_at_once)
@@ -46,13 +46,16 @@ pub(crate) const ALL: &[Scenario] = &[
         "a_killed_holder_in_another_container_is_noticed",
         a_killed_holder_in_another_container_is_noticed,
     )
+    .needs_tools()
     .on(Backend::File),
     Scenario::pair("a_wrong_boot_id_does_not_free_locks", a_wrong_boot_id_does_not_free_locks)
+        .needs_tools()
         .on(Backend::File),
     Scenario::solo(
         "a_file_that_is_mounted_alone_is_refused",
         a_file_that_is_mounted_alone_is_refused,
     )
+    .needs_tools()
     .on(Backend::File),
     Scenario::solo("a_stalled_transaction_is_waited_for", a_stalled_transaction_is_waited_for)
         .on(Backend::File),
@@ -66,57 +69,35 @@ pub(crate) const ALL: &[Scenario] = &[
     .on(Backend::File),
 ];
 
-/// A TTL so long that no lease expires during a scenario.
-const LONG_TTL: u64 = 60_000;
-
 fn a_killed_holder_is_known_at_once(stage: &Stage) {
-    let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
-    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
-    stage.await_queue("x", 1);
-    let begun = boot_nanos();
-    holder.kill();
-    let next = waiting.lease();
-    let took = elapsed_between(begun, next.at);
-    assert_within(took, SLACK);
-    assert!(next.fence > lease.fence);
-    next.release().unwrap();
-    stage.assert_nothing_left("x");
+    assert_deaths_are_noticed(stage, || stage.party(0), |_, _| {});
 }
 
-/// Each waiter gets the lock in turn and is killed. The later waiters must notice these deaths
-/// although the holder has changed since they joined the queue.
+/// The first waiter gets the lock and is killed. The last one must notice that, although the holder
+/// has changed since it joined the queue.
 fn a_killed_holder_at_the_head_of_many(stage: &Stage) {
-    let first = stage.party(0);
-    let lease = first.acquire("x").ttl(LONG_TTL).lease();
-    let mut queue = Vec::new();
-    for place in 0..5 {
-        let party = stage.party(place % 2);
-        queue.push((party.clone(), party.acquire("x").ttl(LONG_TTL).start()));
-        stage.await_queue("x", place as u64 + 1);
-    }
-    // A waiter in the middle of the queue dies first.
-    queue.remove(2).0.kill();
-    let begun = boot_nanos();
-    lease.release().unwrap();
-    for (party, waiting) in queue {
-        waiting.lease();
-        party.kill();
-    }
-    let took = elapsed_between(begun, boot_nanos());
-    assert_within(took, 2 * SLACK);
-    let last = stage
-        .party(0)
-        .acquire("x")
-        .attempt()
-        .expect("the lock should be free, as its holder and waiters are dead");
-    last.release().unwrap();
+    let (holder, last) = (stage.party(0), stage.party(1));
+    let victims = [(); ROUNDS].map(|()| [stage.party(0), stage.party(1)]);
+    assert_needs_no_heartbeat(|round| {
+        let [head, middle] = &victims[round];
+        let lease = holder.acquire("x").lease();
+        let queue = [(head, 1), (middle, 2), (&last, 3)].map(|(party, place)| {
+            let waiting = party.acquire("x").start();
+            stage.await_queue("x", place);
+            waiting
+        });
+        middle.kill();
+        lease.release().unwrap();
+        queue[0].lease();
+        head.kill();
+        queue[2].lease().release().unwrap();
+    });
     stage.assert_nothing_left("x");
 }
 
 fn a_killed_holder_does_not_stop_a_try(stage: &Stage) {
     let (holder, next) = (stage.party(0), stage.party(0));
-    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
+    let lease = holder.acquire("x").lease();
     assert!(next.acquire("x").attempt().is_none());
     holder.kill();
     let next =
@@ -128,19 +109,8 @@ fn a_killed_holder_does_not_stop_a_try(stage: &Stage) {
 /// A forked child inherits descriptors but no record locks, and its client holds none of the
 /// parent's leases.
 fn a_fork_does_not_keep_a_killed_holders_lock(stage: &Stage) {
-    let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
-    lease.fork(holder.acquire("y").timeout(5_000));
-    assert!(lease.is_held(), "the lease should outlive the forked child");
-    assert!(waiter.acquire("x").attempt().is_none());
-    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
-    stage.await_queue("x", 1);
-    let begun = boot_nanos();
-    holder.kill();
-    let next = waiting.lease();
-    assert_within(elapsed_between(begun, next.at), SLACK);
-    next.release().unwrap();
-    stage.assert_nothing_left("x");
+    let fork = |holder: &Party, lease: &Lease| drop(lease.fork(&holder.acquire("y")));
+    assert_deaths_are_noticed(stage, || stage.party(0), fork);
 }
 
 fn read_store(stage: &Stage, party: &Party) -> u64 {
@@ -151,36 +121,25 @@ fn read_store(stage: &Stage, party: &Party) -> u64 {
 /// Closing any descriptor of a file drops the process's POSIX record locks on it, so a backup in
 /// the holder's process must not make the holder look dead.
 fn a_holder_that_reads_the_store_still_holds(stage: &Stage) {
-    let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
-    let read = read_store(stage, &holder);
-    holder.driver().response(read).unwrap();
-    assert!(waiter.acquire("x").attempt().is_none());
-    assert!(lease.is_held());
-    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
-    stage.await_queue("x", 1);
-    let begun = boot_nanos();
-    holder.kill();
-    let next = waiting.lease();
-    // The holder's death is still noticed at once.
-    assert_within(elapsed_between(begun, next.at), SLACK);
-    next.release().unwrap();
+    let read = |holder: &Party, _: &Lease| {
+        holder.driver().response(read_store(stage, holder)).unwrap();
+    };
+    assert_deaths_are_noticed(stage, || stage.party(0), read);
 }
 
 /// Transactions stay exclusive and the store stays intact while processes read its files, start
 /// and exit.
 fn many_processes_that_read_the_store_never_overlap(stage: &Stage) {
     let parties: Vec<_> = (0..4).map(|_| stage.party(0)).collect();
-    let begun = boot_nanos();
-    while elapsed_between(begun, boot_nanos()) < millis(scaled(4_000, 60_000)) {
-        let running: Vec<_> =
-            parties.iter().map(|party| party.acquire("x").ttl(LONG_TTL).sections(200)).collect();
-        while running.iter().any(|sections| !sections.is_finished()) {
+    for _ in 0..scaled(4, 300) {
+        let running: Vec<_> = parties.iter().map(|party| party.acquire("x").sections(25)).collect();
+        eventually("the sections have ended", || {
             let reading: Vec<_> = parties.iter().map(|party| read_store(stage, party)).collect();
             for (party, read) in parties.iter().zip(reading) {
                 party.driver().response(read).unwrap();
             }
-        }
+            running.iter().all(SectionLoop::is_finished).then_some(())
+        });
         for sections in running {
             sections.finish();
         }
@@ -222,28 +181,16 @@ fn with_boot_id(stage: &Stage, text: &str) -> Option<Command> {
 /// The holder is in another PID namespace, so neither process can see the other's id.
 fn a_killed_holder_in_another_container_is_noticed(stage: &Stage) {
     let arguments = ["--pid", "--fork", "--kill-child", "--mount-proc"];
-    let Some(tool) = container(&arguments) else { return };
-    let (inside, outside) =
-        (stage.connect_driver(stage.driver_under(tool, 0), &stage.url), stage.party(1));
-    let lease = inside.acquire("x").ttl(LONG_TTL).lease();
-    let theirs = outside.acquire("y").ttl(LONG_TTL).lease();
-    assert!(outside.acquire("x").attempt().is_none());
-    assert!(inside.acquire("y").attempt().is_none());
-    let waiting = outside.acquire("x").ttl(LONG_TTL).start();
-    stage.await_queue("x", 1);
-    let begun = boot_nanos();
-    inside.kill();
-    let next = waiting.lease();
-    assert_within(elapsed_between(begun, next.at), SLACK);
-    assert!(next.fence > lease.fence);
-    next.release().unwrap();
-    theirs.release().unwrap();
+    if container(&arguments).is_some() {
+        let inside = || stage.driver_under(container(&arguments).unwrap(), 0);
+        assert_deaths_are_noticed(stage, || stage.connect_driver(inside(), &stage.url), |_, _| {});
+    }
 }
 
 /// The boot id is empty or wrong in some containers, and in services with a restricted `/proc`.
 fn a_wrong_boot_id_does_not_free_locks(stage: &Stage) {
     let holder = stage.party(0);
-    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
+    let lease = holder.acquire("x").lease();
     for shown in ["", "another"] {
         let Some(tool) = with_boot_id(stage, shown) else { break };
         let other = stage.connect_driver(stage.driver_under(tool, 1), &stage.url);
@@ -252,9 +199,9 @@ fn a_wrong_boot_id_does_not_free_locks(stage: &Stage) {
             holder.acquire("x").attempt().is_none(),
             "the lock should stay held after the other process's attempt"
         );
-        let theirs = other.acquire("y").ttl(LONG_TTL).lease();
+        let theirs = other.acquire("y").lease();
         other.kill();
-        let next = holder.acquire("y").timeout(5_000).lease();
+        let next = holder.acquire("y").lease();
         assert!(next.fence > theirs.fence);
         next.release().unwrap();
     }
@@ -265,7 +212,7 @@ fn a_wrong_boot_id_does_not_free_locks(stage: &Stage) {
 /// A container that mounts only the file gets its own write-ahead log, and would see every lock
 /// free.
 fn a_file_that_is_mounted_alone_is_refused(stage: &Stage) {
-    let lease = stage.party(0).acquire("x").ttl(LONG_TTL).lease();
+    let lease = stage.party(0).acquire("x").lease();
     let file = stage.store().file();
     let script = "mount --bind \"$0\" \"$0\" && exec \"$@\"";
     let arguments =
@@ -298,13 +245,11 @@ fn a_stalled_transaction_is_waited_for(stage: &Stage) {
     stage.assert_nothing_left("y");
 }
 
-/// Many processes contend on one machine: 32 for a minute in `make test-all`.
+/// Many processes contend on one machine: 32 in `make test-all`.
 fn many_processes_never_overlap(stage: &Stage) {
     let parties: Vec<_> = (0..scaled(8, 32)).map(|_| stage.party(0)).collect();
-    let begun = boot_nanos();
-    while elapsed_between(begun, boot_nanos()) < millis(scaled(5_000, 60_000)) {
-        let running: Vec<_> =
-            parties.iter().map(|party| party.acquire("x").ttl(LONG_TTL).sections(10)).collect();
+    for _ in 0..scaled(4, 200) {
+        let running: Vec<_> = parties.iter().map(|party| party.acquire("x").sections(10)).collect();
         for sections in running {
             sections.finish();
         }
@@ -315,7 +260,7 @@ fn many_processes_never_overlap(stage: &Stage) {
 /// On a full disk, a holder keeps its lease until the deadline, and no new lease is granted.
 fn a_full_disk_grants_nothing(stage: &Stage) {
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(2_000).lease();
+    let lease = party.acquire("x").ttl(EXPIRING_TTL).lease();
     // Simulates a full disk: none of the driver's files may grow.
     party.driver().limit_file_size(0);
     let error = party.acquire("y").attempt_error();
@@ -326,10 +271,9 @@ fn a_full_disk_grants_nothing(stage: &Stage) {
     );
     let loss = lease.lost();
     assert_eq!(loss.reason, "expired");
-    assert_within(elapsed_between(lease.at, loss.at), millis(2_000) + SLACK);
     party.driver().limit_file_size(u64::MAX);
-    party.acquire("y").timeout(5_000).lease().release().unwrap();
-    stage.party(0).acquire("x").timeout(5_000).lease().release().unwrap();
+    party.acquire("y").lease().release().unwrap();
+    stage.party(0).acquire("x").lease().release().unwrap();
 }
 
 fn connect_error(stage: &Stage, file: &str) -> DriverError {
@@ -376,4 +320,27 @@ fn files_that_are_not_stores_are_rejected(stage: &Stage) {
     stage.store().close();
     let newer = connect_error(stage, "locks.db");
     assert_eq!(newer.kind, "unsupported", "{newer:?}");
+}
+
+/// Asserts that a waiter learns of each holder's death without a heartbeat. `prepare` runs while the
+/// holder has the lock.
+fn assert_deaths_are_noticed(
+    stage: &Stage,
+    start_holder: impl Fn() -> Party,
+    prepare: impl Fn(&Party, &Lease),
+) {
+    let (holders, waiter) = ([(); ROUNDS].map(|()| start_holder()), stage.party(1));
+    let _kept = waiter.acquire("kept").lease();
+    assert_needs_no_heartbeat(|round| {
+        let holder = &holders[round];
+        let lease = holder.acquire("x").lease();
+        prepare(holder, &lease);
+        assert!(waiter.acquire("x").attempt().is_none() && lease.is_held());
+        assert!(holder.acquire("kept").attempt().is_none());
+        let waiting = waiter.acquire("x").start();
+        stage.await_queue("x", 1);
+        holder.kill();
+        waiting.lease().release().unwrap();
+    });
+    stage.assert_nothing_left("x");
 }

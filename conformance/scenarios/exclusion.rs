@@ -1,8 +1,11 @@
-//! Mutual exclusion between any two languages, and growing fencing tokens.
+//! Mutual exclusion between clients, and growing fencing tokens.
 
 use fencelock_conformance::backend::UNUSED_TOKEN;
+use fencelock_conformance::party::SectionLoop;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+
+use crate::scaled;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_holder_excludes_others", a_holder_excludes_others).also_in_memory(),
@@ -31,6 +34,33 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("nobody_overtakes_the_queue", nobody_overtakes_the_queue),
 ];
 
+/// The one scenario in which different languages meet.
+pub(crate) const JOINT: Scenario =
+    Scenario::solo("all_languages_share_one_lock", all_languages_share_one_lock);
+
+fn all_languages_share_one_lock(stage: &Stage) {
+    let parties: Vec<_> = (0..stage.roles()).map(|role| stage.party(role)).collect();
+    let mut lease = parties[parties.len() - 1].acquire("x").lease();
+    let mut waiters = Vec::new();
+    for (place, party) in (1..).zip(&parties) {
+        waiters.push(party.acquire("x").start());
+        stage.await_queue("x", place);
+    }
+    while !waiters.is_empty() {
+        lease.release().unwrap();
+        let next = waiters.remove(0).lease();
+        assert!(next.fence > lease.fence);
+        assert!(parties.iter().all(|party| party.acquire("x").attempt().is_none()));
+        assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "a waiter was served early");
+        lease = next;
+    }
+    // The runner checks these sections for overlaps and falling tokens.
+    let running: Vec<_> = parties.iter().map(|party| party.acquire("x").sections(20)).collect();
+    lease.release().unwrap();
+    running.into_iter().for_each(SectionLoop::finish);
+    stage.await_free("x");
+}
+
 fn a_holder_excludes_others(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let first = a.acquire("x").lease();
@@ -50,9 +80,9 @@ fn a_lock_is_not_reentrant(stage: &Stage) {
     let a = stage.party(0);
     let lease = a.acquire("x").lease();
     assert!(a.acquire("x").attempt().is_none());
-    a.acquire("x").timeout(500).expect_error().assert_timed_out();
+    a.acquire("x").error_with_timeout(500).assert_timed_out();
     lease.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }
 
 fn fences_grow_with_each_handover(stage: &Stage) {
@@ -70,7 +100,7 @@ fn fences_grow_with_each_handover(stage: &Stage) {
 fn many_sections_never_overlap(stage: &Stage) {
     let parties = [stage.party(0), stage.party(1), stage.party(0)];
     let running: Vec<_> =
-        parties.iter().map(|party| party.acquire("x").timeout(15_000).sections(60)).collect();
+        parties.iter().map(|party| party.acquire("x").sections(scaled(20, 60))).collect();
     for sections in running {
         sections.finish();
     }
@@ -137,7 +167,7 @@ fn spellings_of_a_url_reach_the_same_locks(stage: &Stage) {
 fn nobody_overtakes_the_queue(stage: &Stage) {
     let (waiter, newcomer) = (stage.party(0), stage.party(1));
     // Simulates a holder that has just crashed.
-    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
+    stage.plant_holder("x", UNUSED_TOKEN);
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     stage.delete("x");

@@ -7,9 +7,9 @@ use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::TestServer;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis, scaled};
+use crate::scaled;
+use crate::time::{RENEWED_TTL, assert_needs_no_heartbeat, elapsed_between};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("no_message_arrives", no_message_arrives).on(Backend::Redis),
@@ -26,27 +26,17 @@ fn connect_through(stage: &Stage, proxy: &Proxy) -> [Party; 2] {
     [0, 1].map(|role| stage.party_at(role, &proxy.url()))
 }
 
-/// Without pub/sub messages, each waiter finds its grant at its next heartbeat, long before it
+/// Without pub/sub messages, a waiter finds its grant at its next heartbeat, long before it
 /// expires.
 fn no_message_arrives(stage: &Stage) {
-    const TTL: u64 = 10_000;
     let proxy = Proxy::start(stage.server.port());
-    let parties = connect_through(stage, &proxy);
+    let [waiter, holder] = connect_through(stage, &proxy);
     proxy.drop_messages();
-    let mut last = parties[1].acquire("x").ttl(TTL).lease();
-    let mut waiters = Vec::new();
-    for (place, party) in (1..).zip(&parties) {
-        waiters.push(party.acquire("x").ttl(TTL).start());
-        stage.await_queue("x", place);
-    }
-    for waiting in waiters {
-        last.release().unwrap();
-        let next = waiting.lease();
-        let took = elapsed_between(last.claimed_until(), next.at);
-        assert_within(took, millis(TTL / 3) + SLACK);
-        last = next;
-    }
-    last.release().unwrap();
+    let lease = holder.acquire("x").lease();
+    let waiting = waiter.acquire("x").start();
+    stage.await_queue("x", 1);
+    lease.release().unwrap();
+    waiting.lease().release().unwrap();
     stage.assert_nothing_left("x");
 }
 
@@ -56,7 +46,7 @@ fn sections_survive_reordered_requests(stage: &Stage) {
     proxy.delay_requests(20);
     let running = parties.map(|party| {
         // Two at a time in each process, so that its connections race, too.
-        [(); 2].map(|()| party.acquire("x").timeout(60_000).sections(scaled(15, 150)))
+        [(); 2].map(|()| party.acquire("x").sections(scaled(15, 150)))
     });
     for sections in running.into_iter().flatten() {
         sections.finish();
@@ -77,22 +67,16 @@ fn await_queue(server: &TestServer) {
 /// The holder keeps its lease, and a dead holder does not block the lock for an hour: an expiry
 /// that is too far away is cut back to the TTL.
 fn the_servers_clock_steps_back(stage: &Stage) {
-    const TTL: u64 = 3_000;
     let server = TestServer::start_with_clock();
     let (holder, waiter) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
-    let lease = holder.acquire("x").ttl(TTL).lease();
+    let lease = holder.acquire("x").ttl(RENEWED_TTL).lease();
     server.set_clock(-HOUR);
-    while elapsed_between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
-        assert!(lease.is_held());
-    }
-    let waiting = waiter.acquire("x").ttl(TTL).start();
+    lease.await_renewal();
+    let waiting = waiter.acquire("x").start();
     await_queue(&server);
     server.set_clock(-2 * HOUR);
-    let killed = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    let took = elapsed_between(killed, next.at);
-    assert_within(took, millis(TTL + TTL / 3) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
 }
@@ -100,11 +84,10 @@ fn the_servers_clock_steps_back(stage: &Stage) {
 /// The lease expires early on the server, which voids mutual exclusion. The holder is notified, and
 /// fencing tokens still grow, even after the clock is corrected.
 fn the_servers_clock_steps_forward(stage: &Stage) {
-    const TTL: u64 = 3_000;
     let server = TestServer::start_with_clock();
     let (holder, waiter) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
-    let lease = holder.acquire("x").ttl(TTL).lease();
-    let waiting = waiter.acquire("x").ttl(TTL).start();
+    let lease = holder.acquire("x").ttl(RENEWED_TTL).lease();
+    let waiting = waiter.acquire("x").start();
     await_queue(&server);
     stage.history.allow_overlap("x");
     server.set_clock(HOUR);
@@ -116,7 +99,7 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     next.renew().unwrap();
     assert!(next.is_held());
     next.release().unwrap();
-    let again = waiter.acquire("x").ttl(TTL).lease();
+    let again = waiter.acquire("x").lease();
     assert!(again.fence > next.fence, "the clock is behind the last fence");
     again.release().unwrap();
 }
@@ -144,7 +127,7 @@ fn a_released_name_is_forgotten(stage: &Stage) {
 /// Waiters are served in order, and the cost of each does not grow with the queue.
 fn very_many_waiters(stage: &Stage) {
     // On ZooKeeper, each waiter lists the whole queue. One server can't do that for twelve
-    // scenarios with 1,000 waiters each, so only one pair of languages has as many.
+    // scenarios with 1,000 waiters each, so only one language has as many.
     let is_async_rust = stage.language(0) == "rust-async" && stage.language(1) == "rust-async";
     let most = match stage.backend {
         Backend::Kubernetes => 200,
@@ -154,12 +137,10 @@ fn very_many_waiters(stage: &Stage) {
     let count = scaled(60, most);
     let holder = stage.party(0);
     let parties = [stage.party(0), stage.party(1)];
-    // No heartbeat falls due meanwhile (9 s), unless the machine is very slow.
-    let acquire = |party: &Party| party.acquire("x").ttl(60_000);
-    let first = acquire(&holder).lease();
+    let first = holder.acquire("x").lease();
     let mut waiters = Vec::new();
     for (place, party) in (1..=count).zip(parties.iter().cycle()) {
-        waiters.push(acquire(party).start());
+        waiters.push(party.acquire("x").start());
         stage.await_queue("x", place);
     }
     let calls = || match stage.backend {
@@ -170,7 +151,8 @@ fn very_many_waiters(stage: &Stage) {
     let (before, begun) = (calls(), boot_nanos());
     let mut last = first;
     let mut left = waiters.into_iter().peekable();
-    while let Some(waiting) = left.next() {
+    let mut hand_over = || {
+        let Some(waiting) = left.next() else { return };
         last.release().unwrap();
         let next = waiting.lease();
         assert!(
@@ -179,12 +161,15 @@ fn very_many_waiters(stage: &Stage) {
         );
         assert!(next.fence > last.fence);
         last = next;
-    }
+    };
+    // One heartbeat of each process could serve two waiters.
+    assert_needs_no_heartbeat(|_| (0..4).for_each(|_| hand_over()));
+    (0..count).for_each(|_| hand_over());
     last.release().unwrap();
     // One release per lease. About every 9 s, each process also sends heartbeats and renewals, in
-    // batches of up to 200.
-    let turns = elapsed_between(begun, boot_nanos()).as_secs() / 9 + 1;
-    let allowed = count + 1 + turns * 2 * (count / 200 + 2);
+    // batches of up to 200. A slow response may cause a retry, after 0.3 s at the earliest.
+    let seconds = elapsed_between(begun, boot_nanos()).as_secs();
+    let allowed = count + 1 + (seconds / 9 + 1) * 2 * (count / 200 + 2) + (seconds + 1) * 4;
     let took = calls() - before;
     assert!(took <= allowed, "{took} calls, {allowed} allowed");
     stage.assert_nothing_left("x");

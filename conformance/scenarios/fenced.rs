@@ -11,7 +11,6 @@ use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_testserver::{TestServer, create_dir};
 
-use crate::MINUTES;
 use crate::bad_input::assert_error;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -60,7 +59,7 @@ fn need_the_lease(stage: &Stage) {
     let url = stage.group().map_or_else(|| stage.server.url(), |group| group.url_of_owner(&name));
     let (data, total) = (Data { party: &party, url }, format!("{{{name}}}:total"));
     let (get, add) = (format!("GET,{total}"), format!("INCRBY,{total},5"));
-    let acquire = || party.acquire("x").ttl(MINUTES).lease();
+    let acquire = || party.acquire("x").lease();
 
     let first = acquire();
     assert_eq!(data.run(&first.fields(), &format!("{get};{add};{get}")).unwrap(), "nil,5,5");
@@ -80,7 +79,7 @@ fn need_the_lease(stage: &Stage) {
     party.force_release("x").unwrap();
     third.lost();
     assert_refused(data.run(&by_fence(&name, &third), &add));
-    stage.plant_holder("x", "another-library", 60_000);
+    stage.plant_holder("x", "another-library");
     assert_refused(data.run(&by_fence(&name, &third), &add));
     stage.delete("x");
 
@@ -98,9 +97,9 @@ fn fenced_commands_know_each_slot(stage: &Stage) {
     let party = stage.party(0);
     let data = Data { party: &party, url: stage.server.url() };
     let slot = || party.acquire("x").slots(3);
-    let living = slot().ttl(MINUTES).lease();
+    let living = slot().lease();
     assert_eq!(data.run(&living.fields(), "INCR,n").unwrap(), "1");
-    let (released, expired) = (slot().ttl(MINUTES).lease(), slot().ttl(300).unrenewed().lease());
+    let (released, expired) = (slot().lease(), slot().ttl(300).unrenewed().lease());
     assert_eq!(data.run(&released.fields(), "INCR,n").unwrap(), "2");
     released.release().unwrap();
     assert_refused(data.run(&by_fence("x", &released), "INCR,n"));
@@ -113,7 +112,7 @@ fn fenced_commands_know_each_slot(stage: &Stage) {
 fn fenced_commands_have_limits(stage: &Stage) {
     let party = stage.party(0);
     let data = Data { party: &party, url: stage.server.url() };
-    let lease = party.acquire("x").ttl(MINUTES).lease();
+    let lease = party.acquire("x").lease();
     let holder = lease.fields();
 
     let error = data.run(&holder, "INCR,n;LPUSH,n,a;INCR,n").unwrap_err();
@@ -134,7 +133,7 @@ fn fenced_commands_have_limits(stage: &Stage) {
     lease.renew().unwrap();
     lease.release().unwrap();
 
-    let lingering = party.acquire("y").ttl(MINUTES).linger(10).lease();
+    let lingering = party.acquire("y").linger(10).lease();
     assert_error(&data.run(&lingering.fields(), "INCR,n").unwrap_err(), ErrorKind::Unsupported);
     assert_eq!(data.run(&lingering.fields().with("mark", "m"), "INCR,n").unwrap(), "3");
     lingering.release().unwrap();

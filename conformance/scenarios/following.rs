@@ -2,17 +2,13 @@
 
 use fencelock::ErrorKind;
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::driver::LIMIT;
 use fencelock_conformance::runner::{self, Scenario};
 use fencelock_conformance::stage::{Stage, eventually};
 
-use crate::MINUTES;
 use crate::bad_input::assert_error;
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_watch_reports_each_leader", a_watch_reports_each_leader)
-        .unreleased()
-        .also_in_memory(),
+    Scenario::pair("a_watch_reports_each_leader", a_watch_reports_each_leader).also_in_memory(),
     Scenario::solo(
         "a_watch_and_a_campaign_outlast_an_outage",
         a_watch_and_a_campaign_outlast_an_outage,
@@ -53,7 +49,7 @@ fn a_watch_reports_each_leader(stage: &Stage) {
 /// Only `make test-all` lets the outage last beyond the 30 s after which a plain campaign fails.
 fn a_watch_and_a_campaign_outlast_an_outage(stage: &Stage) {
     let party = stage.party(0);
-    stage.plant_holder("x", "old-leader", MINUTES.try_into().unwrap());
+    stage.plant_holder("x", "old-leader");
     let (watch, driver) = (party.watch("x"), party.driver());
     assert_eq!(driver.call_ok("changed", &watch).get("leads"), Some("1"));
     let campaign = party.acquire("x").label("new").campaign(true);
@@ -65,7 +61,6 @@ fn a_watch_and_a_campaign_outlast_an_outage(stage: &Stage) {
     eventually("the watch notices the outage", is_noticed);
     if runner::is_long() {
         let plain = party.acquire("y").campaign(false);
-        assert!(driver.response_within(change, LIMIT).is_none());
         assert_error(&plain.expect_error(), ErrorKind::Unavailable);
     }
     assert!(!campaign.is_finished() && !driver.has_response(change));

@@ -2,13 +2,11 @@
 
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::line::Fields;
-use fencelock_conformance::party::Party;
+use fencelock_conformance::party::{MINUTES, Party};
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
-use fencelock_testserver::report::assert_within;
 
 use crate::cast::REDIS_PY;
-use crate::{SLACK, elapsed_between};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_foreign_holder_excludes_us", a_foreign_holder_excludes_us)
@@ -37,20 +35,17 @@ fn redis_py(stage: &Stage) -> Party {
 
 fn a_foreign_holder_excludes_us(stage: &Stage) {
     let (ours, foreign) = (stage.party(0), redis_py(stage));
-    // The server remembers this short TTL, which must not be applied to the foreign holder.
-    ours.acquire("x").ttl(1_000).lease().release().unwrap();
-    let lease = foreign.acquire("x").ttl(60_000).lease();
+    // The server remembers this shorter TTL, which must not be applied to the foreign holder.
+    ours.acquire("x").ttl(120_000).lease().release().unwrap();
+    let lease = foreign.acquire("x").lease();
     assert!(ours.acquire("x").attempt().is_none());
     let seen = ours.inspect("x");
     assert_eq!([seen.get("holders"), seen.get("foreign")], [Some("1"), Some("1")]);
-    let waiting = ours.acquire("x").ttl(30_000).start();
+    let waiting = ours.acquire("x").start();
     stage.await_queue("x", 1);
-    assert!(stage.remaining_ms("x") > 50_000, "the foreign lock should keep its TTL");
+    assert!(stage.remaining_ms("x") > 120_000, "the foreign lock should keep its TTL");
     lease.release().unwrap();
     let next = waiting.lease();
-    // A foreign release sends no message, so the first waiter polls every 100 ms.
-    let took = elapsed_between(lease.claimed_until(), next.at);
-    assert_within(took, SLACK);
     next.release().unwrap();
     stage.assert_nothing_left("x");
 }
@@ -58,8 +53,8 @@ fn a_foreign_holder_excludes_us(stage: &Stage) {
 fn we_exclude_a_foreign_client(stage: &Stage) {
     let (ours, foreign) = (stage.party(0), redis_py(stage));
     let lease = ours.acquire("x").lease();
-    assert!(foreign.acquire("x").ttl(60_000).attempt().is_none());
-    let waiting = foreign.acquire("x").ttl(60_000).start();
+    assert!(foreign.acquire("x").attempt().is_none());
+    let waiting = foreign.acquire("x").start();
     assert!(lease.is_held());
     lease.release().unwrap();
     waiting.lease().release().unwrap();
@@ -72,8 +67,8 @@ fn we_exclude_a_foreign_client(stage: &Stage) {
 fn our_sections_never_overlap_foreign_ones(stage: &Stage) {
     let (ours, foreign) = (stage.party(0), redis_py(stage));
     let running = [
-        foreign.acquire("x").ttl(10_000).timeout(15_000).sections(30),
-        ours.acquire("x").ttl(10_000).timeout(15_000).sections(30),
+        foreign.acquire("x").timeout(MINUTES).sections(30),
+        ours.acquire("x").timeout(MINUTES).sections(30),
     ];
     for sections in running {
         sections.finish();
@@ -83,7 +78,7 @@ fn our_sections_never_overlap_foreign_ones(stage: &Stage) {
 
 fn a_timeout_reports_a_key_without_expiry(stage: &Stage) {
     stage.redis::<()>(&["SET", "x", "data, or redis-py's lock without a time-out"]);
-    let error = stage.party(0).acquire("x").timeout(200).expect_error();
+    let error = stage.party(0).acquire("x").error_with_timeout(500);
     error.assert_timed_out();
     assert!(error.message().contains("no expiry"), "waiting longer does not help: {error:?}");
     stage.redis::<()>(&["DEL", "x"]);

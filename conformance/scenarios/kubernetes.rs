@@ -39,7 +39,7 @@ fn a_pod_needs_no_address(stage: &Stage) {
     let namespace = &stage.kubernetes().unwrap().namespace;
     let url = format!("kubernetes:?service_account={}", namespace.service_account().display());
     let pod = stage.connect_driver(driver_in_pod(stage, namespace.cluster.port()), &url);
-    let lease = pod.acquire("x").ttl(60_000).lease();
+    let lease = pod.acquire("x").lease();
     assert!(stage.party(1).acquire("x").attempt().is_none());
     lease.release().unwrap();
     stage.assert_nothing_left("x");

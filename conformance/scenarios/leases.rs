@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use fencelock_conformance::backend::Backend;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::{Stage, eventually};
-use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
+use fencelock_conformance::stage::Stage;
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{EXPIRING_TTL, assert_throughout, renewed_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_lease_is_renewed", a_lease_is_renewed).also_in_memory(),
@@ -18,18 +15,22 @@ pub(crate) const ALL: &[Scenario] = &[
         .also_in_memory()
         .needs("release_twice"),
     Scenario::solo("a_released_lease_is_not_held", a_released_lease_is_not_held)
+        .quick()
         .also_in_memory()
         .needs("release_twice"),
     Scenario::pair("dropping_a_lease_releases_it", dropping_a_lease_releases_it)
+        .quick()
         .also_in_memory()
         .needs("drop"),
     Scenario::solo("a_dropped_lock_is_free_at_once", a_dropped_lock_is_free_at_once)
         .also_in_memory()
         .needs("drop"),
     Scenario::pair("a_discarded_lease_lapses", a_discarded_lease_lapses)
+        .quick()
         .also_in_memory()
         .needs("discard"),
     Scenario::pair("a_blocked_program_keeps_its_lease", a_blocked_program_keeps_its_lease)
+        .quick()
         .needs("block"),
     Scenario::pair("inspect_shows_holder_and_waiters", inspect_shows_holder_and_waiters)
         .also_in_memory(),
@@ -37,13 +38,11 @@ pub(crate) const ALL: &[Scenario] = &[
 ];
 
 fn a_lease_is_renewed(stage: &Stage) {
-    const TTL: u64 = 3_000;
     let (holder, contender) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(TTL).lease();
-    while elapsed_between(lease.at, boot_nanos()) < 2 * millis(TTL) {
-        assert!(lease.is_held());
-        assert!(contender.acquire("x").attempt().is_none());
-    }
+    let lease = holder.acquire("x").ttl(renewed_ttl(stage)).lease();
+    assert_throughout(renewed_ttl(stage) * 4 / 3, || {
+        lease.is_held() && contender.acquire("x").attempt().is_none()
+    });
     assert_eq!(lease.loss_within(Duration::ZERO), None);
     lease.check().unwrap();
     lease.release().unwrap();
@@ -52,10 +51,10 @@ fn a_lease_is_renewed(stage: &Stage) {
 
 fn a_lease_can_be_renewed_manually(stage: &Stage) {
     let holder = stage.party(0);
-    let lease = holder.acquire("x").ttl(60_000).unrenewed().lease();
-    stage.expire_in("x", 30_000);
+    let lease = holder.acquire("x").unrenewed().lease();
+    stage.expire_in("x", 120_000);
     lease.renew().unwrap();
-    assert!(stage.remaining_ms("x") > 50_000);
+    assert!(stage.remaining_ms("x") > 120_000);
     stage.delete("x");
     let error = lease.renew().unwrap_err();
     assert_eq!((error.kind.as_str(), error.loss()), ("lost", Some("refused")));
@@ -91,50 +90,40 @@ fn a_released_lease_is_not_held(stage: &Stage) {
 
 fn dropping_a_lease_releases_it(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let lease = a.acquire("x").ttl(60_000).lease();
+    let lease = a.acquire("x").lease();
     lease.discard();
-    b.acquire("x").timeout(10_000).lease().release().unwrap();
+    b.acquire("x").lease().release().unwrap();
     stage.assert_nothing_left("x");
 }
 
 fn a_dropped_lock_is_free_at_once(stage: &Stage) {
     let party = stage.party(0);
     for round in 0..50 {
-        let lease = party.acquire("x").ttl(60_000).attempt();
+        let lease = party.acquire("x").attempt();
         lease.unwrap_or_else(|| panic!("round {round}: busy")).discard();
     }
 }
 
 /// Garbage collection of a lease must stop its renewal, but must not release the lock.
 fn a_discarded_lease_lapses(stage: &Stage) {
-    const TTL: u64 = 600;
     let (a, b) = (stage.party(0), stage.party(1));
-    let lease = a.acquire("x").ttl(TTL).unwatched().lease();
-    let begun = boot_nanos();
-    lease.discard();
-    assert!(b.acquire("x").attempt().is_none());
-    let next = b.acquire("x").lease();
-    assert_within(elapsed_between(begun, next.at), millis(TTL) + SLACK);
-    next.release().unwrap();
-    stage.assert_nothing_left("x");
+    a.acquire("kept").unwatched().lease().discard();
+    a.acquire("x").ttl(EXPIRING_TTL).unwatched().lease().discard();
+    b.acquire("x").lease().release().unwrap();
+    assert!(b.acquire("kept").attempt().is_none());
+    stage.await_free("x");
 }
 
 fn a_blocked_program_keeps_its_lease(stage: &Stage) {
     // With WebAssembly, a worker thread must start and connect before it can renew. On a busy
     // machine that takes seconds, as `docs/node.md` says.
     let starts_thread = ["node-wasm", "bun", "deno"].contains(&stage.language(0));
-    let duration: u64 = if starts_thread { 8_000 } else { 2_000 };
-    // A lease on ZooKeeper lasts for half its TTL.
-    let ttl = if stage.backend == Backend::ZooKeeper { duration * 2 } else { duration };
+    let ttl = renewed_ttl(stage) * if starts_thread { 3 } else { 1 };
     let (a, b) = (stage.party(0), stage.party(1));
     let lease = a.acquire("x").ttl(ttl).lease();
     let blocked = a.driver().send("block", &Fields::default().with("ms", ttl + 2_000));
-    while a.driver().response_within(blocked, Duration::from_millis(20)).is_none() {
-        if b.acquire("x").attempt().is_some() {
-            assert!(lease.check().is_err(), "[broken promise] two clients hold the lock");
-            panic!("[timing] the lease was not renewed in time");
-        }
-    }
+    assert_throughout(ttl + 1_000, || b.acquire("x").attempt().is_none());
+    a.driver().response(blocked).unwrap();
     lease.check().unwrap();
     assert_eq!(lease.loss_within(Duration::ZERO), None);
     lease.release().unwrap();
@@ -157,7 +146,7 @@ fn inspect_shows_holder_and_waiters(stage: &Stage) {
 
 fn close_releases_what_is_held(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let lease = a.acquire("x").ttl(60_000).lease();
+    let lease = a.acquire("x").lease();
     let waiting = b.acquire("x").start();
     stage.await_queue("x", 1);
     a.close();
@@ -165,6 +154,5 @@ fn close_releases_what_is_held(stage: &Stage) {
     let error = lease.check().unwrap_err();
     assert_eq!((error.kind.as_str(), error.loss()), ("lost", Some("closed")));
     waiting.lease().release().unwrap();
-    eventually("the queue is gone", || (stage.queue_len("x") == 0).then_some(()));
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }

@@ -1,9 +1,11 @@
 //! Listing locks. Only the Rust client and the command-line tool can list, but holders may be in
 //! any language.
 
+use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::HANG_LIMIT;
 
 pub(crate) const ALL: &[Scenario] = &[Scenario::pair("locks_are_listed", locks_are_listed)];
 
@@ -16,7 +18,9 @@ fn locks_are_listed(stage: &Stage) {
     stage.await_queue("order-1", 1);
     a.acquire("order-3").lease().release().unwrap();
 
-    let client = Client::connect(&stage.url).unwrap();
+    let client =
+        Client::connect_with(&stage.url, ClientOptions::new().response_timeout(HANG_LIMIT))
+            .unwrap();
     let list = |pattern, limit| {
         let found = client.list(pattern, limit).unwrap();
         found.into_iter().map(|lock| (lock.name, lock.waiters)).collect::<Vec<_>>()

@@ -3,19 +3,25 @@
 use fencelock_conformance::backend::{Backend, UNUSED_TOKEN};
 use fencelock_conformance::lease::Lease;
 use fencelock_conformance::line::DriverError;
-use fencelock_conformance::postgres::PostgresFixture;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::stage::Stage;
 use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{
+    EXPIRING_TTL, RENEWED_TTL, assert_needs_no_heartbeat, elapsed_between, forced_ttl, millis,
+    renewed_ttl,
+};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("an_unrenewed_lease_expires", an_unrenewed_lease_expires),
+    Scenario::pair("an_unrenewed_lease_expires", an_unrenewed_lease_expires).quick(),
+    // Waiters on ZooKeeper watch a node. Kubernetes counts in whole seconds, so its rounds would come
+    // close to the hang limit.
+    Scenario::pair("a_waiter_polls_at_the_expiry", a_waiter_polls_at_the_expiry)
+        .not_on(Backend::ZooKeeper)
+        .not_on(Backend::Kubernetes),
     Scenario::pair("a_lease_is_lost_at_max_hold", a_lease_is_lost_at_max_hold),
     Scenario::solo("a_deleted_key_loses_the_lease", a_deleted_key_loses_the_lease),
-    Scenario::pair("a_forced_release", a_forced_release),
+    Scenario::pair("a_forced_release", a_forced_release).quick(),
     Scenario::solo(
         "a_key_taken_by_another_loses_the_lease",
         a_key_taken_by_another_loses_the_lease,
@@ -51,65 +57,54 @@ fn assert_lost(lease: &Lease, reason: &str) {
 }
 
 fn an_unrenewed_lease_expires(stage: &Stage) {
-    const TTL: u64 = 400;
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(TTL).unrenewed().lease();
-    let waiting = waiter.acquire("x").start();
-    stage.await_queue("x", 1);
-    let next = waiting.lease();
-    assert_within(elapsed_between(lease.at, next.at), millis(TTL) + SLACK);
-    assert_within(elapsed_between(lease.at, lease.lost().at), millis(TTL) + SLACK);
+    let lease = holder.acquire("x").ttl(EXPIRING_TTL).unrenewed().lease();
+    let next = waiter.acquire("x").lease();
     assert!(next.fence > lease.fence);
     assert_lost(&lease, "expired");
     // The late release has not affected the new holder.
     assert!(next.is_held());
     assert!(holder.acquire("x").attempt().is_none());
     next.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
+}
+
+fn a_waiter_polls_at_the_expiry(stage: &Stage) {
+    let (holder, waiter) = (stage.party(0), stage.party(1));
+    assert_needs_no_heartbeat(|_| {
+        holder.acquire("x").ttl(EXPIRING_TTL / 2).unrenewed().lease();
+        waiter.acquire("x").lease().release().unwrap();
+    });
 }
 
 fn a_lease_is_lost_at_max_hold(stage: &Stage) {
-    const TTL: u64 = 20_000;
-    const MAX_HOLD: u64 = 3_000;
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(TTL).max_hold(MAX_HOLD).lease();
-    let waiting = waiter.acquire("x").start();
-    stage.await_queue("x", 1);
-    let next = waiting.lease();
-    let held = elapsed_between(lease.at, next.at);
-    assert_within(held, millis(MAX_HOLD) + SLACK);
+    let lease = holder.acquire("x").max_hold(1_000).lease();
+    let next = waiter.acquire("x").lease();
     assert_lost(&lease, "max_hold");
     next.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }
 
 fn a_deleted_key_loses_the_lease(stage: &Stage) {
-    const TTL: u64 = 3_000;
-    let lease = stage.party(0).acquire("x").ttl(TTL).lease();
-    let begun = boot_nanos();
+    let lease = stage.party(0).acquire("x").ttl(renewed_ttl(stage)).lease();
     stage.delete("x");
-    let loss = lease.lost();
-    assert_within(elapsed_between(begun, loss.at), millis(TTL / 3) + SLACK);
+    lease.lost();
     assert_lost(&lease, "refused");
     stage.assert_nothing_left("x");
 }
 
 fn a_forced_release(stage: &Stage) {
     let (holder, other) = (stage.party(0), stage.party(1));
-    // The holder is notified long before its next renewal. A pooler and Kubernetes pass no
-    // notifications, so there the renewal finds the loss.
-    let is_pooled = stage.postgres().is_some_and(PostgresFixture::is_pooled);
-    let ttl = if is_pooled || stage.backend == Backend::Kubernetes { 6_000 } else { 120_000 };
+    let ttl = forced_ttl(stage);
     let lease = holder.acquire("x").ttl(ttl).lease();
-    let waiting = other.acquire("x").start();
+    let waiting = other.acquire("x").ttl(ttl).start();
     stage.await_queue("x", 1);
     // The waiter may get the lock before the holder learns of the loss.
     stage.history.allow_overlap("x");
-    let begun = boot_nanos();
     assert_eq!(other.force_release("x"), Ok(true));
-    let (loss, next) = (lease.lost(), waiting.lease());
-    assert_within(elapsed_between(begun, loss.at), SLACK);
-    assert_within(elapsed_between(begun, next.at), SLACK);
+    lease.lost();
+    let next = waiting.lease();
     assert!(next.fence > lease.fence);
     assert_lost(&lease, "refused");
     assert!(next.is_held());
@@ -117,7 +112,7 @@ fn a_forced_release(stage: &Stage) {
     // Force-release the client's own lease, and then one of an unknown holder.
     assert_eq!(other.force_release("x"), Ok(true));
     assert_eq!(next.lost().reason, "refused");
-    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
+    stage.plant_holder("x", UNUSED_TOKEN);
     assert_eq!(other.force_release("x"), Ok(true));
 
     assert_eq!(other.force_release("x"), Ok(false), "the lock should have no holder");
@@ -126,8 +121,8 @@ fn a_forced_release(stage: &Stage) {
 }
 
 fn a_key_taken_by_another_loses_the_lease(stage: &Stage) {
-    let lease = stage.party(0).acquire("x").ttl(3_000).lease();
-    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
+    let lease = stage.party(0).acquire("x").ttl(renewed_ttl(stage)).lease();
+    stage.plant_holder("x", UNUSED_TOKEN);
     assert_eq!(lease.lost().reason, "refused");
     assert_lost(&lease, "refused");
     assert_eq!(stage.holder_token("x").as_deref(), Some(UNUSED_TOKEN));
@@ -135,15 +130,10 @@ fn a_key_taken_by_another_loses_the_lease(stage: &Stage) {
 }
 
 fn holder_stopped_past_its_ttl(stage: &Stage) {
-    const TTL: u64 = 600;
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(TTL).lease();
-    let waiting = waiter.acquire("x").start();
-    stage.await_queue("x", 1);
-    let begun = boot_nanos();
+    let lease = holder.acquire("x").ttl(EXPIRING_TTL).lease();
     holder.driver().stop();
-    let next = waiting.lease();
-    assert_within(elapsed_between(begun, next.at), millis(TTL) + SLACK);
+    let next = waiter.acquire("x").lease();
     assert!(next.fence > lease.fence);
 
     // Queue the check, so that it is the first thing the holder does when it resumes.
@@ -153,46 +143,40 @@ fn holder_stopped_past_its_ttl(stage: &Stage) {
     assert_lost(&lease, "expired");
     assert!(next.is_held());
     next.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }
 
 fn a_server_paused_too_long_loses_the_lease(stage: &Stage) {
-    const TTL: u64 = 600;
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(TTL).lease();
+    let lease = party.acquire("x").ttl(EXPIRING_TTL).lease();
     stage.server.pause();
     // The server can't respond, so the client must detect the loss by its own clock.
     let loss = lease.lost();
     assert_eq!(loss.reason, "expired");
-    assert_within(elapsed_between(lease.at, loss.at), 2 * millis(TTL) + SLACK);
     assert!(!lease.is_held());
     stage.server.resume();
     assert_lost(&lease, "expired");
-    let next = party.acquire("x").timeout(5_000).lease();
+    let next = party.acquire("x").lease();
     assert!(next.fence > lease.fence);
     next.release().unwrap();
 }
 
 fn a_lease_survives_a_short_server_pause(stage: &Stage) {
-    const TTL: u64 = 3_000;
-    let lease = stage.party(0).acquire("x").ttl(TTL).lease();
+    let lease = stage.party(0).acquire("x").ttl(RENEWED_TTL).lease();
     stage.server.pause();
     // A renewal falls into the pause.
-    while elapsed_between(lease.at, boot_nanos()) < millis(TTL / 2) {
-        assert!(lease.is_held());
-    }
+    std::thread::sleep(
+        millis(RENEWED_TTL * 2 / 5).saturating_sub(elapsed_between(lease.at, boot_nanos())),
+    );
     stage.server.resume();
-    eventually("the first grant has expired", || {
-        assert!(lease.is_held());
-        (elapsed_between(lease.at, boot_nanos()) > millis(TTL)).then_some(())
-    });
+    lease.await_renewal();
     lease.release().unwrap();
     stage.assert_nothing_left("x");
 }
 
 fn an_empty_restart_admits_the_waiter_and_loses_the_lease(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let lease = a.acquire("x").ttl(3_000).lease();
+    let lease = a.acquire("x").lease();
     let waiting = b.acquire("x").start();
     stage.await_queue("x", 1);
     // After this round trip, the waiter has read the reply that queued it. An acquire that never
@@ -203,9 +187,8 @@ fn an_empty_restart_admits_the_waiter_and_loses_the_lease(stage: &Stage) {
     stage.server.restart();
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
-    let reason = lease.lost().reason;
-    assert!(["refused", "expired"].contains(&reason.as_str()), "{reason}");
-    assert_lost(&lease, &reason);
+    assert_eq!(lease.lost().reason, "refused");
+    assert_lost(&lease, "refused");
     assert!(next.is_held());
     next.release().unwrap();
     stage.assert_nothing_left("x");

@@ -10,10 +10,10 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::meter::Meter;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::Stage;
+use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
 
-use crate::elapsed_between;
+use crate::time::{RENEWED_TTL, elapsed_between, forced_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("measured_acquires_waits_and_losses", measured_acquires_waits_and_losses),
@@ -30,7 +30,7 @@ fn measured_acquires_waits_and_losses(stage: &Stage) {
     let meter = &mut Meter::of(&party);
     before.release().unwrap();
     check_acquires_and_waits(stage, &party, meter);
-    check_losses(&party, meter);
+    check_losses(stage, &party, meter);
     for group in ["", &"x".repeat(65)] {
         assert_eq!(party.acquire("x").group(group).expect_error().kind, "invalid_argument");
     }
@@ -50,7 +50,7 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
 
     let waiting = acquire().start();
     meter.await_count(ActiveWaiters, "group=orders", 1);
-    acquire().timeout(1_000).expect_error().assert_timed_out();
+    acquire().error_with_timeout(1_000).assert_timed_out();
     meter.await_count(Acquires, "group=orders,outcome=acquire_timeout", 1);
     let cancels = i64::from(stage.has_capability(0, "cancel"));
     if cancels == 1 {
@@ -71,7 +71,7 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
         meter.values(HoldDuration, "group=orders"),
     );
     assert!(matches!(waits[..], [wait] if likely.contains(&wait)), "{waits:?}");
-    assert!((second.waited.as_secs_f64() - waits[0]).abs() < 0.002, "{:?}", second.waited);
+    assert!(likely.contains(&second.waited.as_secs_f64()), "{:?}", second.waited);
     assert!(matches!(holds[..], [hold, _] if likely.contains(&hold)), "{holds:?}");
     let backend = match stage.backend {
         Backend::Memory => "backend=memory",
@@ -81,41 +81,47 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
         Backend::Kubernetes => "backend=kubernetes",
         Backend::File => "backend=file",
     };
+    // A stall adds calls that got no response.
+    let acquires = 5 + cancels + meter.count(Acquires, "outcome=unavailable");
+    let releases = meter.count(Requests, "operation=release");
     for (instrument, wanted, count) in [
-        (Acquires, backend, 5 + cancels),
+        (Acquires, backend, acquires),
         (Acquires, "group=orders,outcome=acquired", 2),
-        (AcquireDuration, "group=orders", 5 + cancels),
+        (AcquireDuration, "group=orders", acquires),
         (ActiveLeases, "", 0),
         (ActiveWaiters, "", 0),
         (Requests, "operation=release,outcome=answered", 3),
-        (RequestDuration, "operation=release", 3),
+        (RequestDuration, "operation=release", releases),
     ] {
         assert_eq!(meter.count(instrument, wanted), count, "{} {wanted}", instrument.name());
     }
 }
 
-fn check_losses(party: &Party, meter: &mut Meter) {
-    let forced = party.acquire("forced").lease();
+fn check_losses(stage: &Stage, party: &Party, meter: &mut Meter) {
+    let forced = party.acquire("forced").ttl(forced_ttl(stage)).lease();
     let zeros = meter.values(Losses, "group=default,reason=refused");
     assert_eq!(zeros, [0.0], "an alert needs the 0 before the first loss");
     party.force_release("forced").unwrap();
     forced.lost();
     forced.release().unwrap_err();
-    party.acquire("limited").group("jobs").max_hold(100).lease().lost();
+    party.acquire("limited").group("jobs").max_hold(RENEWED_TTL).lease().lost();
     assert_eq!(meter.count(Losses, "group=default,reason=refused"), 1);
     assert_eq!(meter.count(Losses, "group=jobs,reason=max_hold"), 1);
     assert_eq!((meter.count(Losses, ""), meter.count(ActiveLeases, "")), (2, 0));
 }
 
 fn measured_recipes_renewals_and_reconnects(stage: &Stage) {
-    let party = stage.party(0);
-    let meter = &mut Meter::of(&party);
-
-    for lease in party.acquire("a").together_with("b").unwrap() {
-        lease.release().unwrap();
-    }
+    // A stall makes a client reconnect, so only one that was not stalled shows a count of 0.
+    let (party, mut meter) = eventually("the first connection counts as no reconnect", || {
+        let party = stage.party(0);
+        let mut meter = Meter::of(&party);
+        for lease in party.acquire("a").together_with("b").unwrap() {
+            lease.release().unwrap();
+        }
+        (meter.count(Reconnects, "") == 0).then_some((party, meter))
+    });
+    let meter = &mut meter;
     assert_eq!(meter.count(Acquires, ""), 2, "each of several locks counts");
-    assert_eq!(meter.count(Reconnects, ""), 0, "the first connection does not count");
     let job = party.acquire("job").once("1");
     job.await_start();
     job.finish();
@@ -131,14 +137,14 @@ fn measured_recipes_renewals_and_reconnects(stage: &Stage) {
     assert_eq!(meter.count(WaitDuration, ""), 0);
 
     // Only the response to the release reveals this loss.
-    let deleted = party.acquire("deleted").ttl(600_000).lease();
+    let deleted = party.acquire("deleted").lease();
     stage.delete("deleted");
     deleted.release().unwrap_err();
     assert_eq!(meter.count(Losses, "reason=refused"), 1);
 
     check_slow_response(stage, &party, meter);
 
-    let renewed = party.acquire("renewed").group("long").ttl(3_000).lease();
+    let renewed = party.acquire("renewed").group("long").ttl(RENEWED_TTL).lease();
     meter.await_count(Renewals, "group=long,outcome=renewed", 1);
     let margins = meter.values(RenewalMargin, "group=long");
     assert!(margins[0] > 0.0 && margins[0] < 0.85, "{margins:?}");

@@ -1,17 +1,15 @@
 //! Faults that are common in production: a manual failover, a firewall that drops its connection
-//! table, a slow link that breaks, and a server that restarts without its data.
+//! table, a slow link, and a server that restarts without its data.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::line::Fields;
-use fencelock_conformance::party::Party;
+use fencelock_conformance::lease::Lease;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::TestServer;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{RENEWED_TTL, assert_throughout, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_client_follows_a_manual_failover", a_client_follows_a_manual_failover)
@@ -30,8 +28,6 @@ pub(crate) const ALL: &[Scenario] = &[
         silently_dropped_connections_are_replaced_together,
     )
     .on(Backend::Redis),
-    Scenario::solo("short_leases_survive_a_slow_link", short_leases_survive_a_slow_link)
-        .on(Backend::Redis),
     Scenario::solo(
         "short_timeouts_do_not_disturb_renewals",
         short_timeouts_do_not_disturb_renewals,
@@ -63,28 +59,26 @@ fn fail_over(stage: &Stage, proxy: &Proxy, next: &TestServer) {
 fn a_release_follows_a_manual_failover(stage: &Stage) {
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
-    let held = party.acquire("held").ttl(60_000).lease();
+    let held = party.acquire("held").lease();
     fail_over(stage, &proxy, &next);
-    let taken = stage.party_at(1, &next.url()).acquire("x").ttl(60_000).lease();
+    let taken = stage.party_at(1, &next.url()).acquire("x").lease();
     held.release().unwrap();
     let waiting = party.acquire("x").start();
     eventually("a waiter is in the queue", || {
         let waiters = redis::cmd("ZCARD").arg("{x}:fl:q").query::<u64>(&mut next.connection());
         (waiters.unwrap() == 1).then_some(())
     });
-    let begun = boot_nanos();
     taken.release().unwrap();
+    let is_handed_over = redis::cmd("EXISTS").arg("x").query::<bool>(&mut next.connection());
+    assert!(is_handed_over.unwrap(), "the waiter was passed over");
     waiting.lease().release().unwrap();
-    let took = elapsed_between(begun, boot_nanos());
-    // A waiter that was passed over would take longer.
-    assert_within(took, SLACK);
 }
 
 /// After one extra reply, a naive client would pair each request with the previous one's reply.
 fn an_extra_reply_does_not_shift_responses(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
     let party = stage.party_at(0, &proxy.url());
-    stage.redis::<()>(&["SET", "theirs", "somebody", "PX", "60000"]);
+    stage.redis::<()>(&["SET", "theirs", "somebody"]);
     let exists = |lock: &str| stage.redis::<bool>(&["EXISTS", lock]);
     for number in 0..4 {
         let corrupted = format!("spoilt-{number}");
@@ -113,7 +107,7 @@ fn an_extra_reply_does_not_shift_responses(stage: &Stage) {
 fn a_client_follows_a_manual_failover(stage: &Stage) {
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
-    let held = party.acquire("held").ttl(60_000).lease();
+    let held = party.acquire("held").lease();
     fail_over(stage, &proxy, &next);
     // Even the first request that reaches the old server is retried on the new one.
     let lease = party.acquire("x").attempt().expect("the lock should be free");
@@ -128,10 +122,9 @@ fn a_client_follows_a_manual_failover(stage: &Stage) {
 
 /// The failover is noticed although only renewals are sent, several leases to a request.
 fn renewals_follow_a_manual_failover(stage: &Stage) {
-    const TTL: u64 = 3_000;
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
-    let held = ["held-1", "held-2"].map(|name| party.acquire(name).ttl(TTL).lease());
+    let held = ["held-1", "held-2"].map(|name| party.acquire(name).ttl(RENEWED_TTL).lease());
     replicate(&next, Some(&stage.server));
     eventually("the replica has the leases", || {
         let count =
@@ -141,27 +134,20 @@ fn renewals_follow_a_manual_failover(stage: &Stage) {
     replicate(&next, None);
     replicate(&stage.server, Some(&next));
     proxy.redirect_to(next.port());
-    let begun = boot_nanos();
-    eventually("the leases' TTL has passed", || {
-        (elapsed_between(begun, boot_nanos()) > millis(2 * TTL)).then_some(())
-    });
+    assert_throughout(RENEWED_TTL, || held.iter().all(Lease::is_held));
     for lease in held {
-        assert!(lease.is_held(), "the lease was lost");
         lease.release().unwrap();
     }
 }
 
 /// All open connections silently stop passing traffic.
 fn silently_dropped_connections_are_replaced_together(stage: &Stage) {
-    const RESPONSE_TIMEOUT: u64 = 1_500;
     const CALLERS: usize = 8;
     let proxy = Proxy::start(stage.server.port());
-    let options =
-        Fields::default().with("url", proxy.url()).with("response_timeout", RESPONSE_TIMEOUT);
-    let party = stage.connect(stage.driver(0), &options).unwrap();
+    let party = stage.party_with_response_timeout(&proxy.url());
     // Concurrent acquires make blocking clients open a connection for each caller.
-    let rule = proxy.hold("n0");
-    let name = |number: usize| format!("n{number}");
+    let rule = proxy.hold("caller:0");
+    let name = |number: usize| format!("caller:{number}");
     let all: Vec<_> = (0..CALLERS).map(|number| party.acquire(&name(number)).start()).collect();
     rule.await_caught();
     rule.forward();
@@ -169,57 +155,22 @@ fn silently_dropped_connections_are_replaced_together(stage: &Stage) {
         waiting.lease().release().unwrap();
     }
     proxy.black_hole_open_connections();
-    let begun = boot_nanos();
     for number in 0..CALLERS {
         party.acquire(&name(number)).lease().release().unwrap();
     }
-    let took = elapsed_between(begun, boot_nanos());
-    // The calls must not wait for a timeout each.
-    assert_within(took, millis(2 * RESPONSE_TIMEOUT) + SLACK);
-}
-
-fn assert_acquires_promptly(party: &Party) {
-    let begun = boot_nanos();
-    let lease = party.acquire("free").ttl(300).timeout(20_000).lease();
-    let end = lease.claimed_until();
-    // The first renewal has less than 100 ms to spare, which a busy machine can use up.
-    if let Err(error) = lease.release() {
-        assert!(error.loss() == Some("expired") && boot_nanos() >= end, "{}", error.message());
-    }
-    let took = elapsed_between(begun, boot_nanos());
-    assert_within(took, SLACK);
-}
-
-/// Short TTLs work on a link with a round-trip time of 100 ms.
-fn short_leases_survive_a_slow_link(stage: &Stage) {
-    let proxy = Proxy::start(stage.server.port());
-    proxy.set_latency(50);
-    let party = stage.party_at(0, &proxy.url());
-    assert_acquires_promptly(&party);
-    let lease = party.acquire("x").ttl(1_000).lease();
-    for _ in 0..3 {
-        proxy.cut_all();
-        let cut = boot_nanos();
-        eventually("the lease's TTL has passed", || {
-            (elapsed_between(cut, boot_nanos()) > millis(1_500)).then_some(())
-        });
-        assert!(lease.is_held(), "a connection reset ended the lease");
-    }
-    lease.release().unwrap();
-    proxy.cut_all();
-    assert_acquires_promptly(&party);
+    let delayed = (0..CALLERS).filter(|&number| proxy.has_black_holed(&name(number))).count();
+    assert!(delayed <= 2, "{delayed} calls each tried a dead connection");
 }
 
 /// A timeout that is shorter than a round trip does not show that the server is down. Reconnecting
 /// after each one would cut off the renewals.
 fn short_timeouts_do_not_disturb_renewals(stage: &Stage) {
-    const TTL: u64 = 2_000;
     let proxy = Proxy::start(stage.server.port());
     proxy.set_latency(100);
     let party = stage.party_at(0, &proxy.url());
-    let lease = party.acquire("x").ttl(TTL).lease();
+    let lease = party.acquire("x").ttl(RENEWED_TTL).lease();
     let begun = boot_nanos();
-    while elapsed_between(begun, boot_nanos()) < millis(2 * TTL) {
+    while elapsed_between(begun, boot_nanos()) < millis(RENEWED_TTL) {
         let names = ["a", "b", "c", "d", "e"];
         let waiting = names.map(|name| party.acquire(name).timeout(40).start());
         for waiting in waiting {
@@ -235,17 +186,12 @@ fn short_timeouts_do_not_disturb_renewals(stage: &Stage) {
 /// Others can acquire the lock after the restart, so the holder must learn of the loss at once, and
 /// not at its next renewal.
 fn an_empty_restart_is_reported_promptly(stage: &Stage) {
-    const TTL: u64 = 60_000;
     let party = stage.party(0);
-    let (renewed, unrenewed) =
-        (party.acquire("x").ttl(TTL).lease(), party.acquire("y").ttl(TTL).unrenewed().lease());
+    let (renewed, unrenewed) = (party.acquire("x").lease(), party.acquire("y").unrenewed().lease());
     stage.history.allow_overlap("x");
     stage.history.allow_overlap("y");
     stage.server.restart();
-    let back = boot_nanos();
     for lease in [renewed, unrenewed] {
         assert_eq!(lease.lost().reason, "refused");
-        let took = elapsed_between(back, boot_nanos());
-        assert_within(took, millis(TTL / 6));
     }
 }

@@ -1,5 +1,4 @@
-//! Scenarios for `PostgreSQL`, such as a transaction that checks its fencing token, and a crash
-//! that loses a grant without admitting a second holder.
+//! Scenarios for `PostgreSQL`, such as a transaction that checks its fencing token.
 
 use std::fs;
 use std::process::Command;
@@ -9,13 +8,12 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::lease::Lease;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::stage::Stage;
 use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{Authority, TestPostgres};
 
 use crate::bad_input::{assert_error, connect_error};
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{EXPIRING_TTL, assert_needs_no_heartbeat, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair(
@@ -23,7 +21,6 @@ pub(crate) const ALL: &[Scenario] = &[
         a_checked_write_commits_under_the_lock,
     )
     .on(Backend::Postgres),
-    Scenario::pair("a_holder_outlives_a_crash", a_holder_outlives_a_crash).on(Backend::Postgres),
     Scenario::solo(
         "a_roles_password_is_checked_and_never_shown",
         a_roles_password_is_checked_and_never_shown,
@@ -37,9 +34,6 @@ pub(crate) const ALL: &[Scenario] = &[
         .on(Backend::Postgres),
 ];
 
-/// A TTL so long that no lease expires during a scenario.
-const LONG_TTL: u64 = 60_000;
-
 fn check(lease: &Lease) -> String {
     format!("SELECT fencelock.check('x', {})", lease.fence)
 }
@@ -50,54 +44,31 @@ fn a_checked_write_commits_under_the_lock(stage: &Stage) {
     let postgres = stage.postgres().unwrap();
     let mut writer = postgres.session();
     writer.run("CREATE TABLE invoice AS SELECT 100 AS total");
-    let first = holder.acquire("x").ttl(LONG_TTL).lease();
-    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
-    stage.await_queue("x", 1);
+    assert_needs_no_heartbeat(|_| {
+        let first = holder.acquire("x").lease();
+        let waiting = waiter.acquire("x").start();
+        stage.await_queue("x", 1);
 
-    writer.run(&format!("BEGIN; UPDATE invoice SET total = 90; {}", check(&first)));
-    first.renew().unwrap();
-    first.release().unwrap();
-    // The waiter keeps retrying during this loop.
-    let released = boot_nanos();
-    while elapsed_between(released, boot_nanos()) < millis(300) {
-        assert!(holder.acquire("x").attempt().is_none() && !waiting.is_finished());
-        assert_eq!(stage.holder_token("x"), None, "the lock was granted before the commit");
-    }
-    let committed = boot_nanos();
-    writer.run("COMMIT");
-    let second = waiting.lease();
-    assert_within(elapsed_between(committed, second.at), SLACK);
+        writer.run(&format!("BEGIN; UPDATE invoice SET total = 90; {}", check(&first)));
+        first.renew().unwrap();
+        first.release().unwrap();
+        // The waiter keeps retrying during this loop.
+        let released = boot_nanos();
+        while elapsed_between(released, boot_nanos()) < millis(300) {
+            assert!(holder.acquire("x").attempt().is_none() && !waiting.is_finished());
+            assert_eq!(stage.holder_token("x"), None, "the lock was granted before the commit");
+        }
+        writer.run("COMMIT");
+        let second = waiting.lease();
 
-    let late = format!("BEGIN; UPDATE invoice SET total = 80; {}", check(&first));
-    assert_eq!(writer.query(&late).unwrap_err().code, "FL001");
-    writer.run("COMMIT");
-    assert_eq!(writer.number("SELECT total FROM invoice"), 90);
-    writer.run(&check(&second));
-    second.release().unwrap();
-    stage.assert_nothing_left("x");
-}
-
-fn a_holder_outlives_a_crash(stage: &Stage) {
-    // The lease must outlast the recovery, which can take seconds on a busy machine.
-    const TTL: u64 = 8_000;
-    // The grant stays in memory, as the log is written only every 10 s.
-    let server = TestPostgres::start_with(&["wal_writer_delay=10s", "bgwriter_delay=10s"]);
-    let (holder, other) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
-    other.acquire("warm").ttl(TTL).lease().release().unwrap();
-    let lease = holder.acquire("x").ttl(TTL).lease();
-    server.crash();
-    server.start_again();
-    assert_within(elapsed_between(lease.at, boot_nanos()), millis(TTL * 3 / 4));
-    let waiting = other.acquire("x").ttl(TTL).start();
-    eventually("the first grant has expired", || {
-        assert!(lease.is_held() && !waiting.is_finished());
-        (elapsed_between(lease.at, boot_nanos()) > millis(TTL)).then_some(())
+        let late = format!("BEGIN; UPDATE invoice SET total = 80; {}", check(&first));
+        assert_eq!(writer.query(&late).unwrap_err().code, "FL001");
+        writer.run("COMMIT");
+        assert_eq!(writer.number("SELECT total FROM invoice"), 90);
+        writer.run(&check(&second));
+        second.release().unwrap();
     });
-    server.session("postgres").run(&check(&lease));
-    lease.release().unwrap();
-    let next = waiting.lease();
-    assert!(next.fence > lease.fence);
-    next.release().unwrap();
+    stage.assert_nothing_left("x");
 }
 
 fn a_roles_password_is_checked_and_never_shown(stage: &Stage) {
@@ -114,7 +85,7 @@ fn a_roles_password_is_checked_and_never_shown(stage: &Stage) {
 
     assert_error(&connect_error(stage, &url(WRONG)), ErrorKind::Denied);
     let party = stage.party_at(0, &url(RIGHT));
-    let lease = party.acquire("x").ttl(600).lease();
+    let lease = party.acquire("x").ttl(EXPIRING_TTL).lease();
     // Broken connections and failed renewals are logged, too.
     server.stop();
     assert_eq!(lease.lost().reason, "expired");

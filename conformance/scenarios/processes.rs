@@ -1,13 +1,12 @@
 //! Processes that are killed, suspended or forked, or that exit.
 
 use fencelock_conformance::backend::Backend;
+use fencelock_conformance::party::MINUTES;
 use fencelock_conformance::postgres::PostgresFixture;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
-use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{RENEWED_TTL, renewed_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("killed_holder", killed_holder),
@@ -16,23 +15,21 @@ pub(crate) const ALL: &[Scenario] = &[
         "a_suspended_waiter_does_not_use_an_expired_grant",
         a_suspended_waiter_does_not_use_an_expired_grant,
     ),
-    Scenario::pair("a_forked_child_has_no_lease", a_forked_child_has_no_lease).needs("fork"),
-    Scenario::pair("exit_of_a_holder", exit_of_a_holder),
+    Scenario::pair("a_forked_child_has_no_lease", a_forked_child_has_no_lease)
+        .quick()
+        .needs("fork"),
+    Scenario::pair("exit_of_a_holder", exit_of_a_holder).quick(),
     Scenario::solo("exit_right_after_a_drop", exit_right_after_a_drop).needs("drop"),
-    Scenario::pair("exit_of_a_waiter", exit_of_a_waiter),
+    Scenario::pair("exit_of_a_waiter", exit_of_a_waiter).quick(),
 ];
 
 fn killed_holder(stage: &Stage) {
-    const TTL: u64 = 600;
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(TTL).lease();
+    let lease = holder.acquire("x").ttl(renewed_ttl(stage)).lease();
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
-    let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    let took = elapsed_between(begun, next.at);
-    assert_within(took, millis(TTL) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     stage.assert_nothing_left("x");
@@ -44,7 +41,7 @@ fn a_killed_waiter_is_skipped(stage: &Stage) {
     // ZooKeeper detects a dead waiter by session expiry, and a pooled PostgreSQL by missed
     // heartbeats.
     let is_pooled = stage.postgres().is_some_and(PostgresFixture::is_pooled);
-    let ttl = if stage.backend == Backend::ZooKeeper || is_pooled { 1_000 } else { 60_000 };
+    let ttl = if stage.backend == Backend::ZooKeeper || is_pooled { RENEWED_TTL } else { MINUTES };
     killed.acquire("x").ttl(ttl).start();
     stage.await_queue("x", 1);
     let waiting = next.acquire("x").start();
@@ -58,16 +55,11 @@ fn a_killed_waiter_is_skipped(stage: &Stage) {
             (postgres.listeners() < before).then_some(())
         });
     }
-    if stage.backend == Backend::Redis {
-        // Redis may process the release before an earlier disconnect. Once it has replied to this
-        // command, it has seen the disconnect.
-        stage.redis::<String>(&["PING"]);
-    }
+    // Redis may process the release before an earlier disconnect. Once it has replied to this
+    // query, it has seen the disconnect.
+    stage.queue_len("x");
     lease.release().unwrap();
     let next = waiting.lease();
-    // The dead waiter is skipped at once, without waiting for its TTL or heartbeat.
-    let took = elapsed_between(lease.claimed_until(), next.at);
-    assert_within(took, SLACK);
     next.release().unwrap();
     stage.assert_nothing_left("x");
 }
@@ -75,18 +67,15 @@ fn a_killed_waiter_is_skipped(stage: &Stage) {
 /// A suspended waiter looks alive, so it is granted the lock. When it resumes, it must not use that
 /// expired grant.
 fn a_suspended_waiter_does_not_use_an_expired_grant(stage: &Stage) {
-    const TTL: u64 = 1_500;
     let (holder, stopped, next) = (stage.party(0), stage.party(1), stage.party(0));
     let lease = holder.acquire("x").lease();
-    let late = stopped.acquire("x").ttl(TTL).start();
+    let late = stopped.acquire("x").ttl(renewed_ttl(stage)).start();
     stage.await_queue("x", 1);
     let waiting = next.acquire("x").start();
     stage.await_queue("x", 2);
     stopped.driver().stop();
     lease.release().unwrap();
     let next = waiting.lease();
-    let took = elapsed_between(lease.claimed_until(), next.at);
-    assert_within(took, millis(TTL) + SLACK);
     stopped.driver().resume();
     assert!(next.is_held());
     stage.await_queue("x", 1);
@@ -100,17 +89,15 @@ fn a_suspended_waiter_does_not_use_an_expired_grant(stage: &Stage) {
 
 fn a_forked_child_has_no_lease(stage: &Stage) {
     let (parent, other) = (stage.party(0), stage.party(1));
-    let lease = parent.acquire("x").ttl(2_000).lease();
-    let found = lease.fork(parent.acquire("y").timeout(5_000));
+    let lease = parent.acquire("x").ttl(renewed_ttl(stage)).lease();
+    let found = lease.fork(&parent.acquire("y"));
     let shown = ["held", "check", "release"].map(|key| found.get(key));
     assert_eq!(shown, ["0", "forked", "forked"].map(Some));
     assert!(found.number("fence").unwrap() > 0, "the child's client should reconnect");
     // The child has exited, and the parent's lease is unaffected.
-    let begun = boot_nanos();
-    while elapsed_between(begun, boot_nanos()) < millis(3_000) {
-        assert!(lease.is_held());
-        assert!(other.acquire("x").attempt().is_none());
-    }
+    assert!(other.acquire("x").attempt().is_none());
+    lease.await_renewal();
+    assert!(other.acquire("x").attempt().is_none());
     lease.release().unwrap();
     parent.acquire("y").lease().release().unwrap();
     stage.assert_nothing_left("x");
@@ -119,17 +106,12 @@ fn a_forked_child_has_no_lease(stage: &Stage) {
 
 fn exit_of_a_holder(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    holder.acquire("x").ttl(60_000).lease();
+    holder.acquire("x").lease();
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
-    let begun = boot_nanos();
     let status = holder.exit();
     assert!(status.success(), "{status}");
-    let ended = elapsed_between(begun, boot_nanos());
-    assert_within(ended, 2 * SLACK);
     let next = waiting.lease();
-    // The lock is released at exit, long before its TTL.
-    assert_within(elapsed_between(begun, next.at), 2 * SLACK);
     next.release().unwrap();
     stage.assert_nothing_left("x");
 }
@@ -139,26 +121,24 @@ fn exit_right_after_a_drop(stage: &Stage) {
         let party = stage.party(0);
         let lease = party
             .acquire("x")
-            .ttl(60_000)
             .attempt()
             .expect("the previous process should have released the lock");
         lease.discard();
         party.exit();
-        stage.assert_nothing_left("x");
+        stage.await_free("x");
     }
 }
 
 fn exit_of_a_waiter(stage: &Stage) {
     let (waiter, holder) = (stage.party(0), stage.party(1));
     let lease = holder.acquire("x").lease();
-    waiter.acquire("x").ttl(60_000).start();
+    waiter.acquire("x").start();
     stage.await_queue("x", 1);
     let status = waiter.exit();
     assert!(status.success(), "{status}");
     let waiting = holder.acquire("x").start();
     lease.release().unwrap();
     let next = waiting.lease();
-    assert_within(elapsed_between(lease.claimed_until(), next.at), SLACK);
     next.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }

@@ -4,12 +4,14 @@
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 
-use crate::millis;
+use crate::time::{EXPIRING_TTL, elapsed_between, millis};
 use crate::wire::connect_through_proxy;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_confirmed_release_reports_a_loss", a_confirmed_release_reports_a_loss)
+        .quick()
         .on(Backend::Redis),
     Scenario::solo(
         "an_unconfirmed_release_is_not_waited_for",
@@ -28,43 +30,36 @@ pub(crate) const ALL: &[Scenario] = &[
         an_unconfirmed_release_is_not_overtaken,
     )
     .on(Backend::Redis),
-    Scenario::pair("an_unconfirmed_release_frees_the_lock", an_unconfirmed_release_frees_the_lock),
+    Scenario::pair("an_unconfirmed_release_frees_the_lock", an_unconfirmed_release_frees_the_lock)
+        .quick(),
 ];
-
-/// A TTL so long that no renewal or expiry falls due during a scenario.
-const LONG_TTL: u64 = 60_000;
 
 /// Programs rely on learning of a loss, so a scope waits by default, and `release` always waits.
 fn a_confirmed_release_reports_a_loss(stage: &Stage) {
     let party = stage.party(0);
-    let lease = party.acquire("scope").ttl(LONG_TTL).lease();
+    let lease = party.acquire("scope").lease();
     stage.redis::<()>(&["DEL", "scope"]);
     assert_eq!(lease.leave().unwrap_err().fields.get("loss"), Some("refused"));
-    let lease = party.acquire("call").ttl(LONG_TTL).unconfirmed().lease();
+    let lease = party.acquire("call").unconfirmed().lease();
     stage.redis::<()>(&["DEL", "call"]);
     assert_eq!(lease.release().unwrap_err().fields.get("loss"), Some("refused"));
 }
 
 fn an_unconfirmed_release_is_not_waited_for(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
-    let lease = party.acquire("lost-release").ttl(LONG_TTL).unconfirmed().lease();
-    let release = proxy.hold("lost-release");
+    let lease = party.acquire("lost-release").unconfirmed().lease();
+    proxy.start_black_hole();
     lease.leave().unwrap();
-    release.await_caught();
-    assert!(stage.redis::<bool>(&["EXISTS", "lost-release"]), "the scope waited for the release");
-    assert!(
-        !party.driver().transcript().contains("not confirmed"),
-        "the scope waited for the release, and timed out"
-    );
+    eventually("the release is sent", || (proxy.dropped_chunks() > 0).then_some(()));
     // The release is lost with its connection, and repeated on another one.
-    proxy.cut_all();
+    proxy.end_black_hole();
     stage.await_free("lost-release");
 
     // The release is written when the scope ends, so it outlives its process.
     let killed = stage.party(0);
     // A confirmed release opens the caller's own connection. Until then, the engine writes for it.
     killed.acquire("warm").lease().leave().unwrap();
-    killed.acquire("x").ttl(LONG_TTL).unconfirmed().lease().leave().unwrap();
+    killed.acquire("x").unconfirmed().lease().leave().unwrap();
     killed.kill();
     stage.await_free("x");
 }
@@ -72,30 +67,33 @@ fn an_unconfirmed_release_is_not_waited_for(stage: &Stage) {
 fn an_unconfirmed_release_reports_losses(stage: &Stage) {
     let party = stage.party(0);
     let warnings = || party.driver().transcript().matches("lease lost").count();
-    party.acquire("kept").ttl(LONG_TTL).unconfirmed().lease().leave().unwrap();
+    party.acquire("kept").unconfirmed().lease().leave().unwrap();
     party.acquire("kept").lease().release().unwrap();
     assert_eq!(warnings(), 0);
 
-    let lease = party.acquire("unknown").ttl(LONG_TTL).unconfirmed().lease();
+    let begun = boot_nanos();
+    let lease = party.acquire("unknown").unconfirmed().lease();
     stage.redis::<()>(&["DEL", "unknown"]);
     lease.leave().unwrap();
     eventually("the loss is logged", || (warnings() == 1).then_some(()));
 
-    let lease = party.acquire("known").ttl(100).unrenewed().unconfirmed().lease();
+    let lease = party.acquire("known").ttl(EXPIRING_TTL).unrenewed().unconfirmed().lease();
     lease.lost();
     assert_eq!(lease.leave().unwrap_err().fields.get("loss"), Some("expired"));
     // Further warnings are summed up, at the latest when the client closes.
     party.close();
+    let is_within_interval = elapsed_between(begun, boot_nanos()) < millis(10_000);
     let summary = "leases lost in the last 10 s: 1";
     eventually("the summary of losses is logged", || {
-        party.driver().transcript().contains(summary).then_some(())
+        let is_logged_alone = !is_within_interval && warnings() > 1;
+        (is_logged_alone || party.driver().transcript().contains(summary)).then_some(())
     });
 }
 
 /// The scope ends while the server is down, which then comes back without the lease.
 fn an_unconfirmed_release_reports_a_restart(stage: &Stage) {
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(LONG_TTL).unconfirmed().lease();
+    let lease = party.acquire("x").unconfirmed().lease();
     stage.server.kill();
     assert!(
         lease.loss_within(millis(100)).is_none(),
@@ -112,7 +110,7 @@ fn an_unconfirmed_release_reports_a_restart(stage: &Stage) {
 fn an_unconfirmed_release_is_not_overtaken(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
     let other = stage.party(0);
-    let lease = party.acquire("x").ttl(LONG_TTL).unconfirmed().lease();
+    let lease = party.acquire("x").unconfirmed().lease();
     stage.redis::<()>(&["SCRIPT", "FLUSH"]);
     assert!(other.acquire("x").attempt().is_none(), "the server knows this script again");
     proxy.set_latency(100);
@@ -125,16 +123,16 @@ fn an_unconfirmed_release_is_not_overtaken(stage: &Stage) {
 fn an_unconfirmed_release_frees_the_lock(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
     for _ in 0..10 {
-        let lease = holder.acquire("x").ttl(LONG_TTL).unconfirmed().attempt();
+        let lease = holder.acquire("x").unconfirmed().attempt();
         lease.expect("the lock should have been released").leave().unwrap();
     }
-    let lease = holder.acquire("x").ttl(LONG_TTL).unconfirmed().lease();
-    let waiting = waiter.acquire("x").ttl(LONG_TTL).unconfirmed().start();
+    let lease = holder.acquire("x").unconfirmed().lease();
+    let waiting = waiter.acquire("x").unconfirmed().start();
     stage.await_queue("x", 1);
     lease.leave().unwrap();
     let next = waiting.lease();
     assert!(holder.acquire("x").attempt().is_none(), "the waiter should hold the lock");
     next.leave().unwrap();
     waiter.close();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }

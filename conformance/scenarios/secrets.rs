@@ -1,11 +1,12 @@
 //! Passwords never appear in errors or logs. The runner checks every scenario for owner tokens.
 
-use std::net::TcpListener;
-
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::TestServer;
+
+use crate::time::EXPIRING_TTL;
 
 pub(crate) const ALL: &[Scenario] =
     &[Scenario::solo("passwords_are_never_shown", passwords_are_never_shown).on(Backend::Redis)];
@@ -29,7 +30,9 @@ fn passwords_are_never_shown(stage: &Stage) {
     let host = format!("127.0.0.1:{}", stage.server.port());
 
     let driver = stage.driver(0);
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let dead = TestServer::start();
+    dead.kill();
+    let closed = format!("127.0.0.1:{}", dead.port());
     let bad = [
         format!("redis://canary:{WRONG}@{host}/0"),
         format!("redis://canary:{WRONG}@{closed}/0"),
@@ -54,7 +57,7 @@ fn passwords_are_never_shown(stage: &Stage) {
 
     let party = stage.party_at(0, &format!("redis://canary:{RIGHT}@{host}/0"));
     let lease = party.acquire("x").lease();
-    let waiting = party.acquire("x").ttl(600).start();
+    let waiting = party.acquire("x").ttl(EXPIRING_TTL).start();
     stage.await_queue("x", 1);
     party.inspect("x");
     lease.release().unwrap();

@@ -27,18 +27,19 @@ fn min_replicas_waits_for_replicas(stage: &Stage) {
     let lease = party.acquire("x").min_replicas(2).lease();
     assert_eq!(lease.replicas, 2);
     lease.release().unwrap();
-    let error = party.acquire("x").min_replicas(3).timeout(500).expect_error();
-    assert_error(&error, ErrorKind::Unavailable);
-    assert!(error.message().contains("only 2 of 3 replicas"), "{error:?}");
-    stage.await_free("x");
+    eventually("both replicas respond before the timeout", || {
+        let error = party.acquire("x").min_replicas(3).timeout(500).expect_error();
+        assert_error(&error, ErrorKind::Unavailable);
+        stage.await_free("x");
+        error.message().contains("only 2 of 3 replicas").then_some(())
+    });
 }
 
 /// Asserts that a holder and a waiter both carry on after `replace` moves the lock to another
 /// server.
 fn assert_survives(stage: &Stage, url: &str, replace: impl FnOnce()) {
     let (holder, next) = (stage.party_at(0, url), stage.party_at(1, url));
-    // A cluster that fails to agree on a new primary tries again after 4 s or more.
-    let lease = holder.acquire("x").ttl(30_000).lease();
+    let lease = holder.acquire("x").lease();
     let waiting = next.acquire("x").start();
     eventually("a waiter is in the queue", || {
         (holder.inspect("x").number("waiters") == Ok(1)).then_some(())

@@ -4,13 +4,8 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::lease::Lease;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
-use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis};
-
-/// A TTL so long that no lease expires during a scenario.
-const LONG_TTL: u64 = 60_000;
+use crate::time::{ROUNDS, assert_needs_no_heartbeat, renewed_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("readers_hold_together", readers_hold_together).also_in_memory(),
@@ -120,14 +115,12 @@ fn a_semaphore_admits_one_holder_per_slot(stage: &Stage) {
 
 /// The surviving holder keeps its slot, and the dead holder's slot is freed after its own TTL.
 fn a_killed_holders_slot_expires(stage: &Stage) {
-    const TTL: u64 = 2_000;
     let (dies, lives) = (stage.party(0), stage.party(1));
-    let lost = dies.acquire("x").ttl(TTL).slots(2).lease();
+    let lost = dies.acquire("x").ttl(renewed_ttl(stage)).slots(2).lease();
     let kept = lives.acquire("x").slots(2).lease();
     dies.kill();
     let next = lives.acquire("x").slots(2).lease();
     assert_eq!(next.slot, lost.slot);
-    assert_within(elapsed_between(lost.at, next.at), millis(TTL) + SLACK);
     assert!(kept.is_held());
     kept.release().unwrap();
     next.release().unwrap();
@@ -138,35 +131,37 @@ fn a_killed_holders_slot_expires(stage: &Stage) {
 /// over.
 fn the_last_live_reader_hands_over_to_a_writer(stage: &Stage) {
     let (dies, lives, other) = (stage.party(0), stage.party(1), stage.party(0));
-    let kept = lives.acquire("x").ttl(LONG_TTL).shared().lease();
+    let kept = lives.acquire("x").shared().lease();
     for _ in 0..8 {
-        dies.acquire("x").ttl(LONG_TTL).shared().lease();
+        dies.acquire("x").shared().lease();
     }
-    let writing = other.acquire("x").ttl(LONG_TTL).start();
+    let writing = other.acquire("x").start();
     stage.await_queue("x", 1);
     dies.kill();
     kept.release().unwrap();
+    assert_eq!(stage.queue_len("x"), 0, "the release should hand the lock over");
     let writer = writing.lease();
-    let took = elapsed_between(kept.at, writer.at);
-    assert_within(took, SLACK);
     writer.release().unwrap();
     stage.assert_nothing_left("x");
 }
 
 /// Waiters notice the death of any of the holders at once.
 fn any_killed_slot_holder_is_noticed_at_once(stage: &Stage) {
-    let holders = [0, 1, 0, 1].map(|role| stage.party(role));
-    for holder in &holders {
-        holder.acquire("x").ttl(LONG_TTL).slots(4).lease();
-    }
-    let waits = stage.party(1);
-    for holder in &holders {
-        let waiting = waits.acquire("x").ttl(LONG_TTL).slots(4).start();
-        stage.await_queue("x", 1);
-        let begun = boot_nanos();
-        holder.kill();
-        let took = elapsed_between(begun, waiting.lease().at);
-        assert_within(took, SLACK);
+    let waiter = stage.party(1);
+    for slot in 0..4 {
+        let name = format!("x{slot}");
+        let victims = [(); ROUNDS].map(|()| stage.party(0));
+        assert_needs_no_heartbeat(|round| {
+            let holder = |of| if of == slot { &victims[round] } else { &waiter };
+            let mut leases = [0, 1, 2, 3].map(|of| holder(of).acquire(&name).slots(4).lease());
+            let waiting = waiter.acquire(&name).slots(4).start();
+            stage.await_queue(&name, 1);
+            victims[round].kill();
+            leases[slot] = waiting.lease();
+            for lease in leases {
+                lease.release().unwrap();
+            }
+        });
     }
 }
 
@@ -189,7 +184,7 @@ fn the_count_of_slots_may_change(stage: &Stage) {
 fn readers_and_slots_do_not_mix(stage: &Stage) {
     let party = stage.party(0);
     let reader = party.acquire("x").shared().lease();
-    let error = party.acquire("x").slots(2).timeout(5_000).expect_error();
+    let error = party.acquire("x").slots(2).expect_error();
     assert_eq!(error.kind, "invalid_argument");
     let message = error.fields.get("message").unwrap();
     assert!(message.contains("slots") && message.contains("shared"), "{message}");

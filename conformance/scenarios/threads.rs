@@ -9,30 +9,38 @@ use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{create_dir, preload};
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{RENEWED_TTL, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("a_moment_without_threads", without_threads_on_a_server).on(Backend::Redis),
-    Scenario::solo("a_moment_without_threads", without_threads_on_a_file).on(Backend::File),
+    Scenario::solo("a_moment_without_threads", without_threads_on_a_server)
+        .not_for(NEED_THREADS)
+        .on(Backend::Redis),
+    Scenario::solo("a_moment_without_threads", without_threads_on_a_file)
+        .not_for(NEED_THREADS)
+        .on(Backend::File),
 ];
 
-/// The TTL in ms, chosen so that renewals fall due while no thread can be started.
-const TTL: u64 = 6_000;
+/// These runtimes abort or hang when they can't start a thread.
+const NEED_THREADS: &[&str] = &["go", "go-wasm", "bun", "deno"];
+
+/// The TTL in ms. The fault delays a renewal, and the lease must have time left after that.
+const TTL: u64 = 2 * RENEWED_TTL;
 
 /// Starts drivers that can't create threads while a marker file exists in this directory.
 struct ThreadLimiter(PathBuf);
 
 impl ThreadLimiter {
     fn new() -> Self {
-        Self(create_dir())
+        let dir = create_dir();
+        preload::compile(&dir, "threads", include_str!("threads.c"));
+        Self(dir)
     }
 
     fn party(&self, stage: &Stage, url: &str) -> Party {
         let mut tool = Command::new("env");
-        let library = preload::compile(&self.0, "threads", include_str!("threads.c"));
+        let library = self.0.join("threads.so");
         tool.arg(format!("LD_PRELOAD={}", library.display()));
         tool.arg(format!("FENCELOCK_TEST_NO_THREADS={}", self.0.join("none").display()));
         stage.connect_driver(stage.driver_under(tool, 0), url)
@@ -72,10 +80,6 @@ fn assert_survives_without_threads(
     start_fault: impl FnOnce(),
     end_fault: impl FnOnce(),
 ) {
-    // These runtimes abort or hang when they can't start a thread.
-    if ["go", "go-wasm", "bun", "deno"].contains(&stage.language(0)) {
-        return;
-    }
     let limiter = ThreadLimiter::new();
     let (holder, waiter) = (limiter.party(stage, url), limiter.party(stage, url));
     let lease = holder.acquire("x").ttl(TTL).lease();
@@ -84,26 +88,23 @@ fn assert_survives_without_threads(
     for party in [&holder, &waiter] {
         ThreadLimiter::await_no_idle_threads(party);
     }
+    lease.await_renewal();
     // Sent before the fault starts, as a driver may need a thread for each request.
     let (begun, with_timeout) = (boot_nanos(), waiter.acquire("x").ttl(TTL).timeout(1_000).start());
-    stage.await_queue("x", 2);
+    eventually("the second waiter has joined", || {
+        (stage.queue_len("x") == 2 || with_timeout.is_finished()).then_some(())
+    });
     limiter.deny();
     start_fault();
     with_timeout.expect_error();
-    let took = elapsed_between(begun, boot_nanos());
-    assert_within(took, millis(1_000) + SLACK);
-    while elapsed_between(begun, boot_nanos()) < millis(TTL / 2) {
-        std::thread::sleep(millis(5));
-    }
+    // The next renewal falls due during the fault.
+    std::thread::sleep(millis(TTL * 2 / 5).saturating_sub(elapsed_between(begun, boot_nanos())));
     end_fault();
     limiter.allow();
-    while elapsed_between(begun, boot_nanos()) < millis(TTL + TTL / 3) {
-        assert!(lease.is_held(), "the lease was no longer renewed");
-        std::thread::sleep(millis(5));
-    }
+    lease.await_renewal();
     lease.release().unwrap();
     waiting.lease().release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }
 
 /// A reconnect needs a thread to resolve the server's name.

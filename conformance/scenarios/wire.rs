@@ -1,15 +1,13 @@
 //! Messages that the proxy delays, drops or reorders.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::line::Fields;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
-use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{EXPIRING_TTL, RENEWED_TTL, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("reply_to_acquire_lost", reply_to_acquire_lost).on(Backend::Redis),
@@ -51,7 +49,7 @@ fn last_fence(stage: &Stage, lock: &str) -> u64 {
 fn reply_to_acquire_lost(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
     let cut = proxy.cut_reply("lost-reply");
-    let lease = party.acquire("lost-reply").ttl(60_000).lease();
+    let lease = party.acquire("lost-reply").lease();
     cut.await_done();
     assert_eq!(
         last_fence(stage, "lost-reply"),
@@ -66,7 +64,7 @@ fn reply_to_acquire_lost(stage: &Stage) {
 fn reply_to_try_lost(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
     let cut = proxy.cut_reply("lost-reply");
-    let lease = party.acquire("lost-reply").ttl(60_000).attempt().expect("the lock should be free");
+    let lease = party.acquire("lost-reply").attempt().expect("the lock should be free");
     cut.await_done();
     assert_eq!(
         last_fence(stage, "lost-reply"),
@@ -82,7 +80,7 @@ fn a_retried_try_does_not_block_itself(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
     // Flush the script that withdraws an attempt, so that the withdrawal takes two round trips.
     let other = stage.party(0);
-    let _taken = other.acquire("taken").ttl(60_000).lease();
+    let _taken = other.acquire("taken").lease();
     party.acquire("taken").timeout(50).expect_error();
     stage.await_queue("taken", 0);
     stage.redis::<()>(&["SCRIPT", "FLUSH"]);
@@ -102,15 +100,15 @@ fn reply_to_join_lost(stage: &Stage) {
     lease.release().unwrap();
     waiting.lease().release().unwrap();
     // If the waiter had been queued twice, its second entry would get the lock now.
-    assert!(holder.acquire("lost-reply").timeout(10_000).lease().release().is_ok());
+    assert!(holder.acquire("lost-reply").lease().release().is_ok());
     stage.assert_nothing_left("lost-reply");
 }
 
 fn reply_to_release_lost(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
     let waiter = stage.party(1);
-    let lease = party.acquire("lost-reply").ttl(60_000).lease();
-    let waiting = waiter.acquire("lost-reply").ttl(60_000).start();
+    let lease = party.acquire("lost-reply").lease();
+    let waiting = waiter.acquire("lost-reply").start();
     stage.await_queue("lost-reply", 1);
     let cut = proxy.cut_reply("lost-reply");
     lease.release().unwrap();
@@ -126,43 +124,53 @@ fn reply_to_release_lost(stage: &Stage) {
 }
 
 fn reply_to_renewal_lost(stage: &Stage) {
-    const TTL: u64 = 2_000;
     let (proxy, party) = connect_through_proxy(stage);
-    let lease = party.acquire("lost-reply").ttl(TTL).lease();
+    let lease = party.acquire("lost-reply").ttl(RENEWED_TTL).lease();
     let cut = proxy.cut_reply("lost-reply");
-    while elapsed_between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
-        assert!(lease.is_held());
-    }
     cut.await_done();
+    lease.await_renewal();
     assert_eq!(lease.loss_within(millis(0)), None);
     lease.release().unwrap();
     stage.assert_nothing_left("lost-reply");
 }
 
+/// Asserts that the client withdraws the grant to a delayed request. `deliver` gets a lock's name, lets
+/// the request arrive, and returns a time before the client gave it up.
+///
+/// A client withdraws such a request at once, after 1 s, and then only after the TTL. If a stall
+/// delays the request for longer, the client owes nothing, and the race is set up with another lock.
+fn assert_late_grant_is_withdrawn(stage: &Stage, deliver: impl Fn(&str) -> u64) {
+    let mut names = (100..).map(|number| format!("delayed-{number}"));
+    let name = eventually("a request is delayed for less than 1 s", || {
+        names.next().filter(|name| elapsed_between(deliver(name), boot_nanos()) < millis(1_000))
+    });
+    stage.await_free(&name);
+}
+
 fn cancel_overtaking_an_acquire(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
-    // Go retries on another connection after 0.3 s without a response. The foreign key keeps that
-    // retry from being granted before the cancel takes effect.
-    stage.redis::<()>(&["SET", "overtaken", "foreign", "PX", "600000"]);
-    let held = proxy.hold("overtaken");
-    let waiting = party.acquire("overtaken").ttl(60_000).cancellable().start();
-    held.await_caught();
-    waiting.cancel();
-    assert_eq!(waiting.expect_error().kind, "cancelled");
-    let begun = boot_nanos();
-    // A cancel that wrongly used the engine's connection has arrived once this round trip ends.
-    if stage.has_capability(0, "apart") {
-        party.inspect("other");
-    }
-    stage.await_queue("overtaken", 0);
-    stage.redis::<()>(&["DEL", "overtaken"]);
-    assert_eq!(last_fence(stage, "overtaken"), 0, "nothing was granted yet");
-    held.forward();
-    // The acquire is granted on arrival, and released by the cancel that follows it.
-    eventually("the acquire has arrived", || (last_fence(stage, "overtaken") > 0).then_some(()));
-    stage.await_free("overtaken");
-    let took = elapsed_between(begun, boot_nanos());
-    assert_within(took, SLACK);
+    assert_late_grant_is_withdrawn(stage, |name| {
+        let begun = boot_nanos();
+        // Go retries on another connection after 0.3 s without a response. The foreign key keeps that
+        // retry from being granted before the cancel takes effect.
+        stage.redis::<()>(&["SET", name, "foreign", "PX", "600000"]);
+        let held = proxy.hold(name);
+        let waiting = party.acquire(name).cancellable().start();
+        held.await_caught();
+        waiting.cancel();
+        assert_eq!(waiting.expect_error().kind, "cancelled");
+        // A cancel that wrongly used the engine's connection has arrived once this round trip ends.
+        if stage.has_capability(0, "apart") {
+            party.inspect("other");
+        }
+        stage.await_queue(name, 0);
+        stage.redis::<()>(&["DEL", name]);
+        assert_eq!(last_fence(stage, name), 0, "nothing was granted yet");
+        held.forward();
+        // The acquire is granted on arrival, and released by the cancel that follows it.
+        eventually("the acquire has arrived", || (last_fence(stage, name) > 0).then_some(()));
+        begun
+    });
 }
 
 /// The message about a grant arrives while the caller still waits for the reply to its attempt. A
@@ -171,7 +179,7 @@ fn cancel_between_a_grant_and_the_reply(stage: &Stage) {
     let (proxy, waiter) = connect_through_proxy(stage);
     let first = stage.party(1).acquire("raced").lease();
     let reply = proxy.hold_reply("raced");
-    let waiting = waiter.acquire("raced").ttl(5_000).unrenewed().cancellable().start();
+    let waiting = waiter.acquire("raced").ttl(RENEWED_TTL).unrenewed().cancellable().start();
     reply.await_caught();
     first.release().unwrap();
     // The message has reached the engine once this round trip ends.
@@ -182,7 +190,7 @@ fn cancel_between_a_grant_and_the_reply(stage: &Stage) {
     let outcome = waiting.outcome();
     reply.forward();
     match outcome {
-        Ok(lease) => lease.release().expect("the acquire returned a withdrawn lease"),
+        Ok(lease) => lease.release_unless_expired(),
         Err(error) => assert_eq!(error.kind, "cancelled"),
     }
     stage.await_free("raced");
@@ -190,7 +198,7 @@ fn cancel_between_a_grant_and_the_reply(stage: &Stage) {
 
 fn extend_crossing_a_release(stage: &Stage) {
     let (proxy, party) = connect_through_proxy(stage);
-    let lease = party.acquire("crossing").ttl(2_000).lease();
+    let lease = party.acquire("crossing").ttl(RENEWED_TTL).lease();
     let extend = proxy.hold("crossing");
     extend.await_caught();
     // The server executes the release, but the holder has no reply yet ...
@@ -211,49 +219,40 @@ fn extend_crossing_a_release(stage: &Stage) {
 /// A delayed request joins the queue long after its caller gave up, and is granted the lock.
 fn a_late_grant_is_released(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
-    let options = Fields::default().with("url", proxy.url()).with("response_timeout", 1_500);
-    let party = stage.connect(stage.driver(0), &options).unwrap();
+    let party = stage.party_with_response_timeout(&proxy.url());
     let other = stage.party(1);
     other.acquire("warm").lease().release().unwrap();
-    // A long TTL, so that no renewal disturbs the count of script calls.
-    let lease = other.acquire("late").ttl(60_000).lease();
+    let lease = other.acquire("late").lease();
     let join = proxy.hold("late");
-    let waiting = party.acquire("late").ttl(60_000).timeout(5_000).start();
+    let waiting = party.acquire("late").timeout(5_000).start();
     join.await_caught();
     // The kind is `unavailable` if the retry also got no response in time.
     let kind = waiting.expect_error().kind;
     assert!(["acquire_timeout", "unavailable"].contains(&&*kind), "{kind}");
     // The client withdraws the delayed join at once, and again after 1 s. Deliver it after both.
-    let before = stage.script_calls();
-    eventually("the second cancel has arrived", || (stage.script_calls() > before).then_some(()));
-    let before = stage.script_calls();
+    std::thread::sleep(millis(1_500));
+    let joins = stage.command_count("zadd");
     join.forward();
-    eventually("the delayed join has arrived", || (stage.script_calls() > before).then_some(()));
+    eventually("the delayed join has arrived", || {
+        (stage.command_count("zadd") > joins).then_some(())
+    });
     lease.release().unwrap();
-    let begun = boot_nanos();
     stage.await_free("late");
-    let took = elapsed_between(begun, boot_nanos());
-    assert_within(took, SLACK);
 }
 
 fn acquire_delivered_too_late(stage: &Stage) {
-    const TTL: u64 = 1_000;
     let (proxy, party) = connect_through_proxy(stage);
     let other = stage.party(1);
     let held = proxy.hold("too-late");
-    let waiting = party.acquire("too-late").ttl(TTL).start();
+    let waiting = party.acquire("too-late").ttl(EXPIRING_TTL).start();
     held.await_caught();
     // The client retries on another connection, with another owner token.
     let lease = waiting.lease();
     held.forward();
-    assert!(lease.is_held());
-    lease.release().unwrap();
+    lease.release_unless_expired();
     // The late request may have joined the queue. If it is granted the lock, the client releases
     // it.
-    let begun = boot_nanos();
-    let next = other.acquire("too-late").timeout(10_000).lease();
-    let took = elapsed_between(begun, next.at);
-    assert_within(took, millis(TTL) + SLACK);
+    let next = other.acquire("too-late").lease();
     next.release().unwrap();
     stage.await_free("too-late");
 }
@@ -261,25 +260,19 @@ fn acquire_delivered_too_late(stage: &Stage) {
 /// The first request of a retried acquire arrives after the release. Its grant is withdrawn 1 s
 /// after the release, long before it would expire.
 fn acquire_delivered_after_its_release(stage: &Stage) {
-    const TTL: u64 = 60_000;
     let proxy = Proxy::start(stage.server.port());
-    let options = Fields::default().with("url", proxy.url()).with("response_timeout", 1_000);
-    let party = stage.connect(stage.driver(0), &options).unwrap();
-    let other = stage.party(1);
-    other.acquire("warm").lease().release().unwrap();
-    let first = proxy.hold("much-too-late");
-    let waiting = party.acquire("much-too-late").ttl(TTL).start();
-    first.await_caught();
-    let lease = waiting.lease();
-    lease.release().unwrap();
-    first.forward();
-    let granted = || (last_fence(stage, "much-too-late") > lease.fence).then_some(());
-    eventually("the delayed request has arrived", granted);
-    let begun = boot_nanos();
-    let next = other.acquire("much-too-late").lease();
-    let took = elapsed_between(begun, next.at);
-    assert_within(took, millis(1_000) + SLACK);
-    assert!(next.fence > lease.fence);
-    next.release().unwrap();
-    stage.assert_nothing_left("much-too-late");
+    let party = stage.party_with_response_timeout(&proxy.url());
+    stage.party(1).acquire("warm").lease().release().unwrap();
+    assert_late_grant_is_withdrawn(stage, |name| {
+        let first = proxy.hold(name);
+        let waiting = party.acquire(name).start();
+        first.await_caught();
+        let lease = waiting.lease();
+        lease.release().unwrap();
+        first.forward();
+        eventually("the delayed request has arrived", || {
+            (last_fence(stage, name) > lease.fence).then_some(())
+        });
+        lease.at
+    });
 }

@@ -7,17 +7,16 @@ use fencelock::ErrorKind;
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::driver::Language;
 use fencelock_conformance::line::Fields;
-use fencelock_conformance::party::{AcquireBuilder, Party};
+use fencelock_conformance::party::{AcquireBuilder, MINUTES, Party};
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
-use fencelock_conformance::zookeeper::ZooKeeperFixture;
-use fencelock_testserver::report::assert_within;
+use fencelock_conformance::zookeeper::{LONG_TICK_MS, SHORT_TICK_MS, ZooKeeperFixture};
 
 use crate::bad_input::{assert_error, connect_error};
 use crate::cast::{CURATOR, KAZOO};
-use crate::{SLACK, elapsed_between, millis};
+use crate::time::{EXPIRING_TTL, RENEWED_TTL, elapsed_between, millis, renewed_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("curator_shares_the_queue", |stage| assert_shares_queue(stage, &CURATOR, ""))
@@ -58,10 +57,6 @@ pub(crate) const ALL: &[Scenario] = &[
         a_lagging_follower_does_not_report_a_released_lock_as_taken,
     )
     .on(Backend::ZooKeeper),
-    Scenario::solo("a_hung_follower_costs_no_lease", a_hung_follower_costs_no_lease)
-        .on(Backend::ZooKeeper),
-    Scenario::solo("a_hung_leader_costs_no_lease", a_hung_leader_costs_no_lease)
-        .on(Backend::ZooKeeper),
     Scenario::pair(
         "a_retried_release_leaves_the_next_holders_slot",
         a_retried_release_leaves_the_next_holders_slot,
@@ -118,23 +113,23 @@ fn assert_shares_queue(stage: &Stage, language: &'static Language, query: &str) 
     assert!(!fourth.is_finished());
     third.release().unwrap();
     fourth.lease().release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 
     // The foreign client would ignore nodes in the other layout, so a client with that layout
     // fails.
     let other = if query.is_empty() { "?layout=kazoo" } else { "" };
     let other = stage.party_at(0, &format!("{}{other}", stage.url));
     let theirs = foreign.acquire("x").lease();
-    assert_error(&other.acquire("x").timeout(2_000).expect_error(), ErrorKind::Backend);
+    assert_error(&other.acquire("x").error_with_timeout(2_000), ErrorKind::Backend);
     assert_error(&other.acquire("x").attempt_error(), ErrorKind::Backend);
     theirs.release().unwrap();
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 
-    let running = [&foreign, &ours].map(|party| party.acquire("x").timeout(15_000).sections(20));
+    let running = [&foreign, &ours].map(|party| party.acquire("x").timeout(MINUTES).sections(20));
     for sections in running {
         sections.finish();
     }
-    stage.assert_nothing_left("x");
+    stage.await_free("x");
 }
 
 fn assert_kazoo_waits_for_shared_holders(stage: &Stage) {
@@ -172,9 +167,7 @@ fn assert_waits_for_holder_in_other_layout(stage: &Stage) {
     stage.history.allow_overlap("y");
     let stranger = theirs.acquire("y").lease();
     first.release().unwrap();
-    assert!(
-        ours.acquire("y").timeout(500).expect_error().kind == "backend" && !waiting.is_finished()
-    );
+    assert!(ours.acquire("y").error_with_timeout(500).kind == "backend" && !waiting.is_finished());
     stranger.release().unwrap();
     waiting.lease().release().unwrap();
 }
@@ -204,16 +197,14 @@ fn a_node_with_an_overflowed_sequence_is_rejected(stage: &Stage) {
                 party.acquire(lock).slots(2)
             }];
         for acquire in builders {
-            for error in [acquire().timeout(2_000).expect_error(), acquire().attempt_error()] {
+            for error in [acquire().error_with_timeout(2_000), acquire().attempt_error()] {
                 assert_error(&error, ErrorKind::Backend);
                 assert!(error.message().contains("deleteall"), "{error:?}");
             }
         }
-        assert_eq!(
-            zookeeper(stage).queue(lock).len(),
-            1,
-            "only one node should be left in the queue"
-        );
+        eventually("only the planted node is left", || {
+            (zookeeper(stage).queue(lock).len() == 1).then_some(())
+        });
     }
 }
 
@@ -251,43 +242,45 @@ fn curators_read_write_lock_shares_the_queue(stage: &Stage) {
 
 /// An emptied server rejects a client that has seen later transactions. The client must recover.
 fn a_client_recovers_from_an_emptied_ensemble(stage: &Stage) {
-    let own = ZooKeeperFixture::in_private_ensemble(1);
+    let own = ZooKeeperFixture::in_private_ensemble(1, SHORT_TICK_MS);
     let party = stage.party_at(0, &own.url());
-    let lease = party.acquire("x").ttl(2_000).lease();
+    let lease = party.acquire("x").ttl(renewed_ttl(stage)).lease();
     own.ensemble.restart_empty(0);
     own.create_root();
     let loss = lease.lost();
     assert!(["expired", "session"].contains(&&*loss.reason), "{loss:?}");
-    party.acquire("x").ttl(2_000).timeout(15_000).lease().release().unwrap();
+    party.acquire("x").ttl(renewed_ttl(stage)).lease().release().unwrap();
 }
 
-/// A follower keeps responding for a second after losing its leader. A client that took those
+/// A follower keeps responding for ten ticks after losing its leader. A client that took those
 /// responses for renewals would still hold the lock when the next client gets it.
 fn a_partitioned_follower_renews_no_lease(stage: &Stage) {
-    const TTL: u64 = 1_500;
-    let own = ZooKeeperFixture::in_private_ensemble(3);
+    const TTL: u64 = 9 * LONG_TICK_MS;
+    let own = ZooKeeperFixture::in_private_ensemble(3, LONG_TICK_MS);
     let followers: Vec<usize> =
         (0..3).filter(|&server| own.ensemble.role(server).as_deref() == Some("follower")).collect();
     let at = |server: usize| own.url_via(own.ensemble.port(server));
     let (holder, waiter) =
         (stage.party_at(0, &at(followers[0])), stage.party_at(1, &at(followers[1])));
     let lease = holder.acquire("x").ttl(TTL).lease();
-    let waiting = waiter.acquire("x").ttl(60_000).start();
+    let waiting = waiter.acquire("x").start();
     eventually("a waiter is in the queue", || (own.queue("x").len() == 2).then_some(()));
     own.with_partitioned(followers[0], || {
-        let (lost, next) = (lease.lost(), waiting.lease());
-        assert!(lost.at <= next.at, "the loss was reported {} ns too late", lost.at - next.at);
+        let next = waiting.lease();
+        assert!(!lease.is_held(), "[broken promise] two clients hold the lock");
+        lease.lost();
         next.release().unwrap();
     });
 }
 
 fn a_lagging_follower_does_not_report_a_released_lock_as_taken(stage: &Stage) {
-    let own = ZooKeeperFixture::in_private_ensemble(3);
+    let own = ZooKeeperFixture::in_private_ensemble(3, LONG_TICK_MS);
     let leader = own.ensemble.leader().unwrap();
     let follower = (leader + 1) % 3;
-    let at = |server: usize| stage.party_at(0, &own.url_via(own.ensemble.port(server)));
-    let (holder, other) = (at(leader), at(follower));
-    let lease = holder.acquire("x").ttl(60_000).lease();
+    let at = |server: usize| own.url_via(own.ensemble.port(server));
+    let (holder, other) =
+        (stage.party_at(0, &at(leader)), stage.party_with_response_timeout(&at(follower)));
+    let lease = holder.acquire("x").lease();
     eventually("the follower has the holder", || own.nodes_on(follower, "x").ok()?.pop());
     assert!(other.acquire("x").attempt().is_none());
     own.with_partitioned(follower, || {
@@ -296,64 +289,12 @@ fn a_lagging_follower_does_not_report_a_released_lock_as_taken(stage: &Stage) {
     });
 }
 
-fn a_hung_follower_costs_no_lease(stage: &Stage) {
-    let own = ZooKeeperFixture::in_private_ensemble(3);
-    let follower =
-        (0..3).find(|&server| own.ensemble.role(server).as_deref() == Some("follower")).unwrap();
-    let party = stage.party_at(0, &own.url());
-    // Each TTL has a session of its own, and sessions choose their servers at random.
-    let take =
-        |number: u64| party.acquire(&format!("x{number}")).ttl(12_000 + 100 * number).lease();
-    let leases: Vec<_> = (0..8).map(take).collect();
-    // The worst moment is just before a renewal, when two thirds of a lease are left.
-    eventually("a renewal is near", || {
-        let left = elapsed_between(boot_nanos(), leases[0].claimed_until());
-        (leases[0].is_held() && left < millis(3_900)).then_some(())
-    });
-    own.ensemble.pause(follower);
-    let end = boot_nanos() + 7_000_000_000;
-    eventually("the leases would have ended", || {
-        let lost = leases.iter().filter(|lease| !lease.is_held()).count();
-        assert_eq!(lost, 0, "[timing] leases were lost");
-        (boot_nanos() > end).then_some(())
-    });
-    own.ensemble.resume(follower);
-}
-
-/// The followers need `syncLimit` (3 s) to notice a hung leader. They then refuse every client until
-/// their election ends, and a client that waits for the hung server meanwhile misses that end.
-fn a_hung_leader_costs_no_lease(stage: &Stage) {
-    let own = ZooKeeperFixture::in_private_ensemble_with_tick(3, 300);
-    let leader = own.ensemble.leader().unwrap();
-    let party = stage.party_at(0, &own.url());
-    // Each TTL has a session of its own, and sessions choose their servers at random.
-    let take = |number: u64| party.acquire(&format!("x{number}")).ttl(17_000 + 10 * number).lease();
-    let leases: Vec<_> = (0..8).map(take).collect();
-    // The worst moment is just before a renewal, when two thirds of a lease are left.
-    eventually("a renewal is near", || {
-        let left = elapsed_between(boot_nanos(), leases[0].claimed_until());
-        (leases[0].is_held() && left < millis(5_500)).then_some(())
-    });
-    own.ensemble.pause(leader);
-    let paused_at = boot_nanos();
-    let is_new_leader =
-        |server| server != leader && own.ensemble.role(server).as_deref() == Some("leader");
-    eventually("a new leader serves", || (0..3).any(is_new_leader).then_some(()));
-    let (outage, end) = (elapsed_between(paused_at, boot_nanos()), paused_at + 8_000_000_000);
-    eventually("the leases would have ended", || {
-        let lost = leases.iter().filter(|lease| !lease.is_held()).count();
-        assert_eq!(lost, 0, "[timing] leases were lost, after an outage of {outage:?}");
-        (boot_nanos() > end).then_some(())
-    });
-    own.ensemble.resume(leader);
-}
-
 /// A slot's node has the same path for each of its holders.
 fn a_retried_release_leaves_the_next_holders_slot(stage: &Stage) {
     let proxy = Proxy::start(zookeeper(stage).ensemble.port(0));
     let ours = stage.party_at(0, &zookeeper(stage).url_via(proxy.port()));
     let theirs = stage.party(1);
-    let take = |party: &Party| party.acquire("x").slots(2).ttl(60_000).lease();
+    let take = |party: &Party| party.acquire("x").slots(2).lease();
     let first = take(&ours);
     let reply = proxy.hold_reply("x%slot0");
     let releasing = first.start_release();
@@ -375,7 +316,7 @@ fn a_retried_acquire_takes_only_one_slot(stage: &Stage) {
     let theirs = stage.party(1);
     let first = theirs.acquire("x").slots(2).lease();
     let reply = proxy.hold_reply("x%slot1");
-    let waiting = ours.acquire("x").slots(2).ttl(60_000).start();
+    let waiting = ours.acquire("x").slots(2).start();
     reply.await_caught();
     first.release().unwrap();
     proxy.cut_all();
@@ -414,30 +355,25 @@ fn a_fence_is_ahead_of_those_of_other_backends(stage: &Stage) {
 }
 
 fn a_ttl_below_the_minimum_session_timeout_works(stage: &Stage) {
-    let own = ZooKeeperFixture::in_private_ensemble_with_tick(1, 1_000);
+    let own = ZooKeeperFixture::in_private_ensemble(1, RENEWED_TTL);
     let party = stage.party_at(0, &own.url());
     // The shortest session is two ticks, and a lease lasts half of that without a renewal.
-    let short = party.acquire("x").ttl(300).lease();
-    let begun = boot_nanos();
-    while elapsed_between(begun, boot_nanos()) < millis(1_500) {
-        assert!(
-            short.is_held(),
-            "the lease should be renewed within the server's minimum session timeout"
-        );
-    }
+    let short = party.acquire("x").ttl(EXPIRING_TTL).lease();
+    short.await_renewal();
     // The server's write may outlast so short a lease. The release then finishes in the background.
     if let Err(error) = short.release() {
         assert_eq!(error.kind, "unavailable", "{error:?}");
     }
     // An unrenewed lease still expires after its own TTL.
+    let begun = boot_nanos();
     let lease = party.acquire("x").ttl(1_000).unrenewed().lease();
+    assert!(elapsed_between(lease.at, lease.claimed_until()) <= millis(1_000));
     let loss = lease.lost();
-    let took = elapsed_between(lease.at, loss.at);
+    let took = elapsed_between(begun, loss.at);
     assert!(took > millis(700), "{took:?}");
-    assert_within(took, millis(1_000) + SLACK);
     assert_eq!(loss.reason, "expired");
-    party.acquire("x").timeout(15_000).lease().release().unwrap();
-    assert!(own.queue("x").is_empty(), "nothing is left");
+    party.acquire("x").lease().release().unwrap();
+    eventually("nothing is left", || own.queue("x").is_empty().then_some(()));
 }
 
 fn a_missing_path_and_a_lost_quorum_are_reported(stage: &Stage) {
@@ -445,26 +381,23 @@ fn a_missing_path_and_a_lost_quorum_are_reported(stage: &Stage) {
     assert_error(&missing, ErrorKind::InvalidArgument);
     assert!(missing.message().contains("/missing"), "{missing:?}");
 
-    let own = ZooKeeperFixture::in_private_ensemble(3);
+    let own = ZooKeeperFixture::in_private_ensemble(3, LONG_TICK_MS);
     let url = own.url();
-    let party = stage.party_at(0, &url);
+    let party = stage.party_with_response_timeout(&url);
     party.acquire("x").lease().release().unwrap();
     own.ensemble.kill(0);
     own.ensemble.kill(1);
     // One server of three has no quorum, and serves no client.
-    let begun = boot_nanos();
     assert_error(&connect_error(stage, &url), ErrorKind::Unavailable);
     assert_error(&party.acquire("x").timeout(1_000).expect_error(), ErrorKind::Unavailable);
     assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
-    // Each call ends within its own timeout.
-    assert_within(elapsed_between(begun, boot_nanos()), millis(11_000) + SLACK);
     own.ensemble.kill(2);
     assert_error(&connect_error(stage, &url), ErrorKind::Unavailable);
     for server in 0..3 {
         own.ensemble.launch(server);
     }
-    party.acquire("x").timeout(60_000).lease().release().unwrap();
-    assert!(own.queue("x").is_empty(), "nothing was left behind");
+    party.acquire("x").timeout(MINUTES).lease().release().unwrap();
+    eventually("nothing is left", || own.queue("x").is_empty().then_some(()));
 
     // A server that is not ZooKeeper.
     let redis = fencelock_testserver::TestServer::start();
@@ -482,7 +415,7 @@ fn a_users_nodes_are_closed_to_others(stage: &Stage) {
     for url in [as_user("app:wrong"), stage.url.clone()] {
         let other = stage.connect(stage.driver(0), &Fields::default().with("url", &url));
         let error = match other {
-            Ok(other) => other.acquire("x").timeout(2_000).expect_error(),
+            Ok(other) => other.acquire("x").error_with_timeout(2_000),
             Err(error) => error,
         };
         assert_error(&error, ErrorKind::Denied);

@@ -9,11 +9,12 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use fencelock_testserver::TestServer;
+use fencelock_testserver::report::HANG_LIMIT;
 use rusqlite::{Connection, OptionalExtension, Params, params};
 
+use crate::party::MINUTES;
 use crate::redis_group::RedisGroup;
 use crate::stage::Stage;
 use crate::support::boot_nanos;
@@ -116,7 +117,7 @@ impl FileStore {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let open = || {
             let connection = Connection::open(self.file())?;
-            connection.busy_timeout(Duration::from_secs(10))?;
+            connection.busy_timeout(HANG_LIMIT)?;
             Ok::<_, rusqlite::Error>(connection)
         };
         let opened = match cached.take() {
@@ -259,7 +260,14 @@ impl Stage {
     }
 
     /// Asserts that the backend stores nothing for the lock except its last fencing token.
+    #[track_caller]
     pub fn assert_nothing_left(&self, lock: &str) {
+        let left = self.leftovers(lock);
+        assert!(left.is_empty(), "left behind by {lock}: {left:?}");
+    }
+
+    /// Describes what the backend stores for the lock, apart from its last fencing token.
+    pub(crate) fn leftovers(&self, lock: &str) -> Vec<String> {
         let mut left = Vec::new();
         if let Some(zookeeper) = &self.zookeeper {
             left = zookeeper.queue(lock);
@@ -274,11 +282,12 @@ impl Stage {
             left.retain(|key| *key != own && key.contains(&own) && !has_fence(key));
         }
         left.extend(self.holder_token(lock).map(|_| "a holder".to_owned()));
-        assert!(left.is_empty(), "left behind by {lock}: {left:?}");
+        left
     }
 
-    /// Writes a holder with this owner token and a TTL of `ms`, which never releases the lock.
-    pub fn plant_holder(&self, lock: &str, token: &str, ms: i64) {
+    /// Writes a holder with this owner token and a TTL of [`MINUTES`], which never releases.
+    pub fn plant_holder(&self, lock: &str, token: &str) {
+        let ms = MINUTES.cast_signed();
         if let Some(kubernetes) = &self.kubernetes {
             return kubernetes.plant_holder(lock, token, ms);
         }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::driver::{Language, RotationGroup};
+use crate::driver::Language;
 
 /// Returns all languages. To add one, write its driver and list it here.
 ///
@@ -22,7 +22,7 @@ pub const fn languages(
             program: rust_async,
             capabilities: &["apart", "block", "cancel", "drop", "exact_cancel"],
             setup_hint: "cargo builds it",
-            rotation_group: None,
+            is_wasm: false,
         },
         Language {
             name: "rust-blocking",
@@ -37,56 +37,56 @@ pub const fn languages(
                 "release_twice",
             ],
             setup_hint: "cargo builds it",
-            rotation_group: None,
+            is_wasm: false,
         },
         Language {
             name: "python-sync",
             program: || python("python_sync.py"),
             capabilities: PYTHON_SYNC_CAPABILITIES,
             setup_hint: PYTHON_SETUP,
-            rotation_group: None,
+            is_wasm: false,
         },
         Language {
             name: "python-aio",
             program: || python("python_aio.py"),
             capabilities: &["block", "cancel", "discard", "exact_cancel", "fork", "release_twice"],
             setup_hint: PYTHON_SETUP,
-            rotation_group: None,
+            is_wasm: false,
         },
         Language {
             name: "c",
             program: || Command::new(&*C_DRIVER),
             capabilities: &["apart", "cancel", "drop", "exact_cancel", "fork", "release_twice"],
-            setup_hint: "cargo builds its library, the test itself compiles it: it needs gcc",
-            rotation_group: None,
+            setup_hint: "cargo builds its library, the test itself compiles it: it needs cc",
+            is_wasm: false,
         },
         Language {
             name: "node",
             program: node,
             capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make build-node`, or name another Node: FENCELOCK_NODE=/path/to/node",
-            rotation_group: None,
+            is_wasm: false,
         },
         Language {
             name: "go",
             program: || Command::new(artifact("go/driver")),
             capabilities: &["apart", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make setup`, which builds it",
-            rotation_group: Some(RotationGroup::Library),
+            is_wasm: false,
         },
         Language {
             name: "jvm",
             program: || java("jvm", "Driver"),
             capabilities: &["apart", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make setup`, which builds it with Maven",
-            rotation_group: Some(RotationGroup::Library),
+            is_wasm: false,
         },
         Language {
             name: "ruby",
             program: ruby,
             capabilities: &["apart", "cancel", "discard", "fork", "release_twice"],
             setup_hint: "run `make setup`, which builds its native library",
-            rotation_group: Some(RotationGroup::Library),
+            is_wasm: false,
         },
         node_wasm,
         go_wasm,
@@ -111,7 +111,7 @@ const fn wasm_languages() -> [Language; 4] {
             },
             capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make build-node`",
-            rotation_group: Some(RotationGroup::Module),
+            is_wasm: true,
         },
         Language {
             name: "go-wasm",
@@ -122,14 +122,14 @@ const fn wasm_languages() -> [Language; 4] {
             },
             capabilities: &["cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make setup`, which builds it",
-            rotation_group: Some(RotationGroup::Module),
+            is_wasm: true,
         },
         Language {
             name: "bun",
             program: || js_runtime("bun", &["--expose-gc"]),
             capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make setup`, which installs it",
-            rotation_group: Some(RotationGroup::Module),
+            is_wasm: true,
         },
         Language {
             name: "deno",
@@ -140,7 +140,7 @@ const fn wasm_languages() -> [Language; 4] {
             },
             capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
             setup_hint: "run `make setup`, which installs it",
-            rotation_group: Some(RotationGroup::Module),
+            is_wasm: true,
         },
     ]
 }
@@ -155,7 +155,7 @@ fn js_runtime(name: &str, options: &[&str]) -> Command {
 
 static C_DRIVER: LazyLock<PathBuf> = LazyLock::new(|| {
     let sources = ["conformance/drivers/c_driver.c", "conformance/drivers/c_line.c"];
-    fencelock_testserver::compile("c_driver", "gcc", &["-std=c11"], &sources)
+    fencelock_testserver::compile("c_driver", "cc", &["-std=c11"], &sources)
 });
 
 /// Options that let Ruby find the `ffi` gem without `RubyGems`, which takes half of the startup
@@ -179,7 +179,7 @@ pub const REDIS_PY: Language = Language {
     program: || python("redis_py.py"),
     capabilities: &[],
     setup_hint: PYTHON_SETUP,
-    rotation_group: None,
+    is_wasm: false,
 };
 
 /// kazoo's own lock, on the same nodes.
@@ -188,7 +188,7 @@ pub const KAZOO: Language = Language {
     program: || python("kazoo_lock.py"),
     capabilities: &[],
     setup_hint: PYTHON_SETUP,
-    rotation_group: None,
+    is_wasm: false,
 };
 
 /// Curator's own lock, on the same nodes.
@@ -197,7 +197,7 @@ pub const CURATOR: Language = Language {
     program: || java("curator", "CuratorDriver"),
     capabilities: &[],
     setup_hint: "run `make setup`, which builds it with Maven",
-    rotation_group: None,
+    is_wasm: false,
 };
 
 /// The drivers of other libraries.
@@ -248,7 +248,7 @@ pub static LAST_RELEASE: Language = Language {
     },
     capabilities: PYTHON_SYNC_CAPABILITIES,
     setup_hint: "install it into an environment of its own: FENCELOCK_LAST_RELEASE=/path/to/python",
-    rotation_group: None,
+    is_wasm: false,
 };
 
 /// Returns the interpreter that `FENCELOCK_LAST_RELEASE` names.

@@ -14,14 +14,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fencelock_testserver::report::TIMING;
+use fencelock_testserver::report::HANG_LIMIT;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit, waitpid};
 
 use crate::backend::Backend;
 use crate::line::{DriverError, Fields, Message, Request, Response};
-
-/// The timeout of any wait whose duration is not under test. It is generous, for loaded machines.
-pub const LIMIT: Duration = Duration::from_secs(20);
 
 /// How many bytes of a quiet driver's transcript are kept, so that long runs don't exhaust memory.
 const QUIET_TRANSCRIPT_BYTES: usize = 16 * 1024;
@@ -43,23 +40,14 @@ pub struct Language {
     pub capabilities: &'static [&'static str],
     /// The hint shown when the driver fails to start.
     pub setup_hint: &'static str,
-    /// The group of languages that this one takes turns with, except in exhaustive runs.
-    pub rotation_group: Option<RotationGroup>,
-}
-
-/// A group of languages that share all code except their bindings, and so take turns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RotationGroup {
-    /// Languages that call the engine through the C library.
-    Library,
-    /// Languages that run the engine as a WebAssembly module.
-    Module,
+    /// Whether the engine runs as a WebAssembly module, which has no files.
+    pub is_wasm: bool,
 }
 
 impl Language {
     /// Whether this language supports the backend.
     pub fn supports(&self, backend: Backend) -> bool {
-        self.rotation_group != Some(RotationGroup::Module) || backend != Backend::File
+        !self.is_wasm || backend != Backend::File
     }
 }
 
@@ -72,8 +60,6 @@ pub struct Driver {
     is_tainted: AtomicBool,
     /// Set when the process is killed or told to exit, so that its exit does not count as a crash.
     expects_exit: AtomicBool,
-    /// How long [`response`](Self::response) waits.
-    response_limit: Duration,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
     inbox: Arc<Inbox>,
@@ -163,24 +149,16 @@ impl Driver {
         Self::start_as(language, (language.program)(), name, false)
     }
 
-    /// Like [`start`](Self::start), but with logging off and a longer timeout, for long runs under
-    /// load.
+    /// Like [`start`](Self::start), but with logging off for long runs.
     pub fn start_quiet(language: &Language, name: &str) -> Self {
         Self::start_as(language, (language.program)(), name, true)
     }
 
-    /// Like [`start`](Self::start), but wrapped in a tool, such as strace, that takes a command.
+    /// Like [`start`](Self::start), but wrapped in a tool, such as `env`, that takes a command.
     pub fn start_under(mut tool: Command, language: &Language, name: &str) -> Self {
         let program = (language.program)();
         tool.arg(program.get_program()).args(program.get_args());
         Self::start_as(language, tool, name, false)
-    }
-
-    /// Allows more time for each response, for a tool that slows the driver down.
-    #[must_use]
-    pub fn slowed(mut self) -> Self {
-        self.response_limit = LIMIT * 6;
-        self
     }
 
     fn start_as(language: &Language, command: Command, name: &str, quiet: bool) -> Self {
@@ -191,8 +169,7 @@ impl Driver {
             }
         };
         let id = driver.send("hello", &Fields::default());
-        let limit = if quiet || crate::wine::is_enabled() { LIMIT * 6 } else { LIMIT };
-        let Some(hello) = driver.response_within(id, limit) else {
+        let Some(hello) = driver.response_within(id, HANG_LIMIT) else {
             let output = driver.transcript();
             let why = driver.failure_prefix();
             panic!(
@@ -250,7 +227,6 @@ impl Driver {
             language: language.name,
             is_tainted: AtomicBool::new(false),
             expects_exit: AtomicBool::new(false),
-            response_limit: LIMIT,
             stdin: Mutex::new(child.stdin.take()),
             child: Mutex::new(child),
             inbox,
@@ -312,7 +288,7 @@ impl Driver {
     ///
     /// Returns the error that the driver reported.
     pub fn response(&self, id: u64) -> Response {
-        let response = self.response_within(id, self.response_limit);
+        let response = self.response_within(id, HANG_LIMIT);
         response.unwrap_or_else(|| {
             panic!(
                 "{} driver {} sent no response to request {id}",
@@ -322,9 +298,9 @@ impl Driver {
         })
     }
 
-    /// Returns the prefix of a failed wait's message: the timing marker, if the process still runs.
+    /// Returns the prefix of a failed wait's message: whether the process has ended or hangs.
     pub(crate) fn failure_prefix(&self) -> &'static str {
-        if self.has_exited() { "the process has ended:" } else { TIMING }
+        if self.has_exited() { "the process has ended:" } else { "a hang:" }
     }
 
     /// Whether the process has exited without being killed or told to exit.

@@ -8,11 +8,11 @@ use crate::support::lock_mutex;
 
 /// The languages whose drivers are pooled. The others start quickly, so every scenario also runs
 /// in fresh processes.
-const SLOW_TO_START: [&str; 8] =
-    ["python-sync", "python-aio", "node", "node-wasm", "bun", "deno", "jvm", "ruby"];
+const SLOW_TO_START: [&str; 9] =
+    ["python-sync", "python-aio", "node", "node-wasm", "go-wasm", "bun", "deno", "jvm", "ruby"];
 
 /// The maximum number of idle drivers per language.
-const MAX_IDLE_PER_LANGUAGE: usize = 8;
+const MAX_IDLE_PER_LANGUAGE: usize = 12;
 
 static POOL: Mutex<Vec<Driver>> = Mutex::new(Vec::new());
 

@@ -7,10 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::driver::{Driver, LIMIT};
+use fencelock_testserver::report::HANG_LIMIT;
+
+use crate::driver::Driver;
 use crate::history::{Claim, ClaimHandle, History, HoldMode};
 use crate::line::{DriverError, Fields, Response};
 use crate::party::AcquireBuilder;
+use crate::stage::eventually;
 use crate::support::boot_nanos;
 
 /// A lease that a driver holds.
@@ -104,6 +107,19 @@ impl Lease {
         held
     }
 
+    /// Waits for the next background renewal, and asserts that the lease is held until then.
+    #[track_caller]
+    pub fn await_renewal(&self) {
+        // Two readings of one deadline differ slightly, and a renewal adds seconds.
+        const MIN_EXTENSION_NS: u64 = 1_000_000_000;
+        let deadline = || {
+            assert!(self.is_held(), "the lease was lost");
+            self.claimed_until()
+        };
+        let renewed = deadline() + MIN_EXTENSION_NS;
+        eventually("the lease is renewed", || (deadline() > renewed).then_some(()));
+    }
+
     /// Calls the lease's `check`.
     ///
     /// # Errors
@@ -165,6 +181,15 @@ impl Lease {
         self.start_release().outcome()
     }
 
+    /// Releases a lease whose TTL is so short that it may have expired. Any other error panics.
+    pub fn release_unless_expired(&self) {
+        let deadline = self.claimed_until();
+        if let Err(error) = self.release() {
+            let is_late = error.loss() == Some("expired") || error.kind == "unavailable";
+            assert!(is_late && boot_nanos() >= deadline, "{error:?}");
+        }
+    }
+
     /// Detaches the lease for `keep` ms, and returns its text.
     ///
     /// # Errors
@@ -184,7 +209,7 @@ impl Lease {
 
     /// Waits until the driver reports the lease as lost.
     pub fn lost(&self) -> Loss {
-        let loss = self.loss_within(LIMIT);
+        let loss = self.loss_within(HANG_LIMIT);
         loss.unwrap_or_else(|| {
             panic!("{} {}: no loss was reported", self.driver.failure_prefix(), self.driver.name())
         })
@@ -199,8 +224,8 @@ impl Lease {
     }
 
     /// Forks the holder's process. The child acquires the lock that `acquire` describes.
-    pub fn fork(&self, acquire: AcquireBuilder) -> Fields {
-        let fields = acquire.into_fields().with("lease", &self.id);
+    pub fn fork(&self, acquire: &AcquireBuilder) -> Fields {
+        let fields = acquire.to_fields().with("lease", &self.id);
         self.driver.call_ok("fork", &fields)
     }
 }

@@ -12,8 +12,6 @@ pub mod backend;
 #[cfg(unix)]
 pub mod cast;
 #[cfg(unix)]
-mod coverage;
-#[cfg(unix)]
 pub mod driver;
 #[cfg(unix)]
 mod driver_pool;

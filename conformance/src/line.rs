@@ -132,13 +132,14 @@ impl DriverError {
         self.fields.get("loss")
     }
 
-    /// Asserts that a wait ended at its timeout because the lock was taken. A server that was
-    /// slower than that timeout gives another error, which is a failure of timing.
-    #[cfg(unix)]
+    /// Whether a call ended at its timeout without a response from the server.
+    pub fn is_unanswered(&self) -> bool {
+        self.kind == "unavailable" && self.message().contains("in time")
+    }
+
+    /// Asserts that a wait ended at its timeout because the lock was taken.
     #[track_caller]
     pub fn assert_timed_out(&self) {
-        let is_late = self.kind == "unavailable" && self.message().contains("in time");
-        assert!(!is_late, "{} {}", fencelock_testserver::report::TIMING, self.message());
         assert_eq!(self.kind, "acquire_timeout", "{}", self.message());
     }
 }

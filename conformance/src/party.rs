@@ -10,11 +10,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::driver::{Driver, LIMIT};
+use fencelock_testserver::report::HANG_LIMIT;
+
+use crate::driver::Driver;
 use crate::history::{Claim, History, HoldMode};
 use crate::lease::Lease;
 use crate::line::{DriverError, Fields, Response};
+use crate::stage::eventually;
 use crate::support::boot_nanos;
+
+/// The TTL and the response timeout, in ms, unless a scenario sets them. Even a lease's first renewal
+/// comes after [`HANG_LIMIT`], so a client that wrongly waits for one of these fails its scenario.
+pub const MINUTES: u64 = 300_000;
+
+/// Sets `key` to [`MINUTES`], unless it has a value.
+fn or_minutes(fields: &Fields, key: &str) -> Fields {
+    let fields = fields.clone();
+    if fields.get(key).is_some() { fields } else { fields.with(key, MINUTES) }
+}
 
 /// One client in one driver.
 #[derive(Clone, Debug)]
@@ -66,7 +79,7 @@ impl Party {
         options: &Fields,
     ) -> Result<Self, DriverError> {
         let party = Self { driver, client, history: history.clone() };
-        let fields = options.clone().with("client", &party.client);
+        let fields = or_minutes(options, "response_timeout").with("client", &party.client);
         party.driver.call("connect", &fields).map(|_| party)
     }
 
@@ -119,8 +132,8 @@ impl Party {
     pub fn exit(&self) -> ExitStatus {
         self.history.end_all(self.driver.name(), boot_nanos());
         self.driver.call_ok("exit", &Fields::default());
-        let status = self.driver.await_exit(LIMIT);
-        status.unwrap_or_else(|| panic!("[timing] {} did not exit", self.driver.name()))
+        let status = self.driver.await_exit(HANG_LIMIT);
+        status.unwrap_or_else(|| panic!("{} did not exit", self.driver.name()))
     }
 
     /// Closes the client.
@@ -131,8 +144,8 @@ impl Party {
 }
 
 impl AcquireBuilder {
-    pub(crate) fn into_fields(self) -> Fields {
-        self.fields
+    pub(crate) fn to_fields(&self) -> Fields {
+        or_minutes(&self.fields, "ttl")
     }
 
     fn with(mut self, key: &str, value: impl std::fmt::Display) -> Self {
@@ -214,7 +227,7 @@ impl AcquireBuilder {
         } else {
             HoldMode::Exclusive
         };
-        let request = self.party.driver.send(op, &self.fields.with("lease", &id));
+        let request = self.party.driver.send(op, &self.to_fields().with("lease", &id));
         PendingAcquire { party: self.party, lock: self.lock, id, request, sharing }
     }
 
@@ -230,7 +243,7 @@ impl AcquireBuilder {
     /// Starts to acquire this lock and `other`.
     pub fn start_together_with(self, other: &str) -> PendingAcquireBoth {
         let ids = [next_id(), next_id()];
-        let fields = self.fields.clone().with("with", other);
+        let fields = self.to_fields().with("with", other);
         let fields = fields.with("lease", &ids[0]).with("other", &ids[1]);
         let request = self.party.driver.send("together", &fields);
         PendingAcquireBoth { party: self.party, locks: [self.lock, other.to_owned()], ids, request }
@@ -239,7 +252,7 @@ impl AcquireBuilder {
     /// Starts a job that runs once per tick, named after the lock.
     pub fn once(self, tick: &str) -> OnceCall {
         let id = next_id();
-        let fields = self.fields.with("tick", tick).with("lease", &id);
+        let fields = self.to_fields().with("tick", tick).with("lease", &id);
         OnceCall { request: self.party.driver.send("once", &fields), party: self.party, id }
     }
 
@@ -272,6 +285,16 @@ impl AcquireBuilder {
         self.start().expect_error()
     }
 
+    /// Runs an acquire that must fail within a timeout of `ms`, and returns the error that the server's
+    /// response caused. The timeout also limits the wait for that response, so an acquire that got
+    /// none is followed by another.
+    pub fn error_with_timeout(self, ms: u64) -> DriverError {
+        let acquire = self.timeout(ms);
+        eventually("the server responds before the timeout", || {
+            Some(acquire.clone().expect_error()).filter(|error| !error.is_unanswered())
+        })
+    }
+
     /// Tries to acquire the lock without waiting. Returns `None` if it is taken.
     pub fn attempt(self) -> Option<Lease> {
         let waiting = self.send("try");
@@ -289,7 +312,7 @@ impl AcquireBuilder {
 
     /// Starts a loop that acquires and releases the lock `n` times.
     pub fn sections(self, n: u64) -> SectionLoop {
-        let request = self.party.driver.send("sections", &self.fields.with("n", n));
+        let request = self.party.driver.send("sections", &self.to_fields().with("n", n));
         SectionLoop { party: self.party, lock: self.lock, request }
     }
 }
@@ -341,7 +364,7 @@ pub struct OnceCall {
 impl OnceCall {
     /// Waits until the job has started in this driver, and returns its fencing token.
     pub fn await_start(&self) -> u64 {
-        let begun = self.party.driver.await_event("working", &self.id, LIMIT);
+        let begun = self.party.driver.await_event("working", &self.id, HANG_LIMIT);
         let fence = begun.as_ref().and_then(|fields| fields.number("fence").ok());
         let driver = &self.party.driver;
         fence.unwrap_or_else(|| {
@@ -392,9 +415,7 @@ impl SectionLoop {
     /// Waits for the loop to finish, and records every claim.
     pub fn finish(self) {
         let name = self.party.driver.name();
-        // Thousands of sections take the JVM 2 s of processor time, which a dozen scenarios share.
-        let early = self.party.driver.response_within(self.request, 2 * LIMIT);
-        let fields = match early.unwrap_or_else(|| self.party.driver.response(self.request)) {
+        let fields = match self.party.driver.response(self.request) {
             Ok(fields) => fields,
             Err(error) => panic!("{name}: sections: {error:?}"),
         };

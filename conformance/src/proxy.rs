@@ -8,6 +8,7 @@
     reason = "a scenario without its proxy has nothing better to do than to fail"
 )]
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -15,8 +16,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::driver::LIMIT;
-use crate::support::{boot_nanos, lock_mutex};
+use fencelock_testserver::report::{HANG_LIMIT, seed};
+
+use crate::support::lock_mutex;
 
 /// A running proxy. Its threads end with its connections.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ struct Conditions {
     connection_count: AtomicU64,
     /// Connections with an id below this silently drop all traffic.
     black_holed_below: AtomicU64,
+    /// The requests that those connections have dropped.
+    black_holed_requests: Mutex<Vec<u8>>,
 }
 
 /// How many chunks each fault has affected, so that tests can check that it took effect.
@@ -77,8 +81,9 @@ impl Conditions {
     fn random_delay(&self, longest: &AtomicU64) {
         let longest = longest.load(Ordering::Relaxed);
         if longest > 0 {
-            self.counters.delayed.fetch_add(1, Ordering::Relaxed);
-            thread::sleep(Duration::from_millis(boot_nanos() / 1000 % (longest + 1)));
+            let mut hasher = DefaultHasher::new();
+            (seed(), self.counters.delayed.fetch_add(1, Ordering::Relaxed)).hash(&mut hasher);
+            thread::sleep(Duration::from_millis(hasher.finish() % (longest + 1)));
         }
     }
 
@@ -141,28 +146,28 @@ impl Rule {
     /// Blocks the connection until the scenario releases the rule.
     fn hold(&self) {
         self.set(Progress::Caught);
-        self.wait(Progress::Done, LIMIT * 3);
+        drop(self.progress.1.wait_while(self.progress(), |now| *now != Progress::Done));
     }
 
-    fn wait(&self, until: Progress, limit: Duration) {
+    fn wait(&self, until: Progress) {
         let reached = |now: &mut Progress| *now != until && *now != Progress::Done;
-        let waited = self.progress.1.wait_timeout_while(self.progress(), limit, reached);
+        let waited = self.progress.1.wait_timeout_while(self.progress(), HANG_LIMIT, reached);
         let now = *waited.unwrap_or_else(PoisonError::into_inner).0;
         assert!(
             now == until || now == Progress::Done,
-            "[timing] the proxy saw no {:?}",
+            "the proxy saw no {:?}",
             String::from_utf8_lossy(&self.text)
         );
     }
 
     /// Waits until the proxy is holding back the request or reply.
     pub fn await_caught(&self) {
-        self.wait(Progress::Caught, LIMIT);
+        self.wait(Progress::Caught);
     }
 
     /// Waits until the fault has been injected.
     pub fn await_done(&self) {
-        self.wait(Progress::Done, LIMIT);
+        self.wait(Progress::Done);
     }
 
     /// Forwards the request or reply that is held back.
@@ -227,6 +232,12 @@ impl Proxy {
     pub fn black_hole_open_connections(&self) {
         let connection_count = self.conditions.connection_count.load(Ordering::Relaxed);
         self.conditions.black_holed_below.store(connection_count, Ordering::Relaxed);
+    }
+
+    /// Whether [`black_hole_open_connections`](Self::black_hole_open_connections) has dropped a
+    /// request that contains this text.
+    pub fn has_black_holed(&self, text: &str) -> bool {
+        find(&lock_mutex(&self.conditions.black_holed_requests), text.as_bytes()).is_some()
     }
 
     /// Adds a latency of `ms` in each direction.
@@ -396,6 +407,7 @@ fn serve(
             request_conditions.apply_latency();
             request_conditions.random_delay(&request_conditions.request_delay);
             if request_conditions.is_black_holed(connection_id) {
+                lock_mutex(&request_conditions.black_holed_requests).extend(chunk);
                 return Some(Vec::new());
             }
             match take_rule(&rules, chunk) {

@@ -5,6 +5,13 @@ use crate::driver::Language;
 use crate::runner::is_long;
 use crate::stage::Stage;
 
+/// The two parts of the scenarios that `FENCELOCK_TIER` chooses between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Quick,
+    Rest,
+}
+
 /// One scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -20,8 +27,11 @@ pub struct Scenario {
     pub(crate) uses_driver_pool: bool,
     /// Whether it also runs on [`Backend::Memory`].
     runs_in_memory: bool,
-    /// Whether the last release has what the scenario tests.
-    pub(crate) is_released: bool,
+    pub(crate) tier: Tier,
+    /// Whether it needs more than `make test` may require.
+    pub(crate) needs_tools: bool,
+    /// The languages whose runtime can't bear its fault.
+    not_for: &'static [&'static str],
     pub(crate) body: fn(&Stage),
 }
 
@@ -37,12 +47,14 @@ impl Scenario {
             foreign: None,
             uses_driver_pool: false,
             runs_in_memory: false,
-            is_released: true,
+            tier: Tier::Rest,
+            needs_tools: false,
+            not_for: &[],
             body,
         }
     }
 
-    /// Creates a scenario with two roles, which may be in different languages.
+    /// Creates a scenario with two roles, of which the last release can take either.
     pub const fn pair(name: &'static str, body: fn(&Stage)) -> Self {
         Self { roles: 2, ..Self::solo(name, body) }
     }
@@ -92,10 +104,24 @@ impl Scenario {
         self
     }
 
-    /// Keeps the last release out of the roles, for a feature that is newer.
+    /// Adds the scenario to `FENCELOCK_TIER=quick`, the fixed set about a binding's own work.
     #[must_use]
-    pub const fn unreleased(mut self) -> Self {
-        self.is_released = false;
+    pub const fn quick(mut self) -> Self {
+        self.tier = Tier::Quick;
+        self
+    }
+
+    /// Marks a scenario that needs more than `cc` and a plain `redis-server`, such as `unshare`.
+    #[must_use]
+    pub const fn needs_tools(mut self) -> Self {
+        self.needs_tools = true;
+        self
+    }
+
+    /// Not for these languages.
+    #[must_use]
+    pub const fn not_for(mut self, languages: &'static [&'static str]) -> Self {
+        self.not_for = languages;
         self
     }
 
@@ -108,6 +134,7 @@ impl Scenario {
 
     /// Whether this language can have the first role.
     pub(crate) fn can_be_led_by(&self, language: &Language) -> bool {
-        self.needs.is_none_or(|capability| language.capabilities.contains(&capability))
+        !self.not_for.contains(&language.name)
+            && self.needs.is_none_or(|capability| language.capabilities.contains(&capability))
     }
 }

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use fencelock_testserver::report::HANG_LIMIT;
 use fencelock_testserver::{Authority, TestServer};
 
 use crate::backend::{Backend, FileStore, Server};
-use crate::driver::{Driver, LIMIT, Language};
+use crate::driver::{Driver, Language};
 use crate::driver_pool;
 use crate::history::History;
 use crate::kubernetes::KubernetesFixture;
@@ -22,7 +23,7 @@ use crate::party::Party;
 use crate::postgres::PostgresFixture;
 use crate::redis_group::RedisGroup;
 use crate::support::lock_mutex;
-use crate::zookeeper::ZooKeeperFixture;
+use crate::zookeeper::{SHORT_TICK_MS, ZooKeeperFixture};
 
 /// The prefix of every owner token. It must never appear in a driver's output.
 const TOKEN_PREFIX: &str = "fl1-";
@@ -70,6 +71,7 @@ impl std::fmt::Debug for Observer {
 }
 
 /// Calls `poll` until it returns a value. On timeout, panics with a message that names `what`.
+#[track_caller]
 pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -77,9 +79,9 @@ pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         let waited = begun.elapsed();
-        assert!(waited < LIMIT, "[timing] timed out waiting until: {what}");
+        assert!(waited < HANG_LIMIT, "timed out waiting until: {what}");
         // Back off, as polling takes CPU time from the scenarios that run in parallel.
-        thread::sleep((waited / 16).clamp(Duration::from_millis(2), Duration::from_millis(20)));
+        thread::sleep((waited / 16).clamp(Duration::from_millis(2), Duration::from_millis(100)));
     }
 }
 
@@ -141,7 +143,7 @@ impl Stage {
 
     /// Sets up a private `ZooKeeper` ensemble of three servers.
     pub fn open_ensemble(cast: Vec<&'static Language>) -> Self {
-        let zookeeper = ZooKeeperFixture::in_private_ensemble(3);
+        let zookeeper = ZooKeeperFixture::in_private_ensemble(3, SHORT_TICK_MS);
         let stage =
             Self::from_parts(cast, Backend::ZooKeeper, Server(None), None, zookeeper.url(), None);
         Self { zookeeper: Some(zookeeper), ..stage }
@@ -235,6 +237,11 @@ impl Stage {
         self.cast[role].supports(Backend::File)
     }
 
+    /// The number of drivers in the cast.
+    pub fn roles(&self) -> usize {
+        self.cast.len()
+    }
+
     /// The name of a role's language.
     pub fn language(&self, role: usize) -> &'static str {
         self.cast[role].name
@@ -263,12 +270,6 @@ impl Stage {
             let pooled = self.uses_driver_pool.then(|| driver_pool::take(language, name));
             pooled.flatten().unwrap_or_else(|| Driver::start(language, name))
         })
-    }
-
-    /// Like [`driver_under`](Self::driver_under), for a tool that slows the process down.
-    pub fn slow_driver_under(&self, tool: Command, role: usize) -> Arc<Driver> {
-        let language = self.cast[role];
-        self.register_driver(language, |name| Driver::start_under(tool, language, name).slowed())
     }
 
     /// Starts a process for a role under a tool that takes a command, such as `env`.
@@ -317,6 +318,13 @@ impl Stage {
         self.connect_driver(self.driver(role), url)
     }
 
+    /// Connects the first role with the product's default response timeout, for a scenario in which
+    /// that timeout has to pass.
+    pub fn party_with_response_timeout(&self, url: &str) -> Party {
+        let options = Fields::default().with("url", url).with("response_timeout", 5_000);
+        self.connect(self.driver(0), &options).unwrap_or_else(|error| panic!("connect: {error:?}"))
+    }
+
     /// Connects a client in a running driver, and panics if that fails.
     pub fn connect_driver(&self, driver: Arc<Driver>, url: &str) -> Party {
         let options = Fields::default().with("url", url);
@@ -349,10 +357,9 @@ impl Stage {
         self.try_redis(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// Like [`redis`](Self::redis), but retries for up to two minutes if the server is slow or
-    /// down.
+    /// Like [`redis`](Self::redis), but retries while the server is slow or down.
     pub fn redis_with_retry<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
-        let give_up = Instant::now() + LIMIT * 6;
+        let give_up = Instant::now() + HANG_LIMIT;
         loop {
             match self.try_redis(words) {
                 Ok(reply) => return reply,
@@ -376,16 +383,17 @@ impl Stage {
     }
 
     /// Waits until the lock has exactly `length` waiters.
+    #[track_caller]
     pub fn await_queue(&self, lock: &str, length: u64) {
         eventually(&format!("{length} in the queue of {lock}"), || {
             (self.queue_len(lock) == length).then_some(())
         });
     }
 
-    /// Waits until nobody holds the lock, and asserts that nobody waits.
+    /// Waits until the backend stores nothing for the lock except its last fencing token.
+    #[track_caller]
     pub fn await_free(&self, lock: &str) {
-        eventually(&format!("{lock} is free"), || self.holder_token(lock).is_none().then_some(()));
-        self.assert_nothing_left(lock);
+        eventually(&format!("{lock} is free"), || self.leftovers(lock).is_empty().then_some(()));
     }
 
     /// Returns how often the server has executed a command.

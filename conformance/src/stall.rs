@@ -1,5 +1,5 @@
 //! Detects stalls of the whole machine. During a stall a holder can't renew, so its lease rightly
-//! expires, and a scenario that fails for that reason shows no bug.
+//! expires, and a torture run that fails for that reason shows no bug.
 
 use std::sync::{Mutex, Once, PoisonError};
 use std::thread;
@@ -35,9 +35,4 @@ fn watchdog() -> ! {
 pub fn all_since(begun: u64) -> Vec<(u64, Duration)> {
     let stalls = STALLS.lock().unwrap_or_else(PoisonError::into_inner);
     stalls.iter().filter(|(at, _)| *at > begun).copied().collect()
-}
-
-/// Returns the longest stall since `begun`, if there was one.
-pub fn longest_since(begun: u64) -> Option<Duration> {
-    all_since(begun).into_iter().map(|(_, took)| took).max()
 }

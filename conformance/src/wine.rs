@@ -58,7 +58,7 @@ const fn language(
         program,
         capabilities,
         setup_hint: "run scripts/test/windows.sh",
-        rotation_group: None,
+        is_wasm: false,
     }
 }
 

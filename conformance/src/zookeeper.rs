@@ -17,13 +17,15 @@ use fencelock::model::zookeeper::{
     Code, ConnectionState, Event, NodeKind, Others, Reply, Request, Ticket,
 };
 use fencelock_testserver::TestEnsemble;
+use fencelock_testserver::report::HANG_LIMIT;
 
-use crate::driver::LIMIT;
 use crate::proxy::Proxy;
 use crate::support::lock_mutex;
 
-/// The test servers' tick, in ms. The shortest session timeout is two ticks.
-const TICK_MS: u64 = 100;
+/// A tick that allows short sessions, in ms. The shortest session timeout is two ticks.
+pub const SHORT_TICK_MS: u64 = 100;
+/// A tick with which an ensemble survives a stall, in ms. A follower leaves after ten silent ticks.
+pub const LONG_TICK_MS: u64 = 1_000;
 
 static SHARED: Mutex<Option<Arc<TestEnsemble>>> = Mutex::new(None);
 
@@ -81,13 +83,14 @@ impl ZooKeeperFixture {
     pub fn shared() -> Self {
         let size = std::env::var("FENCELOCK_CONFORMANCE_ENSEMBLE").ok();
         let size = size.and_then(|size| size.parse().ok()).unwrap_or(1);
-        let start = || Arc::new(TestEnsemble::start(size, TICK_MS));
+        let tick = if size == 1 { SHORT_TICK_MS } else { LONG_TICK_MS };
+        let start = || Arc::new(TestEnsemble::start(size, tick));
         Self::new(lock_mutex(&SHARED).get_or_insert_with(start).clone(), Vec::new(), None)
     }
 
     /// Starts a private ensemble of `size` servers, and creates a path in it. Waits while three
     /// others are running.
-    pub fn in_private_ensemble(size: usize) -> Self {
+    pub fn in_private_ensemble(size: usize, tick_ms: u64) -> Self {
         let permit = Permit::acquire();
         let mut links = Vec::new();
         let link = |from, to, port| {
@@ -96,15 +99,8 @@ impl ZooKeeperFixture {
             links.push(([from, to], proxy));
             reached_by
         };
-        let ensemble = TestEnsemble::start_linked(size, TICK_MS, link);
+        let ensemble = TestEnsemble::start_linked(size, tick_ms, link);
         Self::new(Arc::new(ensemble), links, Some(permit))
-    }
-
-    /// Like [`in_private_ensemble`](Self::in_private_ensemble), with a tick of `tick` ms, and with
-    /// no proxies between the servers. It can't be partitioned, but elects a leader sooner.
-    pub fn in_private_ensemble_with_tick(size: usize, tick: u64) -> Self {
-        let permit = Permit::acquire();
-        Self::new(Arc::new(TestEnsemble::start(size, tick)), Vec::new(), Some(permit))
     }
 
     /// Partitions a server from the others while `work` runs. Their traffic is silently dropped.
@@ -160,20 +156,16 @@ impl ZooKeeperFixture {
     /// planted in the old one are lost when it expires.
     fn send(&self, request: &Request) -> Result<Reply, Code> {
         let mut session = lock_mutex(&self.session);
-        let give_up = Instant::now() + LIMIT * 6;
+        let give_up = Instant::now() + HANG_LIMIT;
         for server in (0..self.ensemble.size()).cycle() {
-            let cached =
-                session.take().or_else(|| Connection::open(self.ensemble.port(server)).ok());
+            let cached = session.take().or_else(|| Connection::open(&self.ensemble, server).ok());
             if let Some(mut connection) = cached
                 && let Ok(reply) = connection.send(request)
             {
                 *session = Some(connection);
                 return reply;
             }
-            assert!(
-                Instant::now() < give_up,
-                "[timing] no ZooKeeper server responds to {request:?}"
-            );
+            assert!(Instant::now() < give_up, "no ZooKeeper server responds to {request:?}");
             thread::sleep(Duration::from_millis(20));
         }
         panic!("an ensemble without servers")
@@ -216,7 +208,7 @@ impl ZooKeeperFixture {
     ///
     /// Fails if the server does not respond.
     pub fn nodes_on(&self, server: usize, lock: &str) -> io::Result<Vec<String>> {
-        let mut connection = Connection::open(self.ensemble.port(server))?;
+        let mut connection = Connection::open(&self.ensemble, server)?;
         let _ = connection.send(&Request::Check(vec![self.root.clone()]))?;
         match connection.send(&Request::Children(self.path(lock)))? {
             Ok(Reply::Children(nodes)) => Ok(nodes),
@@ -295,10 +287,11 @@ impl ZooKeeperFixture {
 }
 
 impl Connection {
-    fn open(port: u16) -> io::Result<Self> {
-        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        // A suspended server accepts connections, but never responds.
-        stream.set_read_timeout(Some(Duration::from_secs(3)))?;
+    fn open(ensemble: &TestEnsemble, server: usize) -> io::Result<Self> {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, ensemble.port(server)))?;
+        // A suspended server accepts connections, but never responds. Another one may.
+        let timeout = if ensemble.size() == 1 { HANG_LIMIT } else { Duration::from_secs(3) };
+        stream.set_read_timeout(Some(timeout))?;
         // This connection sends no pings, so it needs a long session timeout.
         let mut opened =
             Self { stream, wire: ConnectionState::open(&Ticket::default(), 3_600_000, 0, None) };

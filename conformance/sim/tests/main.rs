@@ -6,6 +6,7 @@ mod directed;
 mod kubernetes;
 mod postgres;
 mod redis;
+mod renewals;
 mod zookeeper;
 
 use fencelock::model::{PlantedBug, with_planted_bug};

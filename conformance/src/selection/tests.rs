@@ -1,28 +1,14 @@
-use std::collections::BTreeSet;
 use std::process::Command;
 
 use super::*;
 use crate::cast::{REDIS_PY, languages};
 
 static ALL: [Language; 13] = languages(|| Command::new("unused"), || Command::new("unused"));
+const SOLO: Scenario = Scenario::solo("solo", |_| {});
+const PAIR: Scenario = Scenario::pair("pair", |_| {});
 
-fn all_languages() -> Selection {
-    Selection { languages: ALL.iter().collect(), ..Selection::default() }
-}
-
-/// Every shape of scenario, with every capability that it could need.
-fn scenarios() -> Vec<Scenario> {
-    let capabilities: BTreeSet<_> = ALL.iter().flat_map(|language| language.capabilities).collect();
-    let mut all = vec![Scenario::solo("foreign", |_| {}).with_foreign(&REDIS_PY)];
-    for plain in [Scenario::solo("solo", |_| {}), Scenario::pair("pair", |_| {})] {
-        all.push(plain);
-        all.extend(capabilities.iter().map(|capability| plain.needs(capability)));
-    }
-    all
-}
-
-fn every_case() -> impl Iterator<Item = (Scenario, Backend)> {
-    scenarios().into_iter().flat_map(|scenario| Backend::ALL.map(|backend| (scenario, backend)))
+fn with(names: &[&'static str]) -> Selection {
+    Selection { all: &ALL, with: names.to_vec(), ..Selection::default() }
 }
 
 fn cast_names(selection: &Selection, scenario: &Scenario, on: Backend) -> Vec<Vec<&'static str>> {
@@ -30,88 +16,59 @@ fn cast_names(selection: &Selection, scenario: &Scenario, on: Backend) -> Vec<Ve
     selection.casts(scenario, on).into_iter().map(names).collect()
 }
 
-/// All casts of `count` consecutive rotations.
-fn rotated(scenario: &Scenario, on: Backend, first: u64, count: u64) -> Vec<Vec<&'static str>> {
-    let selections =
-        (first..first + count).map(|rotation| Selection { rotation, ..all_languages() });
-    selections.flat_map(|selection| cast_names(&selection, scenario, on)).collect()
+#[test]
+fn each_language_has_all_roles_of_what_it_can_run() {
+    let selection = with(&["c", "bun"]);
+    assert_eq!(cast_names(&selection, &PAIR, Backend::Postgres), [["c"; 2], ["bun"; 2]]);
+    assert_eq!(cast_names(&selection, &SOLO, Backend::File), [["c"]]);
+    assert_eq!(cast_names(&selection, &SOLO.needs("fork"), Backend::Redis), [["c"]]);
+    assert_eq!(with(&[]).casts(&PAIR, Backend::Redis).len(), ALL.len());
 }
 
 #[test]
-fn every_language_leads_every_scenario_on_every_backend_within_13_rotations() {
-    for (scenario, backend) in every_case() {
-        let able = ALL
-            .iter()
-            .filter(|language| language.supports(backend) && scenario.can_be_led_by(language));
-        let expected: BTreeSet<_> = able.map(|language| language.name).collect();
-        // A scenario's name only shifts the start, so the starts stand for other names, too.
-        for first in (0..40).chain([u64::MAX / 2]) {
-            let casts = rotated(&scenario, backend, first, 13);
-            let leaders: BTreeSet<_> = casts.iter().map(|cast| cast[0]).collect();
-            assert_eq!(leaders, expected, "{scenario:?} on {backend:?} from rotation {first}");
-        }
-    }
-}
-
-#[test]
-fn every_language_gets_the_second_role_on_every_backend() {
-    let pair = Scenario::pair("pair", |_| {});
+fn the_engine_runs_each_scenario_once() {
     for backend in Backend::ALL {
-        let serving = ALL.iter().filter(|language| language.supports(backend));
-        let expected: BTreeSet<_> = serving.map(|language| language.name).collect();
-        let casts = rotated(&pair, backend, 0, 13 * 12);
-        let seconds: BTreeSet<_> = casts.iter().map(|cast| cast[1]).collect();
-        assert_eq!(seconds, expected, "{backend:?}");
-    }
-}
-
-#[test]
-fn named_languages_take_turns_unless_the_run_is_exhaustive() {
-    let solo = Scenario::solo("solo", |_| {});
-    let mut selection = all_languages();
-    selection.languages.retain(|language| ["c", "go", "jvm"].contains(&language.name));
-    let counts = |selection: &Selection| {
-        [Backend::Redis, Backend::Postgres].map(|on| selection.casts(&solo, on).len())
-    };
-    assert_eq!(counts(&selection), [2, 1]);
-    assert_eq!(counts(&Selection { is_exhaustive: true, ..selection }), [3, 3]);
-}
-
-#[test]
-fn a_language_alone_runs_every_scenario_that_it_can() {
-    for language in &ALL {
-        for (rotation, (scenario, backend)) in (0..).zip(every_case()) {
-            let alone = Selection { languages: vec![language], rotation, ..Selection::default() };
-            let can = language.supports(backend) && scenario.can_be_led_by(language);
-            let expected = vec![vec![language.name; scenario.roles]; usize::from(can)];
-            assert_eq!(cast_names(&alone, &scenario, backend), expected);
+        for selection in [with(&[ENGINE]), with(&[ENGINE, "rust-async"])] {
+            assert_eq!(cast_names(&selection, &SOLO, backend), [["rust-async"]]);
+            assert_eq!(cast_names(&selection, &SOLO.needs("fork"), backend), [["rust-blocking"]]);
         }
     }
 }
 
 #[test]
-fn only_and_without_split_a_selection_in_two() {
-    let names = vec!["go", "bun", "redis-py", "last-release"];
-    for (rotation, (scenario, backend)) in (0..).zip(every_case()) {
-        let whole = Selection { rotation, has_last_release: true, ..all_languages() };
-        let only = Selection { only: names.clone(), ..whole.clone() };
-        let without = Selection { without: names.clone(), ..whole.clone() };
-        let (chosen, others): (Vec<_>, Vec<_>) =
-            cast_names(&whole, &scenario, backend).into_iter().partition(|cast| {
-                scenario.name == "foreign" || cast.iter().any(|name| names.contains(name))
-            });
-        assert_eq!(cast_names(&only, &scenario, backend), chosen);
-        assert_eq!(cast_names(&without, &scenario, backend), others);
-    }
+fn a_scenario_without_a_run_in_ci_is_found() {
+    let is_run = |scenario| with(&[]).is_run_by_ci(&scenario);
+    assert!(is_run(SOLO.needs("discard")) && is_run(SOLO.needs("fork").on(Backend::File)));
+    assert!(!is_run(SOLO.needs("discard").on(Backend::File)));
+    assert!(!is_run(SOLO.needs("misspelt")));
+    assert!(!is_run(SOLO.on(Backend::File).not_on(Backend::File)));
+}
+
+#[test]
+fn tiers_and_filters_split_the_scenarios_in_two() {
+    let scenarios = [SOLO, SOLO.quick(), SOLO.needs_tools(), SOLO.with_foreign(&REDIS_PY)];
+    let runs = |selection: Selection| {
+        scenarios.map(|scenario| selection.casts(&scenario, Backend::Redis).len())
+    };
+    assert_eq!(runs(Selection { tier: Some(Tier::Quick), ..with(&["c"]) }), [0, 1, 0, 0]);
+    assert_eq!(runs(Selection { tier: Some(Tier::Rest), ..with(&["c"]) }), [1, 0, 1, 1]);
+    assert_eq!(runs(Selection { only: vec![TOOLS, "redis-py"], ..with(&["c"]) }), [0, 0, 1, 1]);
+    assert_eq!(runs(Selection { without: vec![TOOLS, "redis-py"], ..with(&["c"]) }), [1, 1, 0, 0]);
+}
+
+#[test]
+fn a_joint_cast_needs_several_languages() {
+    let roles = |names| with(names).joint_cast(&SOLO, Backend::Redis).map(|cast| cast.len());
+    assert_eq!([roles(&[]), roles(&["c", "go"])], [Some(13), Some(2)]);
+    assert_eq!([roles(&["c"]), roles(&[ENGINE])], [None, None]);
 }
 
 #[test]
 fn the_last_release_has_both_roles_on_every_backend() {
-    let selection =
-        Selection { only: vec!["last-release"], has_last_release: true, ..all_languages() };
+    let selection = Selection { only: vec!["last-release"], has_last_release: true, ..with(&[]) };
     for backend in Backend::ALL {
         assert_eq!(
-            cast_names(&selection, &Scenario::pair("pair", |_| {}), backend),
+            cast_names(&selection, &PAIR, backend),
             [["rust-async", "last-release"], ["last-release", "rust-async"]]
         );
     }

@@ -1,0 +1,18 @@
+//! Renewals that must come in time despite a fault. On real servers, a stall could take that time.
+
+use fencelock_sim::Feature;
+
+use crate::directed::{assert_no_rule_is_broken, plans};
+
+#[test]
+fn a_hung_leader_costs_no_lease() {
+    let plans = plans("zookeeper", &[Feature::LongHolds], &[("stall-leader", 8)]);
+    assert_no_rule_is_broken(plans.take(10));
+}
+
+#[test]
+fn leases_survive_a_reset_of_a_slow_link() {
+    // A fault without a length begins with the next one, and has the same client as its victim.
+    let plans = plans("redis", &[Feature::LongHolds], &[("reset", 0), ("slow-network", 2)]);
+    assert_no_rule_is_broken(plans.take(6));
+}
