@@ -136,7 +136,7 @@ class TestActiveJob < Minitest::Test
   def test_a_server_that_is_down
     ActiveJob::Uniqueness.config.redlock_servers = [Servers::NOWHERE]
     expected = defined?(RedisClient) ? RedisClient::CannotConnectError : Fencelock::UnavailableError
-    no_wait = TracePoint.new(:call) { flunk "the enqueue waits for the server" }
+    no_wait = TracePoint.new(:call) { |call| assert_equal 0, call.binding.local_variable_get(:timeout) }
     no_wait.enable(target: Fencelock::Lock.instance_method(:acquire)) do
       assert_raises(expected) { job(:until_executed).perform_later(17) }
     end
