@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::preload;
 
@@ -18,11 +19,15 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Compiles the library into a server's directory.
+    /// Puts the library into a server's directory. A process compiles it only once.
     pub(crate) fn new(dir: &Path) -> Self {
-        let library = preload::compile(dir, "clock", include_str!("clock.c"));
-        let offset = dir.join("clock");
-        let written = fs::write(&offset, [0; 16]);
+        static COMPILED: OnceLock<Vec<u8>> = OnceLock::new();
+        let compiled = COMPILED.get_or_init(|| {
+            let path = preload::compile(dir, "clock", include_str!("clock.c"));
+            fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+        });
+        let (library, offset) = (dir.join("clock.so"), dir.join("clock"));
+        let written = fs::write(&library, compiled).and_then(|()| fs::write(&offset, [0; 16]));
         written.unwrap_or_else(|error| panic!("the server's clock can't be set: {error}"));
         Self { library, offset }
     }

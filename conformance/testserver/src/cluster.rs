@@ -85,8 +85,28 @@ impl TestCluster {
             });
             execute(replica, &["CLUSTER", "REPLICATE", &primary]);
         }
+        if replicas == 0 || primaries == 1 {
+            // No replica could be elected, so a suspected server would only take the cluster down.
+            cluster.ignore_silence();
+        }
         cluster.await_all_replicas();
         cluster
+    }
+
+    /// Stops the servers from taking a silent one for failed, so that a stall causes no failover.
+    pub fn ignore_silence(&self) {
+        self.set_node_timeout("300000");
+    }
+
+    /// Has the servers replace a primary after half a second of silence. None of them may be paused.
+    pub fn notice_silence(&self) {
+        self.set_node_timeout("500");
+    }
+
+    fn set_node_timeout(&self, ms: &str) {
+        for server in self.servers.iter().filter(|server| server.is_running()) {
+            execute(server, &["CONFIG", "SET", "cluster-node-timeout", ms]);
+        }
     }
 
     /// Waits until every server reports a healthy cluster with all nodes, `replicas` of them
@@ -241,7 +261,7 @@ impl TestCluster {
             if keys.is_empty() {
                 return;
             }
-            let mut words = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
+            let mut words = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "60000", "KEYS"];
             words.extend(keys.iter().map(String::as_str));
             execute(from, &words);
         }

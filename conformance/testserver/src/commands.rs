@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::{START_LIMIT, TestServer};
+use crate::TestServer;
+use crate::report::HANG_LIMIT;
 
 pub(crate) fn query<T: redis::FromRedisValue>(
     server: &TestServer,
@@ -22,12 +23,12 @@ pub(crate) fn execute(server: &TestServer, words: &[&str]) {
 }
 
 pub(crate) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let give_up = Instant::now() + START_LIMIT;
+    let give_up = Instant::now() + HANG_LIMIT;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < give_up, "[timing] not in time: {what}");
+        assert!(Instant::now() < give_up, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -16,6 +16,7 @@ mod clock;
 mod cluster;
 mod commands;
 mod kubernetes;
+mod ports;
 mod postgres;
 pub mod preload;
 mod process;
@@ -28,19 +29,20 @@ mod twemproxy;
 mod zookeeper;
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clock::Clock;
 pub use cluster::TestCluster;
 pub use kubernetes::{Gateway, Interception, TestKubernetes, TestNamespace};
+pub use ports::reserve_port;
 pub use postgres::{Rows, Session, SqlError, TestBouncer, TestPostgres};
 pub use process::start as start_child;
 pub use program::compile;
+use report::HANG_LIMIT;
 pub use sentinel::TestGroup;
 pub use tls::{Authority, Issued};
 #[cfg(unix)]
@@ -49,10 +51,6 @@ pub use zookeeper::TestEnsemble;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a server may take to answer its first PING; generous, for loaded machines.
-const START_LIMIT: Duration = Duration::from_secs(60);
-/// The offset from a cluster node's client port to its cluster bus port.
-const CLUSTER_BUS_OFFSET: u16 = 10_000;
 /// The Unix socket's name in the server's directory.
 const SOCKET: &str = "socket";
 /// How many ports a server tries, as another process may take a free port before the server binds
@@ -143,7 +141,7 @@ impl TestServer {
         fixed.extend(["--unixsocket".to_owned(), socket]);
         let mut failure = String::new();
         for _ in 0..PORT_ATTEMPTS {
-            let (port, tls_port) = (free_port(), tls.then(free_port));
+            let (port, tls_port) = (reserve_port(), tls.then(reserve_port));
             let mut args = fixed.clone();
             if let Some(port) = tls_port {
                 args.extend(["--tls-port".to_owned(), port.to_string()]);
@@ -208,7 +206,7 @@ impl TestServer {
     ///
     /// # Errors
     ///
-    /// Fails if no connection can be opened within 5 s.
+    /// Fails if no connection can be opened.
     pub fn try_connection(&self) -> redis::RedisResult<redis::Connection> {
         connect(self.port)
     }
@@ -250,8 +248,8 @@ impl TestServer {
     pub fn restart(&self) {
         let mut child = self.child();
         kill_and_reap(&mut child);
-        // An outgoing connection of another process may briefly occupy the port.
-        let give_up = Instant::now() + START_LIMIT;
+        // A child of the killed server, such as one that writes a snapshot, may still have the port.
+        let give_up = Instant::now() + HANG_LIMIT;
         loop {
             match launch(self.port, &self.dir, &self.args, self.clock.as_ref()) {
                 Ok(started) => break *child = started,
@@ -324,47 +322,18 @@ pub fn create_dir() -> PathBuf {
     }
 }
 
-/// Returns a port that was free a moment ago. `launch` notices if another process has taken it
-/// since.
-fn free_port() -> u16 {
-    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port))?.local_addr();
-    loop {
-        match bind(0) {
-            // A cluster node also needs its bus port.
-            Ok(address) if address.port() > u16::MAX - CLUSTER_BUS_OFFSET => {}
-            Ok(address) if bind(address.port() + CLUSTER_BUS_OFFSET).is_err() => {}
-            Ok(address) => return address.port(),
-            Err(error) => panic!("no free port: {error}"),
-        }
-    }
-}
-
-/// Returns a free port below the ephemeral range, so that no outgoing connection takes it while its
-/// server restarts.
-fn fixed_port() -> u16 {
-    static LAST: AtomicU16 = AtomicU16::new(0);
-    loop {
-        let step = LAST.fetch_add(1, Ordering::Relaxed);
-        let start = std::process::id().wrapping_mul(97) % 20_000;
-        let port = 10_000 + (u16::try_from(start).unwrap_or(0) + step) % 20_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// Starts the server's process and waits until this very process answers on the port.
 fn launch(port: u16, dir: &Path, args: &[String], clock: Option<&Clock>) -> Result<Child, String> {
     let environment = clock.map(Clock::environment).unwrap_or_default();
     let mut child = process::spawn(port, dir, args, &environment)?;
-    let give_up = Instant::now() + START_LIMIT;
+    let give_up = Instant::now() + HANG_LIMIT;
     let reason = loop {
         if matches!(server_pid(port), Ok(pid) if pid == child.id()) {
             return Ok(child);
         }
         match child.try_wait() {
             Ok(None) if Instant::now() < give_up => {}
-            Ok(None) => break format!("gave no answer in time {}", report::TIMING),
+            Ok(None) => break "gave no answer".to_owned(),
             Ok(Some(status)) => break format!("ended with {status}"),
             Err(error) => break format!("can't be watched: {error}"),
         }
@@ -377,7 +346,7 @@ fn launch(port: u16, dir: &Path, args: &[String], clock: Option<&Clock>) -> Resu
 
 fn connect(port: u16) -> redis::RedisResult<redis::Connection> {
     let client = redis::Client::open(("127.0.0.1", port))?;
-    client.get_connection_with_timeout(Duration::from_secs(5))
+    client.get_connection_with_timeout(HANG_LIMIT)
 }
 
 /// Returns the process id of the server on this port, which may belong to another test.

@@ -55,6 +55,8 @@ pub(crate) fn spawn(
         .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
         .args(["--save", "", "--appendonly", "no"])
         .args(["--loglevel", "warning", "--daemonize", "no"])
+        // By default, a primary waits 5 s for further replicas before it serves the first.
+        .args(["--repl-diskless-sync-delay", "0"])
         .arg("--dir")
         .arg(dir)
         .args(args)

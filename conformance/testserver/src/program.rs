@@ -26,8 +26,9 @@ fn library() -> PathBuf {
     for name in ["libfencelock.so", "libfencelock.so.0"] {
         let link = folder.join(name);
         if fs::read_link(&link).ok().as_ref() != Some(&library) {
-            let _ = fs::remove_file(&link);
-            unwrap_io(symlink(&library, &link), &link);
+            // Replace the link in one step, as another process may be using it.
+            let fresh = folder.join(format!("{name}.link-{}", std::process::id()));
+            unwrap_io(symlink(&library, &fresh).and_then(|()| fs::rename(&fresh, &link)), &link);
         }
     }
     folder

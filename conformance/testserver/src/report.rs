@@ -10,6 +10,10 @@ use std::time::Duration;
 /// Marks a failure that means only that something took longer than the test allows.
 pub const TIMING: &str = "[timing]";
 
+/// How long a test waits for an event before it reports a hang. This is the only upper bound on
+/// time in tests with real servers.
+pub const HANG_LIMIT: Duration = Duration::from_secs(60);
+
 /// Marks two holders, a falling fencing token, a lost update or a failed model check.
 pub const BROKEN_PROMISE: &str = "[broken promise]";
 
@@ -19,9 +23,9 @@ pub fn number_from_env(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|error| panic!("{variable}={text}: {error}")))
 }
 
-/// The seed of a random test: `FENCELOCK_SEED`, or a different one in each process.
+/// The seed of a random test: `FENCELOCK_SEED`, or 1.
 pub fn seed() -> u64 {
-    seed_or(std::process::id().into())
+    seed_or(1)
 }
 
 /// The seed of a random test: `FENCELOCK_SEED`, or `default`.

@@ -7,6 +7,8 @@ use std::collections::HashMap;
 /// The primary's name in the Sentinels' configuration.
 const NAME: &str = "locks";
 const SENTINELS: usize = 3;
+/// A time that no test reaches.
+const NEVER_MS: &str = "300000";
 
 /// A group of servers, one of them the primary, with three Sentinels. Dropping it stops them all.
 #[derive(Debug)]
@@ -19,7 +21,7 @@ impl TestGroup {
     /// Starts a primary and `replicas` replicas, and waits until the Sentinels are able to fail
     /// over.
     pub fn start(replicas: usize) -> Self {
-        let server = |_| TestServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+        let server = |_| TestServer::start();
         let servers: Vec<_> = (0..=replicas).map(server).collect();
         for replica in &servers[1..] {
             let port = servers[0].port().to_string();
@@ -32,14 +34,35 @@ impl TestGroup {
         for sentinel in &group.sentinels {
             let port = group.servers[0].port().to_string();
             execute(sentinel, &["SENTINEL", "MONITOR", NAME, "127.0.0.1", &port, "2"]);
-            execute(sentinel, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "500"]);
+            execute(sentinel, &["SENTINEL", "SET", NAME, "down-after-milliseconds", NEVER_MS]);
             execute(sentinel, &["SENTINEL", "SET", NAME, "failover-timeout", "2000"]);
             // Servers before 7.0 lack this command, and take 10 s for a failover instead of 3 s.
             let quick = ["SENTINEL", "DEBUG", "info-period", "200", "publish-period", "500"];
             let _ = query::<()>(sentinel, &quick);
+            // By default, a Sentinel that has stalled for 2 s does nothing for the next 30 s.
+            let _ = query::<()>(sentinel, &["SENTINEL", "DEBUG", "tilt-trigger", "300000"]);
         }
         group.await_agreement();
+        if replicas > 0 {
+            group.notice_silence();
+        }
         group
+    }
+
+    /// Stops the Sentinels from taking a silent server for failed, so that a stall causes no failover.
+    pub fn ignore_silence(&self) {
+        self.set_down_after(NEVER_MS);
+    }
+
+    /// Has the Sentinels replace a primary after half a second of silence, as they do at first.
+    pub fn notice_silence(&self) {
+        self.set_down_after("500");
+    }
+
+    fn set_down_after(&self, ms: &str) {
+        for sentinel in &self.sentinels {
+            execute(sentinel, &["SENTINEL", "SET", NAME, "down-after-milliseconds", ms]);
+        }
     }
 
     /// The address of all Sentinels.

@@ -1,12 +1,11 @@
 //! A private twemproxy (`nutcracker`) in front of two servers.
 
-use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use crate::commands::wait_until;
-use crate::{TestServer, create_dir};
+use crate::{TestServer, create_dir, reserve_port};
 
 /// A twemproxy that listens on a Unix socket. It stops when it is dropped.
 #[derive(Debug)]
@@ -27,7 +26,7 @@ impl TestTwemproxy {
         );
         let start = || {
             std::fs::write(folder.join("proxy.yml"), settings)?;
-            let statistics = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
+            let statistics = reserve_port().to_string();
             Command::new("nutcracker")
                 .env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default()))
                 .args(["-c", "proxy.yml", "-o", "log", "-a", "127.0.0.1", "-s", &statistics])

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{Issued, START_LIMIT, create_dir, fixed_port, kill_and_reap, process};
+use crate::report::HANG_LIMIT;
+use crate::{Issued, create_dir, kill_and_reap, process, reserve_port};
 
 /// The class path of Debian's package `zookeeper`. `FENCELOCK_ZOOKEEPER` overrides it.
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar";
@@ -53,7 +54,7 @@ impl TestEnsemble {
         if let Err(error) = written {
             panic!("{}: {error}", identity.display())
         }
-        let port = fixed_port();
+        let port = reserve_port();
         let settings = format!(
             "secureClientPort={port}\nssl.keyStore.type=PEM\nssl.keyStore.location={}\n\
              ssl.clientAuth=none\n\
@@ -81,7 +82,7 @@ impl TestEnsemble {
         mut link: impl FnMut(usize, usize, u16) -> u16,
     ) -> Self {
         let dir = create_dir();
-        let ports: Vec<[u16; 3]> = (0..size).map(|_| [(); 3].map(|()| fixed_port())).collect();
+        let ports: Vec<[u16; 3]> = (0..size).map(|_| [(); 3].map(|()| reserve_port())).collect();
         let mut others = |from: usize| {
             let mut text = String::new();
             if size > 1 {
@@ -174,14 +175,10 @@ impl TestEnsemble {
         let accepts_tls = || {
             self.tls_port.is_none_or(|port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok())
         };
-        let give_up = Instant::now() + START_LIMIT;
+        let give_up = Instant::now() + HANG_LIMIT;
         for (number, member) in self.members.iter().enumerate() {
             while member.is_running() && !(self.role(number).is_some() && accepts_tls()) {
-                assert!(
-                    Instant::now() < give_up,
-                    "[timing] a ZooKeeper does not serve:\n{}",
-                    member.log()
-                );
+                assert!(Instant::now() < give_up, "a ZooKeeper does not serve:\n{}", member.log());
                 std::thread::sleep(Duration::from_millis(5));
             }
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use fencelock_testserver::report::HANG_LIMIT;
 use fencelock_testserver::{Authority, TestBouncer, TestPostgres};
 
 /// Returns a process's state letter from proc(5), or `None` if it has exited.
@@ -114,9 +115,9 @@ fn a_killed_program_leaves_no_server_and_no_files() {
     let postmaster = pids.lines().next().unwrap().parse().unwrap();
     program.kill().unwrap();
     program.wait().unwrap();
-    let give_up = Instant::now() + Duration::from_secs(30);
+    let give_up = Instant::now() + HANG_LIMIT;
     while state(postmaster).is_some() || Path::exists(&dir) {
-        assert!(Instant::now() < give_up, "[timing] the server or its directory is still there");
+        assert!(Instant::now() < give_up, "the server or its directory is still there");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -4,9 +4,10 @@
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock_testserver::TestServer;
+use fencelock_testserver::report::HANG_LIMIT;
 
 fn is_running(pid: u32) -> bool {
     PathBuf::from(format!("/proc/{pid}")).exists()
@@ -127,7 +128,8 @@ fn a_server_does_not_survive_a_killed_program() {
     std::fs::remove_dir_all(std::env::temp_dir().join(dir)).unwrap();
     // The kernel's signal is sent before wait returns, but init reaps the server in its own time.
     let stat = PathBuf::from(format!("/proc/{server}/stat"));
-    for _ in 0..1000 {
+    let give_up = Instant::now() + HANG_LIMIT;
+    while Instant::now() < give_up {
         match std::fs::read_to_string(&stat) {
             Ok(stat) if !stat.contains(") Z ") => std::thread::sleep(Duration::from_millis(5)),
             _ => return,

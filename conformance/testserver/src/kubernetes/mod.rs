@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 pub use self::gateway::{Gateway, Interception};
 use self::https::Https;
 pub use self::namespace::TestNamespace;
-use crate::{Authority, Issued, create_dir, fixed_port, kill_and_reap, process};
+use crate::{Authority, Issued, create_dir, kill_and_reap, process, reserve_port};
 
 /// Where `scripts/setup/tool.sh kubernetes` installs the programs, under Cargo's target folder.
 /// `FENCELOCK_KUBERNETES_BIN` overrides it.
@@ -58,7 +58,7 @@ fn wait_for<T>(what: impl Fn() -> String, mut poll: impl FnMut() -> Option<T>) -
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < give_up, "[timing] timed out waiting for {}", what());
+        assert!(Instant::now() < give_up, "timed out waiting for {}", what());
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -88,8 +88,8 @@ impl TestKubernetes {
     }
 
     fn start_with(etcd_options: &[String]) -> Self {
-        let (dir, authority, port) = (create_dir(), Authority::new(), fixed_port());
-        let [etcd_url, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", fixed_port()));
+        let (dir, authority, port) = (create_dir(), Authority::new(), reserve_port());
+        let [etcd_url, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", reserve_port()));
         write(&dir.join("tokens"), &format!("{ADMIN},admin,1,system:masters\n"));
         let cluster = Self {
             certificate: authority.issue(&["127.0.0.1", "localhost"]),

@@ -20,7 +20,8 @@ pub use bouncer::TestBouncer;
 use server_dir::ServerDir;
 pub use session::{Rows, Session, SqlError};
 
-use crate::{Authority, Issued, PORT_ATTEMPTS, START_LIMIT, fixed_port, next_number};
+use crate::report::HANG_LIMIT;
+use crate::{Authority, Issued, PORT_ATTEMPTS, next_number, reserve_port};
 
 /// The superuser, and the database that every server has.
 const POSTGRES: &str = "postgres";
@@ -260,7 +261,7 @@ fn launch(dir: &ServerDir, port: u16) -> Result<Child, String> {
 fn on_a_free_port(launch: impl Fn(u16) -> Result<Child, String>) -> (u16, Child) {
     let mut failure = String::new();
     for _ in 0..PORT_ATTEMPTS {
-        let port = fixed_port();
+        let port = reserve_port();
         match launch(port) {
             Ok(child) => return (port, child),
             Err(reason) => failure = reason,
@@ -271,9 +272,9 @@ fn on_a_free_port(launch: impl Fn(u16) -> Result<Child, String>) -> (u16, Child)
 
 /// Polls a condition until it holds. On timeout, panics with a message that names `what`.
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let give_up = Instant::now() + START_LIMIT;
+    let give_up = Instant::now() + HANG_LIMIT;
     while !holds() {
-        assert!(Instant::now() < give_up, "[timing] waited in vain until {what}");
+        assert!(Instant::now() < give_up, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

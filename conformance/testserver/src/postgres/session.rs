@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use crate::START_LIMIT;
+use crate::report::HANG_LIMIT;
 
 /// Rows of values as text; `None` is `NULL`.
 pub type Rows = Vec<Vec<Option<String>>>;
@@ -48,7 +48,7 @@ impl Session {
         database: &str,
     ) -> Result<Self, SqlError> {
         let stream = UnixStream::connect(dir.join(format!(".s.PGSQL.{port}")))?;
-        stream.set_read_timeout(Some(START_LIMIT))?;
+        stream.set_read_timeout(Some(HANG_LIMIT))?;
         let mut session = Self { stream: BufReader::new(stream) };
         // The first four bytes name version 3.0 of the protocol.
         session.send(b"", &format!("\0\x03\0\0user\0{role}\0database\0{database}\0\0"))?;
