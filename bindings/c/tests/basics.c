@@ -50,7 +50,7 @@ static void fences_grow_and_a_lock_excludes(fencelock_client *client) {
   CHECK(second == NULL);
   second = first;
   EXPECT(FENCELOCK_ACQUIRE_TIMEOUT, fencelock_acquire(client, "a", 1, 0, NULL, &second, &error));
-  EXPECT(FENCELOCK_ACQUIRE_TIMEOUT, fencelock_acquire(client, "a", 1, 60, NULL, &second, &error));
+  EXPECT(FENCELOCK_ACQUIRE_TIMEOUT, fencelock_acquire(client, "a", 1, 3000, NULL, &second, &error));
   CHECK(second == first); // written on success only
   OK(fencelock_lease_renew(first, &error));
   OK(fencelock_lease_check(first, &error));
@@ -170,8 +170,8 @@ static void a_client_has_its_prefix(void) {
   fencelock_lease *lease = NULL;
   OK(fencelock_client_options_new(&options, &error));
   OK(fencelock_client_options_set_prefix(options, "p:", 2, &error));
-  OK(fencelock_client_options_set_connect_timeout_ms(options, 4000, &error));
-  OK(fencelock_client_options_set_response_timeout_ms(options, 4000, &error));
+  OK(fencelock_client_options_set_connect_timeout_ms(options, HANG_LIMIT_MS, &error));
+  OK(fencelock_client_options_set_response_timeout_ms(options, HANG_LIMIT_MS, &error));
   OK(fencelock_client_options_set_lazy(options, 1, &error));
   OK(fencelock_connect(NULL, options, &mine, &error));
   OK(fencelock_client_options_set_response_timeout_ms(options, 0, &error));
@@ -192,13 +192,13 @@ static void a_loss_is_called_back(fencelock_client *client) {
   static fencelock_lease *lease;
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_max_hold_ms(options, 100, &error));
-  OK(fencelock_acquire(client, "d", 1, 5000, options, &lease, &error));
+  OK(fencelock_acquire(client, "d", 1, HANG_LIMIT_MS, options, &lease, &error));
   OK(fencelock_lease_on_lost(lease, on_lost, &lease, &error));
   CHECK(sem_wait(&called) == 0);
   CHECK(lost_reason == FENCELOCK_LOSS_MAX_HOLD);
   CHECK(fencelock_lease_free(lease) == FENCELOCK_INVALID_ARGUMENT); // the callback freed it
   // A callback that is registered after the loss is called at once.
-  OK(fencelock_acquire(client, "d2", 2, 5000, options, &lease, &error));
+  OK(fencelock_acquire(client, "d2", 2, HANG_LIMIT_MS, options, &lease, &error));
   int32_t reason = FENCELOCK_LOSS_NONE;
   while (reason == FENCELOCK_LOSS_NONE)
     OK(fencelock_lease_lost_reason(lease, &reason, &error));
@@ -229,7 +229,7 @@ static void no_callback_runs_after_free(fencelock_client *client) {
   sem_init(&slow->begun, 0, 0);
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_max_hold_ms(options, 50, &error));
-  OK(fencelock_acquire(client, "e", 1, 5000, options, &lease, &error));
+  OK(fencelock_acquire(client, "e", 1, HANG_LIMIT_MS, options, &lease, &error));
   OK(fencelock_lease_on_lost(lease, slow_callback, slow, &error));
   CHECK(sem_wait(&slow->begun) == 0);
   CHECK(fencelock_lease_free(lease) == FENCELOCK_OK); // waits for the callback
@@ -263,7 +263,7 @@ static void a_token_ends_a_wait(fencelock_client *client) {
   EXPECT(FENCELOCK_CANCELLED, fencelock_try_acquire(client, "f", 1, options, &none, &error));
   OK(fencelock_options_set_cancel(options, NULL, &error));
   // The cancelled acquire may have been granted, and its release may still be in flight.
-  OK(fencelock_acquire(client, "f", 1, 5000, options, &none, &error));
+  OK(fencelock_acquire(client, "f", 1, HANG_LIMIT_MS, options, &none, &error));
   OK(fencelock_release(none, &error));
   CHECK(fencelock_lease_free(none) == FENCELOCK_OK);
   CHECK(fencelock_options_free(options) == FENCELOCK_OK);

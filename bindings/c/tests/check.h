@@ -16,14 +16,8 @@
     }                                                                                              \
   } while (0)
 
-// Asserts that a wait ended within its time limit. The test runner may repeat such a failure once.
-#define IN_TIME(condition)                                                                         \
-  do {                                                                                             \
-    if (!(condition)) {                                                                            \
-      fprintf(stderr, "%s:%d: [timing] not in time: %s\n", __FILE__, __LINE__, #condition);        \
-      abort();                                                                                     \
-    }                                                                                              \
-  } while (0)
+// How long a test waits for an event before it reports a hang.
+enum { HANG_LIMIT_MS = 60000 };
 
 // Asserts that a call returns this status and, if it fails, an error with the same code.
 #define EXPECT(status, call)                                                                       \
@@ -51,7 +45,7 @@ static inline fencelock_client *connected(void) {
 
 static inline fencelock_lease *taken(fencelock_client *client, const char *name) {
   fencelock_lease *lease = NULL;
-  OK(fencelock_acquire(client, name, strlen(name), 20000, NULL, &lease, &error));
+  OK(fencelock_acquire(client, name, strlen(name), HANG_LIMIT_MS, NULL, &lease, &error));
   CHECK(lease != NULL);
   return lease;
 }

@@ -26,7 +26,7 @@ static void destroy(void *userdata) { sem_post(&((struct provider *)userdata)->d
 static fencelock_client_options *patient_options(void) {
   fencelock_client_options *options = NULL;
   OK(fencelock_client_options_new(&options, &error));
-  OK(fencelock_client_options_set_connect_timeout_ms(options, 60000, &error));
+  OK(fencelock_client_options_set_connect_timeout_ms(options, HANG_LIMIT_MS, &error));
   return options;
 }
 
@@ -72,7 +72,7 @@ static void a_source_is_answered_by_another_thread(void) {
   OK(fencelock_credential_source_next(source, &request, &error));
   CHECK(request == NULL && pthread_create(&thread, NULL, connect_with, options) == 0);
   while (answers == 0) {
-    IN_TIME(poll(&watched, 1, 120000) == 1);
+    CHECK(poll(&watched, 1, HANG_LIMIT_MS) == 1);
     OK(fencelock_credential_source_next(source, &request, &error));
     if (request != NULL)
       answers += !fencelock_credentials_set(request, "default", 7, "secret", 6, NULL);

@@ -7,14 +7,14 @@ int main(int count, char **arguments) {
   fencelock_client *client = connected();
   fencelock_lease *lease = NULL;
   if (strcmp(arguments[1], "look") == 0) {
-    OK(fencelock_acquire(client, "ending", 6, 20000, NULL, &lease, &error));
+    OK(fencelock_acquire(client, "ending", 6, HANG_LIMIT_MS, NULL, &lease, &error));
     OK(fencelock_release(lease, &error));
     return 0;
   }
   fencelock_options *options = NULL;
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_ttl_ms(options, 600000, &error));
-  OK(fencelock_acquire(client, "ending", 6, 20000, options, &lease, &error));
+  OK(fencelock_acquire(client, "ending", 6, HANG_LIMIT_MS, options, &lease, &error));
   if (strcmp(arguments[1], "exit") == 0)
     exit(0);
   return 0;

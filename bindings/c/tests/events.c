@@ -21,7 +21,7 @@ static int readable(int wait_ms) {
 static fencelock_event *next(int32_t kind, const void *userdata) {
   fencelock_event *event = NULL;
   while (event == NULL) {
-    IN_TIME(readable(20000));
+    CHECK(readable(HANG_LIMIT_MS));
     OK(fencelock_next_event(client, &event, &error));
   }
   int32_t had = 0;
@@ -99,7 +99,7 @@ static void pending_events_keep_the_descriptor_readable(void) {
   for (int i = 0; i < MANY; i++) {
     fencelock_event *event = NULL;
     while (event == NULL) {
-      IN_TIME(readable(20000));
+      CHECK(readable(HANG_LIMIT_MS));
       OK(fencelock_next_event(client, &event, &error));
     }
     void *with = NULL;
@@ -123,7 +123,7 @@ static void a_cancel_races_a_grant(void) {
     OK(fencelock_options_set_cancel(options, cancel, &error));
     begin("r", FENCELOCK_FOREVER, options, options);
     if (round % 2)
-      IN_TIME(readable(20000));
+      CHECK(readable(HANG_LIMIT_MS));
     OK(fencelock_cancel_fire(cancel, &error));
     event = next(FENCELOCK_EVENT_ACQUIRE, options);
     int32_t status = fencelock_event_outcome(event, &lease, NULL);
@@ -165,8 +165,8 @@ static void a_loss_is_an_event(void) {
   int32_t loss = 0;
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_max_hold_ms(options, 100, &error));
-  OK(fencelock_acquire(client, "c", 1, 5000, options, &lease, &error));
-  OK(fencelock_acquire(client, "d", 1, 5000, options, &freed, &error));
+  OK(fencelock_acquire(client, "c", 1, HANG_LIMIT_MS, options, &lease, &error));
+  OK(fencelock_acquire(client, "d", 1, HANG_LIMIT_MS, options, &freed, &error));
   OK(fencelock_lease_watch(lease, &lease, &error));
   OK(fencelock_lease_watch(freed, &freed, &error));
   fencelock_event *event = NULL;
@@ -229,9 +229,8 @@ static void closing_right_after_cancelled_waits_leaves_nothing(void) {
 
 static void await_waiters(fencelock_client *observer, uint64_t wanted) {
   uint64_t waiters = wanted + 1;
-  for (int tries = 0; waiters != wanted; tries++) {
+  while (waiters != wanted) {
     fencelock_inspection *seen = NULL;
-    CHECK(tries < 20000);
     OK(fencelock_inspect(observer, "e", 1, &seen, &error));
     OK(fencelock_inspection_waiters(seen, &waiters, &error));
     CHECK(fencelock_inspection_free(seen) == FENCELOCK_OK);
@@ -243,7 +242,7 @@ static void freeing_the_client_cancels_its_acquires(void) {
   fencelock_lease *holder = taken(other, "e");
   begin("e", FENCELOCK_FOREVER, NULL, NULL);
   begin("f", FENCELOCK_FOREVER, NULL, NULL);
-  IN_TIME(readable(20000)); // granted, and not taken
+  CHECK(readable(HANG_LIMIT_MS)); // granted, and not taken
   await_waiters(other, 1);
   fencelock_lease *kept = taken(client, "g");
   CHECK(fencelock_client_free(client) == FENCELOCK_OK);
@@ -264,9 +263,8 @@ static void freeing_the_client_cancels_its_acquires(void) {
 // The first attempt at a fixed expiry joins no queue, so the loop has to read its reply.
 static void poll_until_queued(void) {
   uint64_t waiters = 0;
-  for (int tries = 0; waiters == 0; tries++) {
+  while (waiters == 0) {
     fencelock_inspection *seen = NULL;
-    CHECK(tries < 20000);
     expect_no_event();
     OK(fencelock_inspect(client, "e", 1, &seen, &error));
     OK(fencelock_inspection_waiters(seen, &waiters, &error));
@@ -294,9 +292,9 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_CHECK, 0, 0, &was_held,
                             &valid_ms, &error));
   CHECK(was_held && valid_ms == FENCELOCK_FOREVER);
-  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_SET, 100000, 0, &was_held,
+  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_SET, 1000000, 0, &was_held,
                             &valid_ms, &error));
-  CHECK(was_held && valid_ms > 90000 && valid_ms < 110000);
+  CHECK(was_held && valid_ms > 900000 && valid_ms < 1100000);
 
   // A cancel between the offer and its claim ends the acquire.
   fencelock_cancel *cancel = NULL;
@@ -309,7 +307,7 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_cancel_fire(cancel, &error));
   refused(FENCELOCK_CANCELLED, cancel);
   fencelock_lease *last = NULL;
-  OK(fencelock_acquire(client, "e", 1, 20000, NULL, &last, &error));
+  OK(fencelock_acquire(client, "e", 1, HANG_LIMIT_MS, NULL, &last, &error));
   OK(fencelock_release(last, &error));
   CHECK(fencelock_lease_free(last) == FENCELOCK_OK && fencelock_lease_free(lease) == FENCELOCK_OK);
   CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);

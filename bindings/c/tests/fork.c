@@ -25,13 +25,13 @@ static void in_child(fencelock_client *client, fencelock_lease *parents,
   // The client has a descriptor of its own.
   int descriptor = -1;
   OK(fencelock_client_fd(client, &descriptor, &error));
-  OK(fencelock_begin_acquire(client, "b", 1, 5000, options, client, &error));
+  OK(fencelock_begin_acquire(client, "b", 1, HANG_LIMIT_MS, options, client, &error));
   struct pollfd watched = {.fd = descriptor, .events = POLLIN};
   fencelock_event *event = NULL;
   while (event == NULL) {
-    int ready = poll(&watched, 1, 20000);
+    int ready = poll(&watched, 1, HANG_LIMIT_MS);
     CHECK(ready >= 0);
-    IN_TIME(ready == 1);
+    CHECK(ready == 1);
     OK(fencelock_next_event(client, &event, &error));
   }
   OK(fencelock_event_outcome(event, &lease, &error));

@@ -6,6 +6,8 @@
 #include <type_traits>
 
 using namespace std::chrono_literals;
+
+constexpr std::chrono::milliseconds HANG_LIMIT{+HANG_LIMIT_MS};
 using fencelock::errc;
 
 static_assert(!std::is_copy_constructible_v<fencelock::Lease>);
@@ -25,8 +27,8 @@ template <class Call> static fencelock::error thrown(Call call) {
 
 static void a_scope_releases(fencelock::Client &client) {
   {
-    auto lease = client.acquire("a", fencelock::Options().ttl(5s).label("me"), 5s);
-    CHECK(lease && lease.is_held() && lease.fence() > 0 && lease.remaining() <= 5s);
+    auto lease = client.acquire("a", fencelock::Options().ttl(5min).label("me"), HANG_LIMIT);
+    CHECK(lease && lease.is_held() && lease.fence() > 0 && lease.remaining() <= 5min);
     CHECK(!client.try_acquire("a"));
     auto moved = std::move(lease);
     CHECK(!lease.is_held() && moved.is_held());
@@ -144,7 +146,7 @@ static void writes_are_fenced(fencelock::Client &client) {
 static void credentials_come_from_a_function() {
   using Credentials = fencelock::ClientOptions::Credentials;
   fencelock::ClientOptions options;
-  options.connect_timeout(1min).credentials([] { return Credentials{"stranger", "secret"}; });
+  options.connect_timeout(HANG_LIMIT).credentials([] { return Credentials{"stranger", "secret"}; });
   CHECK(thrown([&] { fencelock::Client::connect(options); }).code() == errc::denied);
   options.credentials([]() -> Credentials { throw std::runtime_error("no vault"); });
   CHECK(strstr(thrown([&] { fencelock::Client::connect(options); }).what(), "no vault"));
@@ -167,7 +169,7 @@ int main() {
   writes_are_fenced(client);
   credentials_come_from_a_function();
   fencelock::ClientOptions options;
-  options.prefix("p:").connect_timeout(4s).response_timeout(4s).lazy(true);
+  options.prefix("p:").connect_timeout(HANG_LIMIT).response_timeout(HANG_LIMIT).lazy(true);
   auto other = fencelock::Client::connect(getenv("FENCELOCK_URL"), options);
   auto lease = other.acquire("d");
   CHECK(!client.try_acquire("p:d"));

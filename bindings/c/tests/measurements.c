@@ -64,7 +64,7 @@ static fencelock_lease *of_group(fencelock_client *client) {
   fencelock_lease *lease = NULL;
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_group(options, GROUP, 3, &error));
-  OK(fencelock_acquire(client, "a", 1, 20000, options, &lease, &error));
+  OK(fencelock_acquire(client, "a", 1, HANG_LIMIT_MS, options, &lease, &error));
   fencelock_options_free(options);
   return lease;
 }
@@ -116,7 +116,7 @@ static void a_loss_is_logged_with_fields(fencelock_client *client) {
   OK(fencelock_set_log_records(FENCELOCK_LOG_WARN, write_record, &fence, &error));
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_max_hold_ms(options, 500, &error));
-  OK(fencelock_acquire(client, "7", 1, 20000, options, &lease, &error));
+  OK(fencelock_acquire(client, "7", 1, HANG_LIMIT_MS, options, &lease, &error));
   CHECK(sem_wait(&logged) == 0 && (uint64_t)fence == fence_of(lease));
   OK(fencelock_set_log(FENCELOCK_LOG_OFF, NULL, NULL, &error));
   fencelock_lease_free(lease);

@@ -8,7 +8,7 @@ static fencelock_client *client;
 static fencelock_outcome next(int32_t kind, const void *userdata) {
   fencelock_outcome event = {0};
   while (event.kind == 0)
-    OK(fencelock_wait_event(client, 20000, &event, &error));
+    OK(fencelock_wait_event(client, HANG_LIMIT_MS, &event, &error));
   CHECK(event.kind == kind && event.userdata == userdata);
   CHECK((event.status == FENCELOCK_OK) == (event.error == NULL));
   return event;
@@ -30,20 +30,28 @@ static fencelock_outcome acquire_or_begin(const char *name, uint64_t timeout_ms,
   return outcome;
 }
 
+// A call stays on the thread only if the server answers within 300 ms, so this awaits such a pair.
 static void a_free_lock_is_acquired_and_released_at_once(void) {
-  fencelock_lease *lease = acquire_or_begin("a", 5000, 1, NULL).lease;
-  int32_t done = 0;
-  CHECK(lease != NULL && is_held(lease));
-  OK(fencelock_release_or_begin(lease, 1, NULL, &done, &error));
-  CHECK(done && !is_held(lease));
-  EXPECT(FENCELOCK_NOT_HELD, fencelock_release_or_begin(lease, 1, NULL, &done, &error));
-  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
-  expect_no_event();
+  for (int on_thread = 0; !on_thread;) {
+    fencelock_outcome outcome = acquire_or_begin("a", HANG_LIMIT_MS, 1, NULL);
+    fencelock_lease *lease =
+        outcome.lease ? outcome.lease : next(FENCELOCK_EVENT_ACQUIRE, NULL).lease;
+    int32_t done = 0;
+    CHECK(lease != NULL && is_held(lease));
+    OK(fencelock_release_or_begin(lease, 1, NULL, &done, &error));
+    CHECK(!is_held(lease));
+    CHECK(done || next(FENCELOCK_EVENT_RELEASE, NULL).status == FENCELOCK_OK);
+    on_thread = outcome.lease != NULL && done;
+    EXPECT(FENCELOCK_NOT_HELD, fencelock_release_or_begin(lease, 1, NULL, &done, &error));
+    CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
+    CHECK(fencelock_cancel_free(outcome.cancel) == FENCELOCK_OK);
+    expect_no_event();
+  }
 }
 
 static void a_non_blocking_call_gets_an_event(void) {
   int32_t done = 1;
-  fencelock_cancel *cancel = acquire_or_begin("a", 5000, 0, &done).cancel;
+  fencelock_cancel *cancel = acquire_or_begin("a", HANG_LIMIT_MS, 0, &done).cancel;
   CHECK(cancel != NULL && fencelock_cancel_free(cancel) == FENCELOCK_OK);
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &done);
   CHECK(event.fence == fence_of(event.lease));
@@ -54,11 +62,17 @@ static void a_non_blocking_call_gets_an_event(void) {
 
 static void a_waiter_gets_an_event_or_is_cancelled(void) {
   fencelock_lease *holder = taken(client, "b");
-  fencelock_cancel *first = acquire_or_begin("b", 20000, 1, &first).cancel;
-  fencelock_cancel *second = acquire_or_begin("b", 20000, 1, &second).cancel;
+  fencelock_cancel *first = acquire_or_begin("b", HANG_LIMIT_MS, 1, &first).cancel;
+  fencelock_cancel *second = acquire_or_begin("b", HANG_LIMIT_MS, 1, &second).cancel;
   fencelock_outcome none = {0};
-  EXPECT(FENCELOCK_ACQUIRE_TIMEOUT,
-         fencelock_acquire_or_begin(client, "b", 1, 0, NULL, 1, NULL, &none, &error));
+  int32_t status = fencelock_acquire_or_begin(client, "b", 1, 0, NULL, 1, NULL, &none, NULL);
+  if (status == FENCELOCK_OK) { // the server was too slow for the thread
+    fencelock_outcome late = next(FENCELOCK_EVENT_ACQUIRE, NULL);
+    status = late.status;
+    CHECK(fencelock_error_free(late.error) == FENCELOCK_OK);
+    CHECK(fencelock_cancel_free(none.cancel) == FENCELOCK_OK);
+  }
+  CHECK(status == FENCELOCK_ACQUIRE_TIMEOUT);
   OK(fencelock_cancel_fire(first, &error));
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &first);
   CHECK(event.status == FENCELOCK_CANCELLED && event.lease == NULL);
@@ -80,7 +94,7 @@ static fencelock_lease *expired(const char *name) {
   OK(fencelock_options_new(&brief, &error));
   OK(fencelock_options_set_ttl_ms(brief, 500, &error));
   OK(fencelock_options_set_renew(brief, 0, &error));
-  OK(fencelock_acquire(client, name, strlen(name), 20000, brief, &lease, &error));
+  OK(fencelock_acquire(client, name, strlen(name), HANG_LIMIT_MS, brief, &lease, &error));
   CHECK(fencelock_options_free(brief) == FENCELOCK_OK);
   OK(fencelock_lease_watch(lease, NULL, &error));
   CHECK(fencelock_error_free(next(FENCELOCK_EVENT_LOST, NULL).error) == FENCELOCK_OK);
@@ -90,7 +104,7 @@ static fencelock_lease *expired(const char *name) {
 static void a_late_caller_resumes_its_acquire(void) {
   fencelock_lease *ended = expired("d"), *holder = NULL;
   fencelock_cancel *cancel = NULL;
-  OK(fencelock_acquire(client, "d", 1, 20000, NULL, &holder, &error));
+  OK(fencelock_acquire(client, "d", 1, HANG_LIMIT_MS, NULL, &holder, &error));
   OK(fencelock_accept_or_resume(holder, NULL, &cancel, &error));
   CHECK(cancel == NULL);
   OK(fencelock_accept_or_resume(ended, &ended, &cancel, &error));
@@ -118,7 +132,7 @@ static _Atomic int decided;
 // More threads than may send requests themselves: some results come as events, and none is lost.
 static void *acquire_own_lock(void *name) {
   for (int round = 0; round < ROUNDS; round++) {
-    fencelock_outcome outcome = acquire_or_begin(name, 20000, 1, NULL);
+    fencelock_outcome outcome = acquire_or_begin(name, HANG_LIMIT_MS, 1, NULL);
     int32_t done = 0;
     if (outcome.lease != NULL) {
       OK(fencelock_release_or_begin(outcome.lease, 1, NULL, &done, &error));
@@ -153,7 +167,7 @@ static void many_threads_get_each_result_once(void) {
 
 static void a_closed_client_reports_only_pending_operations(void) {
   fencelock_lease *holder = taken(client, "c");
-  fencelock_cancel *cancel = acquire_or_begin("c", 20000, 1, &holder).cancel;
+  fencelock_cancel *cancel = acquire_or_begin("c", HANG_LIMIT_MS, 1, &holder).cancel;
   OK(fencelock_client_close(client, &error));
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &holder);
   CHECK(event.status == FENCELOCK_CLOSED && fencelock_error_free(event.error) == FENCELOCK_OK);
@@ -164,20 +178,27 @@ static void a_closed_client_reports_only_pending_operations(void) {
   client = connected();
 }
 
-static void *waits(void *unused) {
+static void *waits(void *status) {
   fencelock_outcome event = {0};
-  EXPECT(FENCELOCK_CLOSED, fencelock_wait_event(client, FENCELOCK_FOREVER, &event, &error));
-  return unused;
+  *(int32_t *)status = fencelock_wait_event(client, FENCELOCK_FOREVER, &event, NULL);
+  return NULL;
 }
 
 static void freeing_the_client_ends_a_wait_for_events(void) {
-  pthread_t thread;
-  CHECK(pthread_create(&thread, NULL, waits, NULL) == 0);
-  // Give the other thread time to enter the wait, which can't be observed.
-  struct timespec moment = {.tv_nsec = 50 * 1000 * 1000};
-  nanosleep(&moment, NULL);
-  CHECK(fencelock_client_free(client) == FENCELOCK_OK);
-  CHECK(pthread_join(thread, NULL) == 0);
+  // Whether the other thread has entered the wait shows only afterwards: if it came too late, its
+  // handle was invalid.
+  for (;; client = connected()) {
+    pthread_t thread;
+    int32_t status = FENCELOCK_OK;
+    CHECK(pthread_create(&thread, NULL, waits, &status) == 0);
+    struct timespec moment = {.tv_nsec = 50 * 1000 * 1000};
+    nanosleep(&moment, NULL);
+    CHECK(fencelock_client_free(client) == FENCELOCK_OK);
+    CHECK(pthread_join(thread, NULL) == 0);
+    if (status == FENCELOCK_CLOSED)
+      return;
+    CHECK(status == FENCELOCK_INVALID_ARGUMENT);
+  }
 }
 
 int main(void) {

@@ -5,7 +5,7 @@ static fencelock_client *client;
 
 static void expect_event(int32_t kind, void *userdata, int32_t status, fencelock_lease **lease) {
   fencelock_outcome outcome = {0};
-  OK(fencelock_wait_event(client, 120000, &outcome, &error));
+  OK(fencelock_wait_event(client, HANG_LIMIT_MS, &outcome, &error));
   CHECK(outcome.kind == kind && outcome.userdata == userdata && outcome.status == status);
   CHECK(fencelock_error_free(outcome.error) == FENCELOCK_OK);
   if (lease != NULL)

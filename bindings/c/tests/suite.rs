@@ -1,66 +1,40 @@
-//! Tests the C library from C. Each program of this folder runs against a real server, with the
-//! address, leak and undefined-behaviour sanitizers; with `FENCELOCK_LONG=1` also under valgrind.
+//! Tests the C library from C. Each program of this folder runs against a real server. The module
+//! `ci` has what needs more than `cc`: the same programs with the address, leak and
+//! undefined-behaviour sanitizers, and with `FENCELOCK_LONG=1` also under valgrind.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::fs::File;
 use std::path::Path;
-use std::process::{Command, Output};
-use std::sync::{Mutex, PoisonError};
+use std::process::Command;
+use std::time::{Duration, Instant};
 
-use fencelock_testserver::{TestServer, compile, create_dir};
+use fencelock_testserver::report::HANG_LIMIT;
+use fencelock_testserver::{TestServer, compile, create_dir, start_child};
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
-const ALL_SANITIZERS: &str = "-fsanitize=address,undefined";
-/// Before GCC 14, `AddressSanitizer` doesn't lock its allocator at a fork. If another thread is
-/// allocating, the child hangs when it starts a thread. Valgrind checks the addresses instead.
-const FORK_SANITIZERS: &str = "-fsanitize=undefined";
 
-fn flags(extra: &[&'static str]) -> Vec<&'static str> {
-    [&["-std=c11"], extra].concat()
-}
-
-/// The seconds after which a program is killed, which fails its test.
-const LIMIT: &str = "300";
-
-fn run(program: &mut Command, name: &str) {
-    let server = TestServer::start();
-    let mut command = Command::new("timeout");
-    command.args(["--kill-after=5", LIMIT]).arg(program.get_program()).args(program.get_args());
-    let Output { status, stdout, stderr } =
-        command.env("FENCELOCK_URL", server.url()).output().unwrap();
-    assert!(
-        status.success(),
-        "{name}: {status}\n{}{}",
-        String::from_utf8_lossy(&stdout),
-        String::from_utf8_lossy(&stderr)
-    );
+/// Runs a program against a server of its own, and kills it after `limit`.
+fn run(mut command: Command, name: &str, limit: Duration) {
+    let (server, folder) = (TestServer::start(), create_dir());
+    let log = File::create(folder.join("log")).unwrap();
+    command.env("FENCELOCK_URL", server.url()).stdout(log.try_clone().unwrap()).stderr(log);
+    let (mut child, begun) = (start_child(command).unwrap(), Instant::now());
+    while child.try_wait().unwrap().is_none() && begun.elapsed() < limit {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    child.kill().unwrap();
+    let (status, log) = (child.wait().unwrap(), std::fs::read(folder.join("log")).unwrap());
+    std::fs::remove_dir_all(folder).unwrap();
+    let log = String::from_utf8_lossy(&log);
+    assert!(status.success(), "{name}: {status} after {:?}\n{log}", begun.elapsed());
 }
 
 /// Compiles and runs a program of this folder.
-fn program(name: &str, sanitizers: &'static str, arguments: &[&str]) {
+fn program(name: &str, arguments: &[&str]) {
     let source = format!("bindings/c/tests/{name}.c");
-    let sanitized = flags(&[sanitizers, "-fno-sanitize-recover=all"]);
-    let mut command = Command::new(compile(name, "gcc", &sanitized, &[&source]));
-    run(command.args(arguments), name);
-    if std::env::var_os("FENCELOCK_LONG").is_some_and(|value| value == "1") {
-        under_valgrind(name, &source, arguments);
-    }
-}
-
-fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
-    // Run one at a time: in parallel, these slow programs would hit their own timeouts.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut command = Command::new("valgrind");
-    command
-        .args(["--quiet", "--error-exitcode=9"])
-        // A forked child lacks the parent's threads, so memory that only they refer to looks
-        // leaked.
-        .arg(if name == "fork" { "--leak-check=no" } else { "--leak-check=full" })
-        // The engine thread's memory is still in use at exit, so only real leaks count.
-        .args(["--show-leak-kinds=definite,indirect", "--errors-for-leak-kinds=definite,indirect"])
-        .arg(compile(&format!("{name}-plain"), "gcc", &flags(&[]), &[source]))
-        .args(arguments);
-    run(&mut command, name);
+    let mut command = Command::new(compile(name, "cc", &["-std=c11", "-O0"], &[&source]));
+    command.args(arguments);
+    run(command, name, HANG_LIMIT);
 }
 
 /// Runs a test with the path of a file in a new folder.
@@ -70,96 +44,62 @@ fn with_file(test: impl FnOnce(&str)) {
     std::fs::remove_dir_all(folder).unwrap();
 }
 
-#[test]
-fn basic_functions_work() {
-    program("basics", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn event_loops_get_each_event_once() {
-    program("events", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn calls_complete_on_the_thread_or_by_an_event() {
-    program("on_thread", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn measurements_and_log_fields_reach_callbacks() {
-    program("measurements", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn misuse_and_panics_are_errors_in_every_export() {
-    with_file(|path| program("every", ALL_SANITIZERS, &[&format!("{HERE}/symbols.txt"), path]));
-}
-
-#[test]
-fn leases_are_passed_on_and_leaders_followed() {
-    program("passing", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn fenced_calls_and_files_take_any_bytes() {
-    with_file(|path| program("fenced", ALL_SANITIZERS, &[path]));
-}
-
-#[test]
-fn credentials_come_from_a_callback_or_a_source() {
-    program("credentials", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn threads_share_clients_and_leases() {
-    program("threads", ALL_SANITIZERS, &[]);
-}
-
-#[test]
-fn a_forked_child_uses_its_parents_client_and_not_its_leases() {
-    program("fork", FORK_SANITIZERS, &[]);
-}
-
-/// Compiles the programs of former releases with their own headers, and with the current ones.
-#[test]
-fn programs_of_former_releases_still_work() {
-    let releases = Path::new(HERE).join("../../conformance/released/c").read_dir().unwrap();
-    let releases: Vec<_> = releases.map(|release| release.unwrap().file_name()).collect();
-    assert!(releases.len() >= 2, "{releases:?}");
-    for release in &releases {
-        let release = release.to_str().unwrap();
-        let folder = format!("conformance/released/c/{release}");
-        let then = format!("-I{HERE}/../../{folder}/include");
-        for (compiler, source, standard) in
-            [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
-        {
-            for (when, headers) in [("then", then.as_str()), ("anew", "-Iinclude")] {
-                let name = format!("{source}-{release}-{when}");
-                let source = format!("{folder}/{source}");
-                run(
-                    &mut Command::new(compile(&name, compiler, &[standard, headers], &[&source])),
-                    &name,
-                );
-            }
+/// Declares a test for each program, which calls the `program` of the surrounding module.
+macro_rules! test_each_program {
+    () => {
+        #[test]
+        fn basic_functions_work() {
+            program("basics", &[]);
         }
-    }
+
+        #[test]
+        fn event_loops_get_each_event_once() {
+            program("events", &[]);
+        }
+
+        #[test]
+        fn calls_complete_on_the_thread_or_by_an_event() {
+            program("on_thread", &[]);
+        }
+
+        #[test]
+        fn measurements_and_log_fields_reach_callbacks() {
+            program("measurements", &[]);
+        }
+
+        #[test]
+        fn misuse_and_panics_are_errors_in_every_export() {
+            with_file(|path| program("every", &[&format!("{HERE}/symbols.txt"), path]));
+        }
+
+        #[test]
+        fn leases_are_passed_on_and_leaders_followed() {
+            program("passing", &[]);
+        }
+
+        #[test]
+        fn fenced_calls_and_files_take_any_bytes() {
+            with_file(|path| program("fenced", &[path]));
+        }
+
+        #[test]
+        fn credentials_come_from_a_callback_or_a_source() {
+            program("credentials", &[]);
+        }
+
+        #[test]
+        fn threads_share_clients_and_leases() {
+            program("threads", &[]);
+        }
+
+        #[test]
+        fn a_forked_child_uses_its_parents_client_and_not_its_leases() {
+            program("fork", &[]);
+        }
+    };
 }
 
-#[test]
-fn exports_match_the_list_of_symbols() {
-    let library = compile("symbols", "gcc", &flags(&[]), &["bindings/c/examples/lock.c"]);
-    let library = library.with_file_name("libfencelock.so");
-    let output = Command::new("nm")
-        .args(["--dynamic", "--defined-only", "--format=just-symbols"])
-        .arg(&library)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let mut exported: Vec<_> = std::str::from_utf8(&output.stdout).unwrap().lines().collect();
-    exported.sort_unstable();
-    let list = std::fs::read_to_string(Path::new(HERE).join("symbols.txt")).unwrap();
-    assert_eq!(exported, list.lines().collect::<Vec<_>>(), "see bindings/c/symbols.txt");
-}
+test_each_program!();
 
 #[test]
 fn header_constants_match_the_list_of_errors() {
@@ -179,5 +119,94 @@ fn header_constants_match_the_list_of_errors() {
             let defined = header.matches("#define FENCELOCK_LOSS_").count();
             assert_eq!(defined, entries.len() + others, "the header has reasons of its own");
         }
+    }
+}
+
+mod ci {
+    use std::path::Path;
+    use std::process::Command;
+    use std::sync::{Mutex, PoisonError};
+
+    use super::{HANG_LIMIT, HERE, compile, run, with_file};
+
+    test_each_program!();
+
+    fn program(name: &str, arguments: &[&str]) {
+        // Before GCC 14, AddressSanitizer doesn't lock its allocator at a fork. If another thread is
+        // allocating, the child hangs when it starts a thread. Valgrind checks the addresses instead.
+        let sanitizers =
+            if name == "fork" { "-fsanitize=undefined" } else { "-fsanitize=address,undefined" };
+        let flags = ["-std=c11", sanitizers, "-fno-sanitize-recover=all"];
+        let source = format!("bindings/c/tests/{name}.c");
+        let mut command =
+            Command::new(compile(&format!("{name}-sanitized"), "gcc", &flags, &[&source]));
+        command.args(arguments);
+        run(command, name, HANG_LIMIT);
+        if std::env::var_os("FENCELOCK_LONG").is_some_and(|value| value == "1") {
+            under_valgrind(name, &source, arguments);
+        }
+    }
+
+    fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
+        // Run one at a time: in parallel, these slow programs would hit their own timeouts.
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut command = Command::new("valgrind");
+        command
+            .args(["--quiet", "--error-exitcode=9"])
+            // A forked child lacks the parent's threads, so memory that only they refer to looks
+            // leaked.
+            .arg(if name == "fork" { "--leak-check=no" } else { "--leak-check=full" })
+            // The engine thread's memory is still in use at exit, so only real leaks count.
+            .args([
+                "--show-leak-kinds=definite,indirect",
+                "--errors-for-leak-kinds=definite,indirect",
+            ])
+            .arg(compile(&format!("{name}-plain"), "gcc", &["-std=c11"], &[source]))
+            .args(arguments);
+        // Valgrind slows a program down many times.
+        run(command, name, 5 * HANG_LIMIT);
+    }
+
+    /// Compiles the programs of former releases with their own headers, and with the current ones.
+    #[test]
+    fn programs_of_former_releases_still_work() {
+        let releases = Path::new(HERE).join("../../conformance/released/c").read_dir().unwrap();
+        let releases: Vec<_> = releases.map(|release| release.unwrap().file_name()).collect();
+        assert!(releases.len() >= 2, "{releases:?}");
+        for release in &releases {
+            let release = release.to_str().unwrap();
+            let folder = format!("conformance/released/c/{release}");
+            let then = format!("-I{HERE}/../../{folder}/include");
+            for (compiler, source, standard) in
+                [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
+            {
+                for (when, headers) in [("then", then.as_str()), ("anew", "-Iinclude")] {
+                    let name = format!("{source}-{release}-{when}");
+                    let source = format!("{folder}/{source}");
+                    run(
+                        Command::new(compile(&name, compiler, &[standard, headers], &[&source])),
+                        &name,
+                        HANG_LIMIT,
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn exports_match_the_list_of_symbols() {
+        let library = compile("symbols", "gcc", &["-std=c11"], &["bindings/c/examples/lock.c"]);
+        let library = library.with_file_name("libfencelock.so");
+        let output = Command::new("nm")
+            .args(["--dynamic", "--defined-only", "--format=just-symbols"])
+            .arg(&library)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let mut exported: Vec<_> = std::str::from_utf8(&output.stdout).unwrap().lines().collect();
+        exported.sort_unstable();
+        let list = std::fs::read_to_string(Path::new(HERE).join("symbols.txt")).unwrap();
+        assert_eq!(exported, list.lines().collect::<Vec<_>>(), "see bindings/c/symbols.txt");
     }
 }
