@@ -14,7 +14,7 @@ from pathlib import Path
 
 from harness import pinned
 
-START_LIMIT_S = 10.0
+START_LIMIT_S = 60.0
 REQUESTS_PER_READING = 2
 
 

@@ -9,13 +9,14 @@ import os
 from collections.abc import Iterator
 
 import pytest
+from private_server import TARGET
 
 pytest.register_assert_rewrite("programs")
 
 from programs import server  # noqa: E402
 
-# Install scripts would otherwise make a release build.
-os.environ.setdefault("FENCELOCK_PROFILE", "dev")
+# Install scripts would otherwise call cargo.
+os.environ.setdefault("FENCELOCK_PREBUILT", str(TARGET / "debug"))
 # No example may reach a server of the developer's.
 os.environ.pop("FENCELOCK_URL", None)
 
@@ -31,3 +32,29 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def redis_url() -> Iterator[str]:
     with server() as url:
         yield url
+
+
+@pytest.fixture(scope="session")
+def shared_postgres_url() -> Iterator[str]:
+    with server("postgres") as url:
+        yield url
+
+
+@pytest.fixture
+def postgres_url(shared_postgres_url: str) -> str:
+    """A PostgreSQL without the databases and roles of earlier tests. A new one takes seconds."""
+    queries = [
+        "SELECT format('DROP DATABASE %I (FORCE)', datname) FROM pg_database"
+        " WHERE NOT datistemplate",
+        "SELECT format('DROP ROLE %I', rolname) FROM pg_roles"
+        " WHERE rolname !~ '^pg_' AND NOT rolsuper",
+    ]
+    # Imported here, as test_c.py runs without this package.
+    import psycopg
+
+    with psycopg.connect(shared_postgres_url, dbname="template1", autocommit=True) as admin:
+        for query in queries:
+            for (drop,) in admin.execute(query.encode()).fetchall():
+                admin.execute(drop)
+        admin.execute("CREATE DATABASE postgres")
+    return shared_postgres_url

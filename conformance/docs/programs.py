@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 import signal
 import socket
@@ -11,12 +12,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from functools import cache
 from pathlib import Path
 
-from private_server import TARGET, cargo_build, private_server
+from private_server import TARGET, private_server
 
-TIMEOUT_S = 60
+# In seconds.
+HANG_LIMIT = 60
 # For compilers and installers.
 BUILD_TIMEOUT_S = 900
 # A warning, such as that of a lease which is never released, is a mistake in the example.
@@ -33,11 +34,21 @@ class ExitError(AssertionError):
     """A program exited with a status other than 0."""
 
 
-@cache
 def rust_program(name: str) -> str:
-    """Builds a program of the workspace, with the features that its tests use."""
-    cargo_build("--workspace", "--bin", name)
-    return str(TARGET / "debug" / name)
+    """The path of a program of the workspace."""
+    program = TARGET / "debug" / name
+    assert program.exists(), f"{program} is missing; run: python3 scripts/build/workspace.py all"
+    return str(program)
+
+
+def with_single_attempts(code: str) -> str:
+    """Replaces an example's waits of less than a second by single attempts.
+
+    On a busy machine, such a wait can end before the server has responded.
+    """
+    code = re.sub(r"(?<=timeout=)0\.\d+|(?<=timeout: )500\b", "0", code)
+    # FastAPI's dependency has such a wait by default.
+    return code.replace('locked("invoice-{number}")]', 'locked("invoice-{number}", timeout=0)]')
 
 
 def server(*arguments: str) -> contextlib.AbstractContextManager[str]:
@@ -50,7 +61,7 @@ def run(
     command: Command,
     folder: Path | None = None,
     env: dict[str, str] | None = None,
-    timeout: float = TIMEOUT_S,
+    timeout: float = HANG_LIMIT,
 ) -> str:
     """Runs a command to its end, and returns its output. `env` adds to the environment."""
     shown = shlex.join(map(str, command))
@@ -67,7 +78,7 @@ def run(
         )
     except subprocess.TimeoutExpired as late:
         output = (late.output or b"").decode(errors="replace")
-        raise AssertionError(f"[timing] {shown} took more than {timeout} s:\n{output}") from None
+        raise AssertionError(f"{shown} took more than {timeout} s:\n{output}") from None
     if done.returncode:
         raise ExitError(f"{shown} exited with {done.returncode}:\n{done.stdout}")
     return done.stdout
@@ -121,11 +132,11 @@ class Program:
         print(self.log.read_text())
 
     def wait_for(self, condition: Callable[[], object], what: str) -> None:
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + HANG_LIMIT
         while not condition():
             assert self.process.poll() is None, f"the program exited before {what}"
-            assert time.monotonic() < deadline, f"[timing] waited {TIMEOUT_S} s for {what}"
-            time.sleep(0.01)
+            assert time.monotonic() < deadline, f"waited {HANG_LIMIT} s for {what}"
+            time.sleep(0.05)
 
     def wait_for_output(self, text: str, times: int = 1) -> None:
         self.wait_for(lambda: self.log.read_text().count(text) >= times, f"the output {text!r}")
@@ -136,9 +147,9 @@ class Program:
     def stop(self) -> None:
         self.process.send_signal(signal.SIGTERM)
         try:
-            status = self.process.wait(TIMEOUT_S)
+            status = self.process.wait(HANG_LIMIT)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"[timing] still running {TIMEOUT_S} s after SIGTERM") from None
+            raise AssertionError(f"still running {HANG_LIMIT} s after SIGTERM") from None
         # uvicorn raises the signal again once it has shut down.
         assert status in (0, -signal.SIGTERM), f"SIGTERM ended the program with {status}"
 

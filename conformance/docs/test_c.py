@@ -27,6 +27,13 @@ LIBRARIES = {"examples/fenced.c": ["-lhiredis"]}
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
 STANDARDS = {".c": ["-std=c11", "-D_GNU_SOURCE"], ".cpp": ["-std=c++17"]}
 COMPILERS = {"gcc": {".c": "gcc", ".cpp": "g++"}, "clang": {".c": "clang", ".cpp": "clang++"}}
+# Each header gets both compilers. Clang builds the other programs only in the long tests.
+BOTH_COMPILERS = ["examples/lock.c", "examples/lock.cpp"]
+BUILDS = [
+    pytest.param(name, by, marks=[] if by == "gcc" or name in BOTH_COMPILERS else pytest.mark.long)
+    for name in [*PROGRAMS, "tests/layer.cpp"]
+    for by in COMPILERS
+]
 
 
 class Prefix:
@@ -65,8 +72,7 @@ def other_rust_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return library
 
 
-@pytest.mark.parametrize("compiler", COMPILERS)
-@pytest.mark.parametrize("name", [*PROGRAMS, "tests/layer.cpp"])
+@pytest.mark.parametrize(("name", "compiler"), BUILDS)
 def test_program_builds_by_pkg_config(
     name: str, compiler: str, prefix: Prefix, redis_url: str, tmp_path: Path
 ) -> None:
@@ -76,7 +82,7 @@ def test_program_builds_by_pkg_config(
     prefix.run(redis_url, program, folder=tmp_path)
 
 
-@pytest.mark.parametrize("compiler", COMPILERS)
+@pytest.mark.parametrize("compiler", ["gcc", pytest.param("clang", marks=pytest.mark.long)])
 def test_examples_build_by_cmake(
     compiler: str, prefix: Prefix, redis_url: str, tmp_path: Path
 ) -> None:

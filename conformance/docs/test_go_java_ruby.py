@@ -58,7 +58,7 @@ def test_go_service_waits_for_the_lock_and_releases_it(redis_url: str, tmp_path:
         Program(command, tmp_path, FENCELOCK_URL=redis_url, PORT=str(port)) as service,
     ):
         service.wait_for_port(port)
-        with client.lock("invoice-17"):
+        with client.lock("invoice-17", ttl=300):
             response = pool.submit(run, pay)
             service.wait_for(
                 lambda: response.done() or client.inspect("invoice-17").waiters == 1,

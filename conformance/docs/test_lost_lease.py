@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from pages import marked
-from programs import NODE, free_port
+from programs import NODE, free_port, with_single_attempts
 from test_services import compiled_typescript, pay, start_service
 
 PAYMENT = re.compile(r"^.*// write under this fence.*$", re.MULTILINE)
@@ -25,7 +25,7 @@ await new Promise((resolve) => setImmediate(resolve));
 
 @pytest.mark.parametrize("name", ["express/server.mts", "http.mts"])
 def test_committed_payment_is_reported_as_paid(name: str, redis_url: str, tmp_path: Path) -> None:
-    code, payments = PAYMENT.subn(lambda line: LOSE + line[0], marked()[name])
+    code, payments = PAYMENT.subn(lambda line: LOSE + line[0], with_single_attempts(marked()[name]))
     assert payments == 1
     port = free_port()
     with (

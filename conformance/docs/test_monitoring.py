@@ -35,7 +35,9 @@ pytestmark = pytest.mark.long
 
 SETUP = "monitoring/setup.py"
 CLAIMED = {SETUP}
+# Longer than the limit for hangs, as Prometheus has to watch a fault for a while.
 TIMEOUT_S = 180
+SEED = int(os.environ.get("FENCELOCK_SEED", "1"))
 # The alerts that have been seen to fire.
 fired: set[str] = set()
 # Two forked workers, each of which loses its first lease before it has exported anything.
@@ -64,7 +66,7 @@ def wait_until(missing: Callable[[], object], what: str) -> None:
         if not lack:
             print("ok:", what.strip(), flush=True)
             return
-        assert time.monotonic() < end, f"[timing] not within {TIMEOUT_S} s: {what}: {lack}"
+        assert time.monotonic() < end, f"not within {TIMEOUT_S} s: {what}: {lack}"
         time.sleep(0.5)
 
 
@@ -87,14 +89,16 @@ def service(on: Stack, url: str) -> Iterator[fencelock.Client]:
     over = threading.Event()
     expected = (fencelock.AcquireTimeoutError, fencelock.UnavailableError)
 
-    def work(kind: str, names: int) -> None:
+    def work(kind: str, names: int, number: int) -> None:
+        chance = random.Random(f"{SEED}-{number}")
         while not over.is_set():
-            lock = client.lock(f"{kind}-{random.randrange(names)}", group=f"{kind}s")
+            lock = client.lock(f"{kind}-{chance.randrange(names)}", group=f"{kind}s")
             with contextlib.suppress(*expected), lock.acquire(timeout=1):
-                time.sleep(random.uniform(0.02, 0.2))
+                time.sleep(chance.uniform(0.02, 0.2))
 
     with fencelock.connect(url) as client, ThreadPoolExecutor(8) as pool:
-        workers = [pool.submit(work, *kind) for kind in [("order", 3), ("cart", 30)] * 4]
+        kinds = [("order", 3), ("cart", 30)] * 4
+        workers = [pool.submit(work, *kind, number) for number, kind in enumerate(kinds)]
         try:
             yield client
         finally:

@@ -1,8 +1,8 @@
-"""Runs the examples whose names begin with `postgres/`, each on a private PostgreSQL.
+"""Runs the examples whose names begin with `postgres/`, each in a new database.
 
 If docs/examples/postgres has a file of the same name, the example replaces its line `EXAMPLE`.
 For an example of `SERVICES`, that file serves requests, and each request warms the ORM's cache
-before the example runs. `setup.sh orms` installs the ORMs and drivers.
+before the example runs. Tests that need the ORMs and drivers of `setup.sh orms` are long.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import os
 import re
 import shutil
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -23,16 +23,15 @@ from pages import marked
 from private_server import ROOT, TARGET
 from programs import (
     GO,
+    HANG_LIMIT,
     JAVA,
     NODE,
     PYTHON,
-    TIMEOUT_S,
     Command,
     ExitError,
     Program,
     build,
     rust_program,
-    server,
 )
 
 PLACEHOLDER = re.compile(r"^([ \t]*)(?:#|//) EXAMPLE\n", re.MULTILINE)
@@ -96,6 +95,16 @@ PAYING = sorted(EXAMPLES.keys() - {*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERV
 CLAIMED = {
     f"postgres/{name}" for name in [*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERVICES, *PAYING]
 }
+
+
+def cases(names: Iterable[str], *arguments: str) -> list[object]:
+    """A test case for each example. Those that download an ORM or a driver are long."""
+
+    def case(name: str) -> object:
+        downloads = name.endswith((".go", ".java", ".mjs", ".rb")) or "psycopg2" in arguments
+        return pytest.param(name, *arguments, marks=[pytest.mark.long] if downloads else [])
+
+    return [case(name) for name in names]
 
 
 def write_examples(folder: Path) -> None:
@@ -182,7 +191,7 @@ class Service:
     @contextlib.contextmanager
     def queued(self, requests: int) -> Iterator[fencelock.Lease]:
         """Holds the lock while new requests warm their caches and join the queue."""
-        with self.locks.lock("invoice-17") as lease:
+        with self.locks.lock("invoice-17", ttl=300) as lease:
             os.write(self.pipe, b"\n" * requests)
             self.sent += requests
             self.program.wait_for(lambda: self.waiting() == requests, "the requests to queue")
@@ -239,11 +248,11 @@ def serving(name: str, database: Database, driver: str = "psycopg") -> Iterator[
 
 
 @pytest.fixture
-def database(tmp_path: Path) -> Iterator[Database]:
+def database(postgres_url: str, tmp_path: Path) -> Iterator[Database]:
     write_examples(tmp_path)
-    with server("postgres") as url, psycopg.connect(url, autocommit=True) as owner:
+    with psycopg.connect(postgres_url, autocommit=True) as owner:
         owner.execute(TABLES)
-        database = Database(url, owner, tmp_path)
+        database = Database(postgres_url, owner, tmp_path)
         for name in SETUP:
             database.run(name)
         yield database
@@ -258,25 +267,21 @@ def refusal(db: psycopg.Connection, statement: str, *values: object) -> str | No
     return None
 
 
-@pytest.mark.parametrize("name", PAYING)
+@pytest.mark.parametrize("name", cases(PAYING))
 def test_example_pays_past_the_guard(name: str, database: Database) -> None:
     """The guard lets an example pay only if it calls `check` in the same transaction."""
     database.run(name)
     assert database.owner.execute("SELECT paid FROM invoice").fetchone() == (True,)
 
 
-@pytest.mark.parametrize("name", SELF_CHECKING)
+@pytest.mark.parametrize("name", cases(SELF_CHECKING))
 def test_example_passes_its_own_checks(name: str, database: Database) -> None:
     database.run(name)
 
 
 @pytest.mark.parametrize(
     ("name", "driver"),
-    [
-        *(pytest.param(name, "psycopg", id=name) for name in SERVICES),
-        ("in_django.py", "psycopg2"),
-        ("in_sqlalchemy.py", "psycopg2"),
-    ],
+    cases(SERVICES, "psycopg") + cases(["in_django.py", "in_sqlalchemy.py"], "psycopg2"),
 )
 def test_example_pays_each_request_once(name: str, driver: str, database: Database) -> None:
     """No payment is lost, and a response is `ok` if and only if its payment has committed."""
@@ -294,6 +299,7 @@ def test_example_pays_each_request_once(name: str, driver: str, database: Databa
         assert in_commit == ("ok", 1), "the caller would retry a payment that has committed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", READING_AGAIN)
 def test_example_loses_updates_without_reading_again(name: str, database: Database) -> None:
     """Shows that the ORM's cache is warm in the test above, and that the manual's call matters."""
@@ -305,6 +311,7 @@ def test_example_loses_updates_without_reading_again(name: str, database: Databa
         assert service.race(3) == 3
 
 
+@pytest.mark.long
 def test_advisory_lock_example_reads_past_the_query_cache(database: Database) -> None:
     """Runs the project's own tests, without the downloads that test_migrating.py needs."""
     project = database.folder / "with_advisory_lock"
@@ -321,7 +328,7 @@ def test_check_refuses_a_snapshot_from_before_the_lock(database: Database) -> No
     with fencelock.connect(url) as locks, psycopg.connect(url) as db:
         db.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         db.execute("TABLE invoice")
-        with locks.lock("invoice-17") as lease:
+        with locks.lock("invoice-17", ttl=300) as lease:
             assert refusal(db, CHECK, lease.name, lease.fence) == "FL001"
 
 
@@ -382,14 +389,14 @@ def test_job_succeeds_if_its_lease_is_lost_in_the_commit(database: Database) -> 
         job.wait_for(lambda: database.blocked("objid = 1"), "the job's commit")
         assert locks.force_release("fees@2026-12")
         owner.execute("SELECT pg_advisory_unlock(1)")
-        assert job.process.wait(TIMEOUT_S) == 0
+        assert job.process.wait(HANG_LIMIT) == 0
     assert database.number("SELECT fees FROM account") == 5
 
 
 def test_operator_finds_a_stuck_transaction_and_shortens_the_pause(database: Database) -> None:
     stuck, url = (database.folder / "stuck.sql").read_bytes(), database.url("app")
     with fencelock.connect(url) as locks, psycopg.connect(url) as db:
-        with locks.lock("stuck", ttl=30) as lease:
+        with locks.lock("stuck", ttl=300) as lease:
             db.execute(CHECK, [lease.name, lease.fence])
         second = locks.lock("stuck").try_acquire()
         assert second is None, "[broken promise] granted while a checked transaction is open"

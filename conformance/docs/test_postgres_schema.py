@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -18,7 +17,7 @@ import psycopg
 import pytest
 from pages import marked
 from private_server import ROOT
-from programs import JAVA, build, run, rust_program, server, write_files
+from programs import JAVA, build, run, rust_program, write_files
 
 EXAMPLES = marked("postgres-schema/")
 NAMES = "save.sh revision.py include_name.py 0001_fencelock.py install_fencelock.rb dump.rb"
@@ -68,14 +67,14 @@ class Project:
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Iterator[Project]:
+def project(postgres_url: str, tmp_path: Path) -> Project:
     path = f"{Path(rust_program('fencelock')).parent}:{os.environ['PATH']}"
     run(["bash", "-e", "-c", EXAMPLES["save.sh"]], tmp_path, {"PATH": path})
-    with server("postgres") as url:
-        with psycopg.connect(url, autocommit=True) as db:
-            db.execute("CREATE ROLE app LOGIN CREATEDB; CREATE ROLE worker LOGIN")
-            db.execute("CREATE DATABASE shop OWNER app")
-        yield Project(tmp_path, urlsplit(url).port or 0, (tmp_path / "fencelock.sql").read_text())
+    with psycopg.connect(postgres_url, autocommit=True) as db:
+        db.execute("CREATE ROLE app LOGIN CREATEDB; CREATE ROLE worker LOGIN")
+        db.execute("CREATE DATABASE shop OWNER app")
+    port = urlsplit(postgres_url).port or 0
+    return Project(tmp_path, port, (tmp_path / "fencelock.sql").read_text())
 
 
 ALEMBIC_ENV = """
@@ -95,7 +94,9 @@ with create_engine(os.environ["URL"]).connect() as connection:
 """
 
 
-@pytest.mark.parametrize("call", ["op.execute", "op.get_bind().exec_driver_sql"])
+@pytest.mark.parametrize(
+    "call", ["op.execute", pytest.param("op.get_bind().exec_driver_sql", marks=pytest.mark.long)]
+)
 def test_alembic_installs_it_and_autogenerate_leaves_it(call: str, project: Project) -> None:
     files = {
         "alembic.ini": "[alembic]\nscript_location = .\n",

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from pages import Example, all_examples
-from programs import PYTHON, run, server
+from programs import PYTHON, run, server, with_single_attempts
 
 EXAMPLES = [one for one in all_examples() if one.language == "python" and not one.name]
 # URLs in the examples, by the fixture whose private server replaces them.
@@ -36,7 +36,7 @@ def sentinel_url() -> Iterator[str]:
 
 def run_example(example: Example, url: str, folder: Path, request: pytest.FixtureRequest) -> None:
     # With this padding, an error names the line of the page.
-    code = "\n" * (example.line - 1) + example.code
+    code = "\n" * (example.line - 1) + with_single_attempts(example.code)
     compile(code, example.page, "exec")
     if example.code.startswith("# not run: "):
         return

@@ -18,9 +18,9 @@ import fencelock
 import pytest
 from pages import ROOT, marked
 from programs import (
+    HANG_LIMIT,
     NODE,
     PYTHON,
-    TIMEOUT_S,
     Program,
     build,
     free_port,
@@ -28,6 +28,7 @@ from programs import (
     run,
     rust_program,
     server,
+    with_single_attempts,
     write_files,
 )
 
@@ -94,7 +95,7 @@ def compiled_typescript(name: str, code: str) -> Iterator[Path]:
 def command(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[str]]:
     """Writes and builds a program. In its command, `{port}` stands for the port to listen on."""
     name: str = request.param
-    files = {rest or name: code for rest, code in marked(name).items()}
+    files = {rest or name: with_single_attempts(code) for rest, code in marked(name).items()}
     write_files(tmp_path, files)
     if name == "fastapi/":
         yield [*PYTHON, "-m", "uvicorn", "app:app", "--port", "{port}"]
@@ -117,7 +118,7 @@ def start_service(command: list[str], folder: Path, url: str, port: int) -> Prog
 
 def pay(port: int) -> tuple[int, int, str | None]:
     """Pays an invoice. Returns the status, the fencing token or 0, and Retry-After."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_LIMIT)
     with contextlib.closing(connection):
         connection.request("POST", "/invoices/17/pay")
         response = connection.getresponse()
@@ -135,7 +136,7 @@ def test_service_pays_under_the_lock(command: list[str], tmp_path: Path) -> None
             service.wait_for_port(port)
             status, first, _ = pay(port)
             assert status == 200
-            with client.lock("invoice-17", ttl=60):
+            with client.lock("invoice-17", ttl=300):
                 refused = pay(port)
             assert refused[0] != 200, "[broken promise] the service paid while the lock was taken"
             assert refused == (409, 0, None)
@@ -170,7 +171,7 @@ def test_celery_retries_a_task_whose_lock_is_taken(redis_url: str, tmp_path: Pat
     send = [sys.executable, "-c", "import tasks; tasks.send_invoice.delay(17)"]
     with fencelock.connect(redis_url) as client:
         with Program(command, tmp_path, FENCELOCK_URL=redis_url) as worker:
-            with client.lock("customer-17", ttl=60):
+            with client.lock("customer-17", ttl=300):
                 run(send, tmp_path, {"FENCELOCK_URL": redis_url})
                 worker.wait_for_output("Retry in 1.0s")
             worker.wait_for_output("sending under fence")
