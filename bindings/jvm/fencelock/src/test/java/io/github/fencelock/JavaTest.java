@@ -36,15 +36,15 @@ class JavaTest {
 
   private void awaitWaiters(long count) throws InterruptedException {
     while (client.inspect("a").getWaiters() != count) {
-      Thread.onSpinWait();
+      Thread.sleep(1);
     }
   }
 
   @Test
   void aLeaseIsHeldUntilItsScopeEnds() throws InterruptedException {
-    Lock lock = client.lock("a").ttl(Duration.ofSeconds(10));
+    Lock lock = client.lock("a").ttl(Duration.ofMinutes(5));
     long fence;
-    try (Lease lease = lock.acquire(Duration.ofSeconds(5))) {
+    try (Lease lease = lock.acquire(Duration.ofMinutes(5))) {
       assertTrue(lease.isHeld());
       assertTrue(lock.tryAcquire().isEmpty());
       fence = lease.getFence();

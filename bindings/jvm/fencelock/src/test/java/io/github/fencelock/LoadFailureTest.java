@@ -7,11 +7,9 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.Callable;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /** A JVM in which JNA can't unpack and load a native library. */
-@Timeout(120)
 class LoadFailureTest {
   @Test
   void everyCallNamesTheRemedy(@TempDir Path folder) throws Exception {

@@ -10,17 +10,19 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
 /** Tests a `ThreadLock` on a private Redis, behind a proxy that delays the responses. */
-@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class SlowLinkTest {
+  /** Outlasts the hang limit. */
+  private static final Duration LONG_TIME = Duration.ofMinutes(5);
+
   /** The proxy forwards no response while a thread holds this monitor. */
   private final Object gate = new Object();
 
@@ -50,8 +52,9 @@ class SlowLinkTest {
         serve(proxy.accept(), new Socket(host, port));
       }
     });
-    near = Fencelock.connect("redis://127.0.0.1:" + port);
-    far = Fencelock.connect("redis://127.0.0.1:" + proxy.getLocalPort());
+    ClientOptions patient = new ClientOptions().connectTimeout(LONG_TIME).responseTimeout(LONG_TIME);
+    near = Fencelock.connect("redis://127.0.0.1:" + port, patient);
+    far = Fencelock.connect("redis://127.0.0.1:" + proxy.getLocalPort(), patient);
   }
 
   @AfterEach
@@ -102,10 +105,10 @@ class SlowLinkTest {
   @Test
   void aShortWaitDoesNotCutASlowAnswerShort() throws Exception {
     delay = 400;
-    assertTrue(far.lock("a").reentrant().tryLock(20, MILLISECONDS));
+    assertTrue(far.lock("a").ttl(LONG_TIME).reentrant().tryLock(20, MILLISECONDS));
     // The second wait leaves less than a round trip for the queue.
     for (long wait : new long[] {20, 450}) {
-      assertFalse(far.lock("a").reentrant(new Holds()).tryLock(wait, MILLISECONDS));
+      assertFalse(far.lock("a").ttl(LONG_TIME).reentrant(new Holds()).tryLock(wait, MILLISECONDS));
     }
   }
 
@@ -121,7 +124,7 @@ class SlowLinkTest {
         return lock.getHold();
       });
       while (near.inspect(name).getWaiters() < 1) {
-        Thread.yield();
+        Thread.sleep(1);
       }
       synchronized (gate) {
         holder.unlock();

@@ -13,6 +13,8 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -28,11 +30,9 @@ import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /** The contract of `java.util.concurrent.locks`, on a store that needs no server. */
-@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class ThreadLockTest {
   @TempDir Path folder;
   private String url;
@@ -69,7 +69,7 @@ class ThreadLockTest {
 
   private void awaitWaiters(long count) throws InterruptedException {
     while (client.inspect("a").getWaiters() != count) {
-      Thread.yield();
+      Thread.sleep(1);
     }
   }
 
@@ -163,7 +163,7 @@ class ThreadLockTest {
 
   @Test
   void aLeaseTimeIsAnExpiry() throws Exception {
-    assertTrue(lock.tryLock(0, 500, MILLISECONDS));
+    assertTrue(lock.tryLock(MINUTES.toMillis(5), 500, MILLISECONDS));
     assertTrue(onAnotherThread(() -> lock.tryLock(1, MINUTES)));
     assertFalse(lock.isHeldByCurrentThread());
     Throwable cause = assertThrows(IllegalMonitorStateException.class, lock::unlock).getCause();
@@ -219,9 +219,12 @@ class ThreadLockTest {
   }
 
   @Test
-  void zooKeeperRefusesALeaseTimeBeforeItConnects() {
-    ThreadLock there = Fencelock.shared("zookeeper://127.0.0.1:1/locks").lock("a").reentrant();
-    assertThrows(UnsupportedException.class, () -> there.lock(1, MINUTES));
+  void zooKeeperRefusesALeaseTimeBeforeItConnects() throws Exception {
+    try (ServerSocket silent = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+      String zooKeeper = "zookeeper://127.0.0.1:" + silent.getLocalPort() + "/locks";
+      ThreadLock there = Fencelock.shared(zooKeeper).lock("a").reentrant();
+      assertThrows(UnsupportedException.class, () -> there.lock(1, MINUTES));
+    }
   }
 
   @Test

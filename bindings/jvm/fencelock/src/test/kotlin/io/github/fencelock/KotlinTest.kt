@@ -4,10 +4,10 @@ import kotlinx.coroutines.CoroutineStart
 import kotlinx.coroutines.async
 import kotlinx.coroutines.awaitCancellation
 import kotlinx.coroutines.cancelAndJoin
+import kotlinx.coroutines.delay
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeoutOrNull
-import kotlinx.coroutines.yield
 import org.junit.jupiter.api.AfterEach
 import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertNull
@@ -23,6 +23,7 @@ import java.nio.file.Path
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ConcurrentLinkedQueue
 import kotlin.time.Duration.Companion.milliseconds
+import kotlin.time.Duration.Companion.minutes
 import kotlin.time.Duration.Companion.seconds
 
 /** Tests the Kotlin API on the file backend, which needs no server. */
@@ -36,7 +37,7 @@ class KotlinTest {
     fun close() = client.close()
 
     private suspend fun awaitWaiters(count: Long) {
-        while (client.inspect("a").waiters != count) yield()
+        while (client.inspect("a").waiters != count) delay(1)
     }
 
     @Test
@@ -79,20 +80,20 @@ class KotlinTest {
     @Test
     fun `coroutines acquire in the order of their calls`() = runBlocking {
         val order = ConcurrentLinkedQueue<Int>()
-        client.lock("a", ttl = 10.seconds).withLock {
+        client.lock("a", ttl = 5.minutes).withLock {
             for (number in 0 until 50) {
                 launch { client.lock("a").withLock { order += number } }
                 awaitWaiters(number + 1L)
             }
         }
-        while (order.size < 50) yield()
+        while (order.size < 50) delay(1)
         assertEquals((0 until 50).toList(), order.toList())
     }
 
     @Test
     fun `a cancelled waiter leaves the queue, and a cancelled holder releases the lock`() = runBlocking {
         val holder = launch(start = CoroutineStart.UNDISPATCHED) {
-            client.lock("a").withLock { awaitCancellation() }
+            client.lock("a", ttl = 5.minutes).withLock { awaitCancellation() }
         }
         val waiter = launch { client.lock("a").acquire() }
         awaitWaiters(1)
@@ -107,7 +108,7 @@ class KotlinTest {
     @Test
     fun `a coroutine that runs after its lease has ended goes on waiting`() = runBlocking {
         val first = client.lock("a").acquire()
-        val late = async { client.lock("a", ttl = 1.seconds, renew = false).acquire(60.seconds) }
+        val late = async { client.lock("a", ttl = 1.seconds, renew = false).acquire(5.minutes) }
         awaitWaiters(1)
         // These calls block the only thread of the coroutines, from before the waiter's grant until its lease has ended.
         first.releaseBlocking()
@@ -132,7 +133,7 @@ class KotlinTest {
 
     @Test
     fun `withLock propagates an exception of its action`() = runBlocking {
-        val thrown = runCatching { client.lock("a").withLock { error("no paper") } }
+        val thrown = runCatching { client.lock("a", ttl = 5.minutes).withLock { error("no paper") } }
         assertEquals("no paper", thrown.exceptionOrNull()?.message)
         assertEquals(7, client.lock("a").withLock { 7 })
     }
@@ -153,6 +154,7 @@ class KotlinTest {
         var lease = next.tryAcquire()
         while (lease == null) {
             System.gc()
+            delay(50)
             lease = next.tryAcquire()
         }
         assertTrue(lease.fence > fence)

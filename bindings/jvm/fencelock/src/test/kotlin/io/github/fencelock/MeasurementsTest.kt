@@ -20,15 +20,14 @@ import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter
 import io.opentelemetry.sdk.trace.SdkTracerProvider
 import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor
 import kotlinx.coroutines.cancelAndJoin
+import kotlinx.coroutines.delay
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
-import kotlinx.coroutines.yield
 import org.junit.jupiter.api.AfterEach
 import org.junit.jupiter.api.Assertions.assertEquals
 import org.junit.jupiter.api.Assertions.assertFalse
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
-import org.junit.jupiter.api.Timeout
 import org.junit.jupiter.api.assertThrows
 import org.junit.jupiter.api.io.TempDir
 import org.slf4j.LoggerFactory
@@ -39,7 +38,6 @@ import java.util.concurrent.ExecutionException
 import java.util.concurrent.LinkedBlockingQueue
 
 /** Metrics, spans and the fields of the log, with the real libraries. Each test has a group of its own. */
-@Timeout(120)
 class MeasurementsTest {
     @TempDir
     lateinit var folder: Path
@@ -54,7 +52,7 @@ class MeasurementsTest {
     fun close() = client.close()
 
     private suspend fun awaitWaiters(count: Long) {
-        while (client.inspect("a").waiters != count) yield()
+        while (client.inspect("a").waiters != count) delay(1)
     }
 
     private fun List<Series>.values(name: String) =

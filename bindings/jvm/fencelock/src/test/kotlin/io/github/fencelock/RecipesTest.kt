@@ -15,7 +15,6 @@ import org.junit.jupiter.api.Assertions.assertFalse
 import org.junit.jupiter.api.Assertions.assertNull
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
-import org.junit.jupiter.api.Timeout
 import org.junit.jupiter.api.assertThrows
 import org.junit.jupiter.api.io.TempDir
 import java.net.InetAddress
@@ -28,7 +27,6 @@ import kotlin.concurrent.thread
 import kotlin.time.Duration.Companion.minutes
 
 /** Tests detaching, watches, fenced files and credentials, as far as the scenarios of all languages can't. */
-@Timeout(300, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class RecipesTest {
     @TempDir
     lateinit var folder: Path

@@ -1,6 +1,5 @@
 package io.github.fencelock.libraries;
 
-import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
@@ -33,8 +32,8 @@ class DistributedLockTest {
   void aTimeInTheCallIsAnExpiryAlsoWithoutExpireAfter(@TempDir Path folder) throws Exception {
     try (Redis redis = new Redis(folder)) {
       var registry = Version.registry("redis://" + redis.address());
-      assertThat(registry.obtain("a").tryLock(Duration.ZERO, Duration.ofSeconds(1))).isTrue();
-      assertThat(Version.registry("redis://" + redis.address()).obtain("a").tryLock(30, SECONDS)).isTrue();
+      assertThat(registry.obtain("a").tryLock(Duration.ZERO, Duration.ofSeconds(3))).isTrue();
+      Version.registry("redis://" + redis.address()).obtain("a").lock();
       assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(ConcurrentModificationException.class);
       registry.obtain("b").lock(Duration.ofDays(30));
       assertThat(Long.parseLong(redis.cli("ttl", "shop:b"))).isGreaterThan(Duration.ofDays(29).toSeconds());

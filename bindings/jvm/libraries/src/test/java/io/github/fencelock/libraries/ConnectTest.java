@@ -70,7 +70,7 @@ class ConnectTest {
   private static final String SENTINEL_PASS = "of the&Sentinel";
   private static final String ESCAPED = URLEncoder.encode(PASSWORD, StandardCharsets.UTF_8).replace("+", "%20");
   private static final ClientOptions LONG_TIMEOUTS =
-      new ClientOptions().connectTimeout(Redis.TIMEOUT).responseTimeout(Redis.TIMEOUT);
+      new ClientOptions().connectTimeout(Redis.HANG_LIMIT).responseTimeout(Redis.HANG_LIMIT);
 
   @TempDir static Path folder;
   private static Certificates files;
@@ -86,7 +86,7 @@ class ConnectTest {
     cluster = new Redis(
         folder, "cluster-enabled yes", "cluster-announce-ip " + HOST, "cluster-port " + Redis.freePort());
     cluster.withUser().cli("cluster", "addslotsrange", "0", "16383");
-    await().atMost(Redis.TIMEOUT).until(() -> cluster.cli("cluster", "info").contains("state:ok"));
+    await().atMost(Redis.HANG_LIMIT).until(() -> cluster.cli("cluster", "info").contains("state:ok"));
   }
 
   @AfterAll
@@ -101,7 +101,7 @@ class ConnectTest {
   private static void reaches(Object redis, ClientOptions options, Redis server, int database, String key)
       throws InterruptedException {
     try (Client client = Fencelock.connect(redis, options);
-        Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.TIMEOUT)) {
+        Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.HANG_LIMIT)) {
       assertThat(server.cli("-n", "" + database, "get", key)).startsWith("fl1-");
       lease.check();
     }

@@ -39,7 +39,7 @@ import redis.clients.jedis.JedisPool;
 /** Each library's provider of credentials, on a server whose password rotates. */
 @SuppressWarnings("deprecation") // Both versions of each library have these calls.
 class CredentialsTest {
-  private static final ClientOptions PATIENT = new ClientOptions().connectTimeout(Redis.TIMEOUT);
+  private static final ClientOptions PATIENT = new ClientOptions().connectTimeout(Redis.HANG_LIMIT);
 
   @TempDir Path folder;
   private Redis server;
@@ -64,10 +64,10 @@ class CredentialsTest {
 
   private void survivesARotation(Object source, ClientOptions options, Runnable rotate) throws Exception {
     try (Client client = Fencelock.connect(source, options);
-        Lease lease = client.lock("a").ttl(Duration.ofMinutes(10)).acquire(Redis.TIMEOUT)) {
+        Lease lease = client.lock("a").ttl(Duration.ofMinutes(10)).acquire(Redis.HANG_LIMIT)) {
       rotate.run();
       setPassword("second");
-      await().atMost(Redis.TIMEOUT).ignoreExceptionsInstanceOf(FencelockException.class).untilAsserted(lease::renew);
+      await().atMost(Redis.HANG_LIMIT).ignoreExceptionsInstanceOf(FencelockException.class).untilAsserted(lease::renew);
     }
   }
 

@@ -58,7 +58,7 @@ import redis.clients.jedis.UnifiedJedis;
 class FencedTest {
   /** Redis closes a connection instead of sending a reply above this limit. */
   private static final String SMALL_REPLIES = "client-output-buffer-limit normal 1mb 0 0";
-  private static final int TIMEOUT_MS = (int) Redis.TIMEOUT.toMillis();
+  private static final int TIMEOUT_MS = (int) Redis.HANG_LIMIT.toMillis();
   private static final Map<String, Object> CLIENTS = new LinkedHashMap<>();
   private static final Deque<AutoCloseable> OPENED = new ArrayDeque<>();
 
@@ -86,9 +86,9 @@ class FencedTest {
     second = node(busPort, "16383", "16383");
     first.cli("cluster", "meet", HOST, "" + second.port, "" + busPort);
     for (Redis node : List.of(first, second)) {
-      await().atMost(Redis.TIMEOUT).until(() -> node.cli("cluster", "info").contains("state:ok"));
+      await().atMost(Redis.HANG_LIMIT).until(() -> node.cli("cluster", "info").contains("state:ok"));
     }
-    ClientOptions patient = new ClientOptions().connectTimeout(Redis.TIMEOUT).responseTimeout(Redis.TIMEOUT);
+    ClientOptions patient = new ClientOptions().connectTimeout(Redis.HANG_LIMIT).responseTimeout(Redis.HANG_LIMIT);
     plainLocks = opened(Fencelock.connect("redis://" + plain.address(), patient));
     clusterLocks = opened(Fencelock.connect("redis://" + first.address(), patient));
     openClients();
@@ -128,7 +128,8 @@ class FencedTest {
   private static void openSpringClients() {
     var one = new RedisStandaloneConfiguration(HOST, plain.port);
     var many = new RedisClusterConfiguration(List.of(first.address()));
-    var patient = JedisClientConfiguration.builder().readTimeout(Redis.TIMEOUT).connectTimeout(Redis.TIMEOUT).build();
+    var patient =
+        JedisClientConfiguration.builder().readTimeout(Redis.HANG_LIMIT).connectTimeout(Redis.HANG_LIMIT).build();
     Map.of("Spring Lettuce", new LettuceConnectionFactory(one),
         "Spring Lettuce cluster", new LettuceConnectionFactory(many)).forEach((name, factory) -> {
           factory.afterPropertiesSet();
@@ -161,7 +162,7 @@ class FencedTest {
 
   private static Lease acquire(String client, String name) throws InterruptedException {
     Client locks = client.endsWith("cluster") ? clusterLocks : plainLocks;
-    return locks.lock(name).ttl(Duration.ofMinutes(10)).acquire(Redis.TIMEOUT);
+    return locks.lock(name).ttl(Duration.ofMinutes(10)).acquire(Redis.HANG_LIMIT);
   }
 
   @ParameterizedTest

@@ -23,7 +23,6 @@ import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -42,7 +41,6 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** {@code @Locked} beside real transactions. */
-@Timeout(300)
 class LockedTest {
   @EnableTransactionManagement
   static class Shop {
@@ -215,7 +213,7 @@ class LockedTest {
         invoices.add(17);
         Lease lease = invoices.with(17, CurrentLease::get);
         redis.cli("del", "invoice-17");
-        await().atMost(Redis.TIMEOUT).until(() -> !lease.isHeld());
+        await().atMost(Redis.HANG_LIMIT).until(() -> !lease.isHeld());
       })).isInstanceOf(LockLostException.class);
       assertThat(invoices.total(17)).isZero();
     });

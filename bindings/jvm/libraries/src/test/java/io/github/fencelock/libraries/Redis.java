@@ -18,7 +18,7 @@ final class Redis implements AutoCloseable {
   static final String HOST = "127.0.0.1";
   static final String USER = "app";
   static final String PASSWORD = "p@ss:/?#%+&= ä";
-  static final Duration TIMEOUT = Duration.ofMinutes(2);
+  static final Duration HANG_LIMIT = Duration.ofSeconds(60);
 
   int port;
   final Path socket;
@@ -48,7 +48,7 @@ final class Redis implements AutoCloseable {
     }
     process =
         new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()).start();
-    await().atMost(TIMEOUT).until(() -> !process.isAlive() || cli("ping").matches("(?s)PONG|NOAUTH.*"));
+    await().atMost(HANG_LIMIT).until(() -> !process.isAlive() || cli("ping").matches("(?s)PONG|NOAUTH.*"));
     return process.isAlive();
   }
 
@@ -76,7 +76,7 @@ final class Redis implements AutoCloseable {
       Process program = new ProcessBuilder(command).redirectErrorStream(true).start();
       program.getOutputStream().close();
       // The read below has no limit, and ignores interrupts.
-      program.onExit().orTimeout(TIMEOUT.toSeconds(), TimeUnit.SECONDS)
+      program.onExit().orTimeout(HANG_LIMIT.toSeconds(), TimeUnit.SECONDS)
           .exceptionally(late -> program.destroyForcibly());
       return new String(program.getInputStream().readAllBytes()).strip();
     } catch (IOException failed) {

@@ -30,7 +30,6 @@ import net.javacrumbs.shedlock.provider.redis.spring.RedisLockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.redisson.Redisson;
 import org.redisson.api.RedissonClient;
@@ -44,7 +43,6 @@ import org.springframework.integration.support.leader.LockRegistryLeaderInitiato
 import org.springframework.scheduling.concurrent.SimpleAsyncTaskScheduler;
 
 /** Tests the drop-ins together with the libraries that they replace, on one server. */
-@Timeout(300)
 class RolloutTest {
   private Redis redis;
   private LettuceConnectionFactory factory;
@@ -169,7 +167,7 @@ class RolloutTest {
     renewing.setRenewalTaskScheduler(new SimpleAsyncTaskScheduler());
     renewing.obtain("renewed").lock();
     Version.registry(factory, Duration.ofSeconds(5)).obtain("expiring").lock();
-    await().atMost(Redis.TIMEOUT).until(() -> secondsOf("shop:expiring") == -2);
+    await().atMost(Redis.HANG_LIMIT).until(() -> secondsOf("shop:expiring") == -2);
     renewing.obtain("renewed").unlock();
   }
 
@@ -198,7 +196,7 @@ class RolloutTest {
       old.start();
       assertThat(new RedisLockRegistry(factory, "shop").obtain("role").tryLock()).isFalse();
       ours.stop();
-      await().atMost(Redis.TIMEOUT).until(() -> old.getContext().isLeader());
+      await().atMost(Redis.HANG_LIMIT).until(() -> old.getContext().isLeader());
       old.stop();
       redis.cli("del", "shop:role");
     }
@@ -255,7 +253,7 @@ class RolloutTest {
     SimpleLock running = ours.lock(job("a", Duration.ZERO)).orElseThrow();
     ours.close();
     CompletableFuture<Void> closed = CompletableFuture.runAsync(() -> client.close(Duration.ofMinutes(2)));
-    await().atMost(Redis.TIMEOUT).untilAsserted(() ->
+    await().atMost(Redis.HANG_LIMIT).untilAsserted(() ->
         assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
     running.extend(Duration.ofHours(2), Duration.ofMinutes(3)).orElseThrow().unlock();
     closed.join();

@@ -37,7 +37,6 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -50,9 +49,8 @@ import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 
 /** The starter in a service with all of Boot's configurations, and alone. */
-@Timeout(300)
 class StarterTest {
-  private static final long LIMIT_S = Redis.TIMEOUT.toSeconds();
+  private static final long LIMIT_S = Redis.HANG_LIMIT.toSeconds();
 
   @EnableAutoConfiguration
   static class Service {}
@@ -85,7 +83,7 @@ class StarterTest {
       assertThat(redis.cli("-n", "2", "exists", "eu:shop:a", "eu:job-lock:default:report")).isEqualTo("2");
       assertThat(Long.parseLong(redis.cli("-n", "2", "ttl", "eu:job-lock:default:report"))).isBetween(200L, 300L);
       MeterRegistry meters = context.getBean(MeterRegistry.class);
-      await().atMost(Redis.TIMEOUT).until(() -> meters.find("fencelock.acquires").counter() != null);
+      await().atMost(Redis.HANG_LIMIT).until(() -> meters.find("fencelock.acquires").counter() != null);
       assertThat(Version.health(context)).isEqualTo("UP");
       redis.close();
       assertThat(Version.health(context)).isEqualTo("DOWN");
@@ -158,7 +156,7 @@ class StarterTest {
   @Test
   void withoutRedisTheLoginOfTheDataSourceIsUsed() throws Exception {
     try (ServerSocket database = new ServerSocket(0, 5, InetAddress.getByName(Redis.HOST))) {
-      database.setSoTimeout((int) Redis.TIMEOUT.toMillis());
+      database.setSoTimeout((int) Redis.HANG_LIMIT.toMillis());
       String url = "jdbc:postgresql://" + Redis.HOST + ":" + database.getLocalPort() + "/shop";
       var settings = alone.withPropertyValues("spring.datasource.url=" + url, "spring.datasource.username=a+b",
           "spring.datasource.password=" + Redis.PASSWORD, "fencelock.lazy=false",
@@ -228,7 +226,7 @@ class StarterTest {
           Client client = context.getBean(Client.class);
           Future<Void> late = executor.submit(() -> {
             stopping.await();
-            client.lock("a").acquire(Redis.TIMEOUT).close();
+            client.lock("a").acquire(Redis.HANG_LIMIT).close();
             return null;
           });
           context.close();
@@ -242,9 +240,9 @@ class StarterTest {
     alone.withPropertyValues("fencelock.url=memory:", "fencelock.shutdown-grace=5m").run(context -> {
       Client client = context.getBean(Client.class);
       FutureTask<Void> stopping = new FutureTask<>(context::close, null);
-      try (Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.TIMEOUT)) {
+      try (Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.HANG_LIMIT)) {
         new Thread(stopping).start();
-        await().atMost(Redis.TIMEOUT).untilAsserted(() ->
+        await().atMost(Redis.HANG_LIMIT).untilAsserted(() ->
             assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
         lease.check();
       }

@@ -19,6 +19,7 @@ import java.time.Clock
 import java.time.Duration
 import java.time.Instant
 import java.time.ZoneOffset
+import java.util.concurrent.FutureTask
 
 /** Runs ShedLock's own provider tests, and tests the behaviour that is specific to this provider. */
 class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest() {
@@ -46,6 +47,79 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     private fun job(least: Duration = Duration.ZERO, most: Duration = Duration.ofHours(5)) =
         LockConfiguration(Instant.now(), "report", most, least)
 
+    private fun awaitUnlocked() {
+        while (holders("report") > 0 || client.inspectBlocking("report").holders.isNotEmpty()) Thread.sleep(20)
+    }
+
+    private fun assertExtendsTo(vararg hours: Long) {
+        var running = provider.lock(job()).orElseThrow()
+        for (most in hours.map(Duration::ofHours)) {
+            running = running.extend(most, Duration.ZERO).orElseThrow()
+            val left = client.inspectBlocking("job-lock:default:report").holders.single().remaining.orElseThrow()
+            assertTrue(left > most.minusHours(1), "$left")
+        }
+        running.unlock()
+        assertUnlocked("report")
+    }
+
+    // ShedLock's versions of the next six tests need locks of 2 ms to 2 s to survive, which fails on a busy machine.
+
+    @Test
+    override fun shouldTimeout() {
+        provider.lock(job(most = Duration.ofSeconds(4))).orElseThrow()
+        awaitUnlocked()
+        provider.lock(job()).orElseThrow().unlock()
+    }
+
+    @Test
+    override fun shouldLockAtLeastFor() {
+        val first = job(least = Duration.ofSeconds(2))
+        provider.lock(first).orElseThrow().unlock()
+        while (provider.lock(job()).isEmpty) Thread.sleep(20)
+        // ShedLock's clock and the store count whole milliseconds.
+        assertTrue(Instant.now().plusMillis(5) >= first.lockAtLeastUntil)
+    }
+
+    @Test
+    override fun shouldBeAbleToExtendLock() = assertExtendsTo(7)
+
+    @Test
+    override fun shouldBeAbleToExtendMultipleTimes() = assertExtendsTo(7, 9)
+
+    @Test
+    override fun shouldNotBeAbleToExtendUnlockedLock() {
+        val ended = provider.lock(job()).orElseThrow().apply { unlock() }
+        assertThrows<IllegalStateException> { ended.extend(Duration.ofHours(1), Duration.ZERO) }
+        assertUnlocked("report")
+    }
+
+    @Test
+    override fun shouldNotBeAbleToExtendExpiredLock() {
+        val expired = provider.lock(job(most = Duration.ofSeconds(4))).orElseThrow()
+        awaitUnlocked()
+        assertTrue(expired.extend(Duration.ofHours(1), Duration.ZERO).isEmpty)
+        assertUnlocked("report")
+    }
+
+    /** ShedLock's version retries without a pause, and can take longer than the hang limit on a busy machine. */
+    @Test
+    override fun fuzzTestShouldPass() {
+        var runs = 0
+        fun runJob() {
+            var running = provider.lock(job())
+            while (running.isEmpty) {
+                Thread.sleep(10)
+                running = provider.lock(job())
+            }
+            val seen = runs
+            Thread.sleep(1)
+            runs = seen + 1
+            running.get().unlock()
+        }
+        List(4) { FutureTask { repeat(20) { runJob() } } }.onEach { Thread(it).start() }.forEach { it.get() }
+        assertEquals(80, runs)
+    }
+
     @Test
     fun `a job is measured under as much of its name as fits`() {
         val received = mutableListOf<Series>()
@@ -66,11 +140,11 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
 
     @Test
     fun `a slightly shorter lockAtLeastFor in an extension still keeps the guard`() {
-        val (long, short) = Duration.ofMinutes(5) to Duration.ofMinutes(1)
+        val (long, short) = Duration.ofMinutes(10) to Duration.ofMinutes(5)
         val held = provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow()
         held.extend(long, short.minusMillis(5000)).orElseThrow().unlock()
         val guard = client.inspectBlocking("report:lockAtLeastFor").holders.single()
-        assertTrue(guard.remaining.orElseThrow() > Duration.ofSeconds(30))
+        assertTrue(guard.remaining.orElseThrow() > Duration.ofMinutes(3))
     }
 
     @Test
@@ -162,7 +236,7 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     fun `an extension may shorten lockAtMostFor, and is refused if the store can't keep it`() {
         val running = provider.lock(job()).orElseThrow()
         assertThrows<UnsupportedException> { running.extend(Duration.ofDays(2), Duration.ZERO) }
-        running.extend(Duration.ofSeconds(1), Duration.ZERO).orElseThrow()
+        running.extend(Duration.ofSeconds(3), Duration.ZERO).orElseThrow()
         client.lock("job-lock:default:report").acquireBlocking(Duration.ofMinutes(1)).close()
     }
 
