@@ -27,11 +27,10 @@ from conftest import HANG_LIMIT, LONG, eventually, waiters
 SEQUENCES = 150 if LONG else 4
 STEPS = 40
 
-# A TTL is either a multiple of 100 s, which outlasts any sequence, or so short that the test waits
-# for it to expire. So no result depends on the speed of the machine.
-SHORT = 0.06
-TIMEOUTS = [None, SHORT, 100, 100, 300, 90_000, 10**9]
-EXTENSIONS = [SHORT, 100, 200, 90_000]
+# Each TTL is a multiple of 100 s, which outlasts any sequence, and a key expires only by a step.
+# So no result depends on the speed of the machine.
+TIMEOUTS = [None, 100, 100, 300, 90_000, 10**9]
+EXTENSIONS = [100, 200, 90_000]
 TOKENS = [None, None, None, "job-1", "größe", b"\xff\x00 a", 17, ""]
 
 
@@ -50,9 +49,6 @@ class Side:
         value = self.raw.get(self.key)
         is_random = value is not None and len(value) > 20
         return [lock.local.token == value for lock in self.locks] if is_random else value
-
-    def is_short(self) -> bool:
-        return bool(0 <= self.raw.pttl(self.key) < 1000)
 
     def pass_token(self, giver: int, taker: int) -> None:
         self.locks[taker].local.token = self.locks[giver].local.token
@@ -86,8 +82,6 @@ def choose_step(rng: random.Random, shortens: bool) -> tuple[str, Step]:
     one, other, token = rng.randrange(3), rng.randrange(3), rng.choice(TOKENS)
     replaces = rng.random() < 0.5
     extension = rng.choice([*EXTENSIONS, 0, -100] if shortens else EXTENSIONS)
-    if extension == SHORT and not replaces:
-        extension = 100
 
     def call(method: str, *args: object, **options: object) -> tuple[str, Step]:
         text = f"locks[{one}].{method}(*{args}, **{options})"
@@ -109,6 +103,7 @@ def choose_step(rng: random.Random, shortens: bool) -> tuple[str, Step]:
         (3, ("an attempt by fencelock", Side.attempt_by_fencelock)),
         (0.3, (f"{one} waits with {token!r}", lambda side: side.wait_for_deletion(one, token))),
         (1.5, outside("DEL")),
+        (2, outside("PEXPIREAT", 1)),
         (1, outside("PERSIST")),
         (1, outside("EXPIRE", 500_000)),
         (0.5, outside("SET", "job-1", "EX", 200)),
@@ -136,8 +131,6 @@ async def compare(old: Side, new: Side, rng: random.Random, shortens: bool) -> N
         assert await outcome(step, new) == await outcome(step, old), story
         # The two expiries were set at different moments of a step.
         slack_ms = max(slack_ms, (time.monotonic() - begun) * 1000) + 2
-        while old.is_short() or new.is_short():
-            await asyncio.sleep(0.01)
         new_ms, old_ms = old.raw.pipeline().pttl(new.key).pttl(old.key).execute()
         assert new_ms == pytest.approx(old_ms, abs=slack_ms if old_ms > 0 else 0), story
         assert new.holder() == old.holder(), story

@@ -160,7 +160,7 @@ def taken(suffix, timeout):
 taken("dropped", 600)
 r.lock(sys.argv[1] + "left", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
 gc.collect()
-kept, endless, expired = taken("kept", 600), taken("endless", None), taken("expired", 0.05)
+kept, endless, expired = taken("kept", 600), taken("endless", None), taken("expired", SHORT_TTL)
 assert fencelock.redis.Lock(r, sys.argv[1] + "renewed", renew=True).acquire()
 entered = r.lock(sys.argv[1] + "entered", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
 while expired.locked():
