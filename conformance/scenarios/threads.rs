@@ -43,6 +43,8 @@ impl ThreadLimiter {
         let library = self.0.join("threads.so");
         tool.arg(format!("LD_PRELOAD={}", library.display()));
         tool.arg(format!("FENCELOCK_TEST_NO_THREADS={}", self.0.join("none").display()));
+        // Tokio panics without a thread, and printing a backtrace would hold up the renewals.
+        tool.arg("RUST_BACKTRACE=0");
         stage.connect_driver(stage.driver_under(tool, 0), url)
     }
 

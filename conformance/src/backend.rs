@@ -267,7 +267,7 @@ impl Stage {
     }
 
     /// Describes what the backend stores for the lock, apart from its last fencing token.
-    pub(crate) fn leftovers(&self, lock: &str) -> Vec<String> {
+    pub fn leftovers(&self, lock: &str) -> Vec<String> {
         let mut left = Vec::new();
         if let Some(zookeeper) = &self.zookeeper {
             left = zookeeper.queue(lock);
