@@ -29,27 +29,40 @@ GO_SERVICE = "bindings/go/examples/service/main.go"
 CLAIMED = {*PROGRAMS, GO_SERVICE} & marked().keys()
 
 
-def prepare(name: str, folder: Path) -> Command:
+@pytest.fixture(scope="session")
+def class_path(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Compiles all Java examples together, as the compiler's start takes most of its time."""
+    classes, libraries = tmp_path_factory.mktemp("classes"), f"{TARGET}/jvm/lib/*"
+    javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libraries]
+    build([*javac, "-d", classes, *(name for name in PROGRAMS if name.endswith(".java"))], ROOT)
+    return f"{libraries}:{classes}"
+
+
+def prepare(name: str, folder: Path, request: pytest.FixtureRequest) -> Command:
     """Builds an example if its language needs that, and returns the command that runs it."""
     file = ROOT / name
     if file.suffix == ".go":
         build([GO, "build", "-o", folder / "example", "."], file.parent)
         return [folder / "example"]
     if file.suffix == ".java":
-        return [*JAVA, "-cp", f"{TARGET}/jvm/lib/*", file]
+        return [*JAVA, "-cp", request.getfixturevalue("class_path"), file.stem]
     return ["ruby", f"-I{ROOT}/bindings/ruby/lib", file]
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_example_writes_under_a_fence(name: str, redis_url: str, tmp_path: Path) -> None:
+def test_example_writes_under_a_fence(
+    name: str, redis_url: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     # Rotating.java reads this password. A server without one accepts any for its default user.
     (tmp_path / "token").write_text("any")
-    output = run(prepare(name, tmp_path), tmp_path, {"FENCELOCK_URL": redis_url})
+    output = run(prepare(name, tmp_path, request), tmp_path, {"FENCELOCK_URL": redis_url})
     assert "writing under fence" in output
 
 
-def test_go_service_waits_for_the_lock_and_releases_it(redis_url: str, tmp_path: Path) -> None:
-    command, port = prepare(GO_SERVICE, tmp_path), free_port()
+def test_go_service_waits_for_the_lock_and_releases_it(
+    redis_url: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    command, port = prepare(GO_SERVICE, tmp_path, request), free_port()
     address = f"http://127.0.0.1:{port}/invoices/17/pay"
     pay = ["curl", "--silent", "--show-error", "--fail", "-X", "POST", address]
     with (
