@@ -1,14 +1,8 @@
-//! The seed of random tests, and the markers by which the test runner classifies a failure.
-//!
-//! A failure marked [`TIMING`] may be repeated once. A line marked [`BROKEN_PROMISE`] stops the
-//! run.
+//! The seed of random tests, the limit for hangs, and the report of a broken promise.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Marks a failure that means only that something took longer than the test allows.
-pub const TIMING: &str = "[timing]";
 
 /// How long a test waits for an event before it reports a hang. This is the only upper bound on
 /// time in tests with real servers.
@@ -31,12 +25,6 @@ pub fn seed() -> u64 {
 /// The seed of a random test: `FENCELOCK_SEED`, or `default`.
 pub fn seed_or(default: u64) -> u64 {
     number_from_env("FENCELOCK_SEED").unwrap_or(default)
-}
-
-/// Fails with [`TIMING`] unless `took` is less than `limit`.
-#[track_caller]
-pub fn assert_within(took: Duration, limit: Duration) {
-    assert!(took < limit, "{TIMING} took {took:?}, and the limit is {limit:?}");
 }
 
 /// Writes `text` to a file in the temporary directory that outlives the test, and returns its path.
