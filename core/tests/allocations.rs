@@ -43,38 +43,43 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Enough pairs that the allocations of the engine's timers are negligible.
-const PAIRS: u64 = 1000;
+/// The median of this many pairs leaves out the engine's timers, and the pairs that ran while a
+/// connection was still opening.
+const PAIRS: usize = 1000;
 
 /// Allocations and bytes so far.
 fn totals() -> [u64; 2] {
     [&COUNT, &BYTES].map(|counter| counter.load(Ordering::Relaxed))
 }
 
-/// Average allocations and bytes per pair since `before`.
-fn average_since(before: [u64; 2]) -> [u64; 2] {
-    let after = totals();
-    [0, 1].map(|which| (after[which] - before[which]) / PAIRS)
+/// Returns the median allocations and bytes of a pair, given the totals after each.
+fn median(totals: &[[u64; 2]]) -> [u64; 2] {
+    [0, 1].map(|which| {
+        let mut steps: Vec<_> =
+            totals.windows(2).map(|two| two[1][which] - two[0][which]).collect();
+        steps.sort_unstable();
+        steps[steps.len() / 2]
+    })
 }
 
 fn blocking_pair(url: &str) -> [u64; 2] {
     let lock = blocking::Client::connect(url).unwrap().lock("a");
-    let pair = || lock.acquire().unwrap().release().unwrap();
-    pair();
-    let before = totals();
-    (0..PAIRS).for_each(|_| pair());
-    average_since(before)
+    let mut after_each = Vec::with_capacity(PAIRS);
+    for _ in 0..PAIRS {
+        lock.acquire().unwrap().release().unwrap();
+        after_each.push(totals());
+    }
+    median(&after_each)
 }
 
 async fn async_pair(url: &str) -> [u64; 2] {
     let lock = Client::connect(url).await.unwrap().lock("a");
-    let pair = async || lock.acquire().await.unwrap().release().await.unwrap();
-    pair().await;
-    let before = totals();
+    let mut after_each = Vec::with_capacity(PAIRS);
     for _ in 0..PAIRS {
-        pair().await;
+        lock.acquire().await.unwrap().release().await.unwrap();
+        after_each.push(totals());
     }
-    average_since(before)
+    median(&after_each)
 }
 
 // This file has only one test, as the allocations of a parallel test would be counted too.

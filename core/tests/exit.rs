@@ -12,7 +12,7 @@ mod common;
 use std::process::{Command, exit};
 use std::time::Duration;
 
-use common::Stage;
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually};
 use fencelock::blocking::Client;
 
 const URL: &str = "FENCELOCK_EXIT_TEST";
@@ -28,28 +28,28 @@ fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
 fn exit_releases_leases_that_are_never_dropped() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        std::mem::forget(client.lock("a").acquire().unwrap());
+        std::mem::forget(client.lock("a").ttl(LONG_TTL).acquire().unwrap());
         exit(3);
     }
     let stage = Stage::new();
     assert_eq!(run_alone("exit_releases_leases_that_are_never_dropped", &stage), Some(3));
-    assert!(stage.is_clean("a"));
+    eventually("the lock is free", || stage.is_clean("a"));
 }
 
 #[test]
 fn exit_from_a_loss_callback_releases_other_leases() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        let _other = client.lock("a").acquire().unwrap();
+        let _other = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
         let lost = client.lock("b").max_hold(Duration::from_millis(50)).acquire().unwrap();
         // The callback runs on the engine's thread, which is needed to close clients at exit.
         lost.on_lost(|_| exit(4));
-        std::thread::sleep(Duration::from_secs(20));
+        std::thread::sleep(HANG_LIMIT);
         exit(5);
     }
     let stage = Stage::new();
     assert_eq!(run_alone("exit_from_a_loss_callback_releases_other_leases", &stage), Some(4));
-    assert!(stage.is_clean("a"));
+    eventually("the lock is free", || stage.is_clean("a"));
 }
 
 /// The server runs the acquire only after the program has dropped the client that would read the reply.
@@ -57,20 +57,16 @@ fn exit_from_a_loss_callback_releases_other_leases() {
 fn exit_right_after_a_cancelled_acquire_leaves_no_lock() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        client.lock("a").acquire().unwrap().release().unwrap();
+        client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
         let mut other = redis::Client::open(url).unwrap().get_connection().unwrap();
-        std::thread::spawn(move || {
-            let busy = "for i = 1, 3e7 do end";
-            redis::cmd("EVAL").arg(busy).arg(0).exec(&mut other).unwrap();
-        });
-        std::thread::sleep(Duration::from_millis(20));
-        let mut at_once = || true;
-        let given_up = client.lock("a").acquire_with(None, Some(&mut at_once));
+        redis::cmd("CLIENT").arg(&["PAUSE", "300000", "WRITE"]).exec(&mut other).unwrap();
+        let given_up = client.lock("a").ttl(LONG_TTL).acquire_with(None, Some(&mut || true));
         drop(client);
+        redis::cmd("CLIENT").arg("UNPAUSE").exec(&mut other).unwrap();
         exit(if given_up.is_err() { 6 } else { 7 });
     }
     let stage = Stage::new();
     let status = run_alone("exit_right_after_a_cancelled_acquire_leaves_no_lock", &stage);
     assert_eq!(status, Some(6));
-    assert!(stage.is_clean("a"));
+    eventually("the lock is free", || stage.is_clean("a"));
 }

@@ -5,7 +5,7 @@
 
 mod common;
 
-use common::{Stage, connection_id, eventually};
+use crate::common::{LONG_TTL, Stage, connection_id, eventually};
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, LossReason, Pem};
 use fencelock_testserver::{Authority, TestPostgres, TestServer};
@@ -56,7 +56,7 @@ fn a_child_leaves_the_parents_lease_alone_and_takes_its_own() {
 #[test]
 fn a_child_has_a_store_in_memory_of_its_own() {
     let client = Client::connect("memory:fork").unwrap();
-    let held = client.lock("a").acquire().unwrap();
+    let held = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
     assert!(in_child(|| {
         assert_eq!(held.loss(), Some(LossReason::Forked));
         let own = client.lock("a").try_acquire().unwrap().unwrap();
@@ -83,7 +83,7 @@ fn a_child_leaves_the_parents_tls_alone() {
 fn a_child_leaves_the_parents_tls_session_at_postgres_alone() {
     let server = TestPostgres::start_tls(&Authority::new().issue(&["127.0.0.1"]));
     let client = Client::connect(&format!("{}?sslmode=require", server.url())).unwrap();
-    let mut held = Some(client.lock("a").acquire().unwrap());
+    let mut held = Some(client.lock("a").ttl(LONG_TTL).acquire().unwrap());
     let sockets = || -> Vec<_> {
         let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
@@ -116,7 +116,7 @@ fn assert_children_leave_the_parent_alone(stage: &Stage, client: &Client) {
     let ids = |stage: &Stage| -> Vec<_> {
         stage.connections().iter().map(|line| connection_id(line).to_owned()).collect()
     };
-    let mut held = Some(client.lock("a").acquire().unwrap());
+    let mut held = Some(client.lock("a").ttl(LONG_TTL).acquire().unwrap());
     let before = ids(stage);
     for _ in 0..20 {
         assert!(in_child(|| check_child(client, &mut held)));
@@ -137,7 +137,7 @@ fn assert_children_leave_the_parent_alone(stage: &Stage, client: &Client) {
 fn a_child_does_not_keep_the_parents_subscription_alive() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    client.lock("a").acquire().unwrap().release().unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
     assert!(in_child(|| {
         // None of the child's open sockets may be one of the parent's.
         let sockets = std::fs::read_dir("/proc/self/fd").unwrap().filter(|entry| {
@@ -157,15 +157,17 @@ fn a_child_does_not_keep_the_parents_subscription_alive() {
             assert!(!ours.iter().any(|inode| target.ends_with(inode)), "{target} is inherited");
         }
     }));
-    client.lock("a").acquire().unwrap().release().unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
 }
 
 #[test]
 fn parent_and_child_never_draw_the_same_token() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    client.lock("a").acquire().unwrap().release().unwrap();
-    assert!(in_child(|| std::mem::forget(client.lock("a").renew(false).acquire().unwrap())));
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+    assert!(in_child(|| std::mem::forget(
+        client.lock("a").ttl(LONG_TTL).renew(false).acquire().unwrap()
+    )));
     // If the parent drew the child's token, the server would treat its acquire as a retry and grant it.
     for _ in 0..16 {
         assert!(client.lock("a").try_acquire().unwrap().is_none(), "it is the child's");
@@ -178,7 +180,7 @@ fn parent_and_child_never_draw_the_same_token() {
 fn a_child_of_a_fork_without_handlers_holds_nothing() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let lease = client.lock("a").acquire().unwrap();
+    let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
     // SAFETY: the child only reads a number and exits. It takes no lock, not even the allocator's,
     // that another thread of the parent may have held.
     let status = unsafe {

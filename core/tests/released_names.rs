@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use fencelock_testserver::{TestEnsemble, TestPostgres};
 
-use crate::common::{eventually, is_alone};
+use crate::common::{HANG_LIMIT, eventually, is_alone};
 
 /// Counts the bytes that all threads have allocated and not freed.
 struct Counting;
@@ -71,9 +71,9 @@ fn assert_memory_stays(url: &str) {
     let limit = LIVE_BYTES.load(Ordering::Relaxed) + NAMES / 4 * NAME_BYTES;
     lock_each(&client, WARM_UP..WARM_UP + NAMES);
     // Some clean-up follows a release in the background, up to a TTL of 10 s later.
-    let give_up = Instant::now() + Duration::from_secs(60);
+    let give_up = Instant::now() + HANG_LIMIT;
     while let Some(excess) = LIVE_BYTES.load(Ordering::Relaxed).checked_sub(limit) {
-        assert!(Instant::now() < give_up, "[timing] {url} keeps {excess} bytes above the limit");
+        assert!(Instant::now() < give_up, "{url} keeps {excess} bytes above the limit");
         std::thread::sleep(Duration::from_millis(10));
     }
     client.close();

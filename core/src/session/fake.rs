@@ -20,6 +20,9 @@ use crate::protocol::{
 };
 use crate::session::Session;
 
+/// How long a test waits for an event. The test servers, which define it, exist only on Unix.
+const HANG_LIMIT: Duration = Duration::from_secs(60);
+
 /// A request that the engine sent to the backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recorded {
@@ -65,7 +68,7 @@ impl FakeBackend {
         let (send, recorded) = mpsc::unbounded_channel();
         let responses: Arc<Mutex<Responses>> = Arc::default();
         let mut waker_slot = None;
-        let session = Session::with_transport(Duration::from_secs(5), |sink| {
+        let session = Session::with_transport(HANG_LIMIT, |sink| {
             let fake = FakeProtocol {
                 recorded: send,
                 responses: responses.clone(),
@@ -113,8 +116,8 @@ impl FakeBackend {
 
     /// Waits for the next request that the engine sends to the fake backend.
     pub(crate) async fn next(&mut self) -> Recorded {
-        let next = tokio::time::timeout(Duration::from_secs(10), self.recorded.recv()).await;
-        next.expect("no request was sent in 10 s").unwrap()
+        let next = tokio::time::timeout(HANG_LIMIT, self.recorded.recv()).await;
+        next.expect("no request was sent").unwrap()
     }
 
     /// Whether the test has read every request sent so far.

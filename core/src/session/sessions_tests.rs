@@ -2,17 +2,15 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use fencelock_testserver::TestEnsemble;
+use fencelock_testserver::report::HANG_LIMIT;
 use futures_util::FutureExt;
 
 use crate::Client;
 use crate::base::clock::Moment;
 use crate::base::token::Token;
 use crate::protocol::{Answer, Claim, Released, Request, Response};
-
-const LONG: Duration = Duration::from_secs(60);
 
 fn claim() -> Arc<Claim> {
     Arc::new(Claim::new("x".into(), Token::generate().unwrap(), 40_000, "".into()))
@@ -25,12 +23,12 @@ fn attempt(claim: &Arc<Claim>) -> Request {
 /// A caller gave up during the retry of its attempt, and the retry's response causes a second
 /// withdrawal.
 #[tokio::test]
-async fn an_attempt_that_arrives_after_its_withdrawal_can_be_withdrawn_again() {
-    let server = TestEnsemble::start(1, 200);
+async fn on_zookeeper_an_attempt_that_arrives_after_its_withdrawal_can_be_withdrawn_again() {
+    let server = TestEnsemble::start(1, 2000);
     let client = Client::connect(&server.url()).await.unwrap();
     let (session, claim) = (client.shared.session().unwrap(), claim());
     let send = async |request| {
-        session.transport.request(request, Moment::now() + LONG).await.response.unwrap()
+        session.transport.request(request, Moment::now() + HANG_LIMIT).await.response.unwrap()
     };
     send(attempt(&claim)).await;
     let release = Request::Release { claim: claim.clone() };
@@ -42,11 +40,11 @@ async fn an_attempt_that_arrives_after_its_withdrawal_can_be_withdrawn_again() {
 }
 
 #[tokio::test]
-async fn an_attempt_that_is_dropped_after_its_response_leaves_the_queue() {
+async fn on_zookeeper_an_attempt_that_is_dropped_after_its_response_leaves_the_queue() {
     let server = TestEnsemble::start(1, 2000);
     let client = Client::connect(&server.url()).await.unwrap();
     let (session, waiter, deadline) =
-        (client.shared.session().unwrap(), claim(), Moment::now() + LONG);
+        (client.shared.session().unwrap(), claim(), Moment::now() + HANG_LIMIT);
     let send = |request| session.transport.request(request, deadline);
     send(attempt(&claim())).await.response.unwrap();
     let mut unread = Box::pin(send(attempt(&waiter)));

@@ -14,7 +14,8 @@ use crate::decisions::machine::AcquirePart;
 use crate::process::exit::ProcessClient;
 use crate::protocol::{Answer, Granted, Obstacle, Scope, Signal};
 
-const TTL: Duration = Duration::from_secs(10);
+/// With this TTL, no regular renewal is due while a test waits for a request.
+const TTL: Duration = Duration::from_secs(240);
 
 fn granted(token: Token, fence: u64) -> Signal {
     Signal::Granted { name: "a".to_owned(), token, grant: Granted::alone(fence) }
@@ -25,13 +26,13 @@ fn grant(fence: u64) -> Answer {
     Answer::Granted { grant: Granted::alone(fence), valid_until: valid_until(Moment::now(), TTL) }
 }
 
-/// A "queued" response to a request sent `ago`. The next poll is a minute away.
+/// A "queued" response to a request sent `ago`. The next poll is a TTL away.
 fn queued(ago: Duration) -> Answer {
     let now = Moment::now();
     Answer::Queued {
         ticket: Some(7),
-        poll_at: now + Duration::from_secs(60),
-        granted_until: valid_until(now - ago, TTL),
+        poll_at: now + TTL,
+        granted_until: valid_until(now, TTL) - ago,
         obstacle: Obstacle::Lease,
     }
 }
@@ -44,7 +45,7 @@ type Acquiring = JoinHandle<Result<Lease>>;
 
 /// Starts an acquire, and returns the token of its first attempt.
 async fn start_acquire(backend: &mut FakeBackend) -> (Token, Acquiring) {
-    let acquiring = tokio::spawn(backend.client().lock("a").acquire());
+    let acquiring = tokio::spawn(backend.client().lock("a").ttl(TTL).acquire());
     match backend.next().await {
         Recorded::Attempt(token, 0) => (token, acquiring),
         other => panic!("{other:?}"),
@@ -71,9 +72,9 @@ async fn lease(backend: &mut FakeBackend, ago: Duration) -> (Token, Lease) {
 #[tokio::test]
 async fn a_message_ends_the_wait_without_another_request() {
     let mut backend = FakeBackend::new();
-    let (_, lease) = lease(&mut backend, Duration::from_secs(1)).await;
+    let (_, lease) = lease(&mut backend, TTL / 20).await;
     assert_eq!(lease.fence(), 5);
-    let latest = TTL.checked_sub(Duration::from_secs(1)).unwrap();
+    let latest = TTL.checked_sub(TTL / 20).unwrap();
     assert!(lease.remaining() < latest, "it counts from the request, not from the message");
     assert!(backend.has_no_unread_requests());
 }
@@ -81,7 +82,7 @@ async fn a_message_ends_the_wait_without_another_request() {
 #[tokio::test]
 async fn a_wait_whose_listener_broke_before_it_was_registered_moves_to_the_engine() {
     let mut backend = FakeBackend::new();
-    let description = backend.client().lock("a").description;
+    let description = backend.client().lock("a").ttl(TTL).description;
     let params = calls::params(calls::WaitLimit::Forever, AcquirePart::Whole);
     let acquiring =
         tokio::spawn(
@@ -101,7 +102,7 @@ async fn a_wait_whose_listener_broke_before_it_was_registered_moves_to_the_engin
 #[tokio::test]
 async fn a_grant_message_that_may_be_old_is_confirmed_by_a_poll() {
     let mut backend = FakeBackend::new();
-    let (token, acquiring) = start_waiting(&mut backend, Duration::from_secs(6)).await;
+    let (token, acquiring) = start_waiting(&mut backend, TTL * 3 / 5).await;
     backend.push_poll_response(Ok(grant(6)));
     backend.signal(granted(token, 5));
     assert_eq!(backend.next().await, Recorded::Poll(token));
@@ -216,7 +217,7 @@ async fn an_attempt_is_retried_with_the_same_token_after_a_lost_response() {
 #[tokio::test]
 async fn dropping_a_retried_attempt_withdraws_its_first_request() {
     let mut backend = FakeBackend::new();
-    let trying = tokio::spawn(backend.client().lock("a").try_acquire());
+    let trying = tokio::spawn(backend.client().lock("a").ttl(TTL).try_acquire());
     let Recorded::Attempt(token, 0) = backend.next().await else { panic!("nothing was attempted") };
     backend.push_attempt_response(Err(unavailable()));
     assert_eq!(backend.next().await, Recorded::Attempt(token, 0));
@@ -232,7 +233,7 @@ async fn a_wait_without_responses_fails_at_its_limit_with_the_cause_and_is_withd
     for _ in 0..21 {
         backend.push_attempt_response(Err(unavailable()));
     }
-    let error = backend.client().lock("a").acquire().timeout(limit).await.unwrap_err();
+    let error = backend.client().lock("a").ttl(TTL).acquire().timeout(limit).await.unwrap_err();
     assert!(error.kind() == ErrorKind::Unavailable && error.is_ambiguous());
     assert!(Moment::now() >= until, "it may have passed until then");
     let Recorded::Attempt(token, 0) = backend.next().await else { panic!("nothing was attempted") };
@@ -309,7 +310,7 @@ async fn many_waiters_are_polled_for_in_one_request() {
 async fn a_renewal_refused_after_the_release_is_no_loss() {
     let mut backend = FakeBackend::new();
     // Its renewal is due at once: a third of the TTL after the request is over.
-    let (token, lease) = lease(&mut backend, Duration::from_secs(4)).await;
+    let (token, lease) = lease(&mut backend, TTL * 7 / 20).await;
     assert_eq!(backend.next().await, Recorded::Extend(token));
     let lost = lease.lost();
     lease.release().await.unwrap();
@@ -321,7 +322,7 @@ async fn a_renewal_refused_after_the_release_is_no_loss() {
 #[tokio::test]
 async fn a_refused_renewal_is_a_loss() {
     let mut backend = FakeBackend::new();
-    let (token, lease) = lease(&mut backend, Duration::from_secs(4)).await;
+    let (token, lease) = lease(&mut backend, TTL * 7 / 20).await;
     assert_eq!(backend.next().await, Recorded::Extend(token));
     backend.push_extend_response(None);
     assert_eq!(lease.lost().await, LossReason::Refused);
@@ -330,7 +331,7 @@ async fn a_refused_renewal_is_a_loss() {
 #[tokio::test]
 async fn a_lease_ends_when_the_backend_says_so() {
     let mut backend = FakeBackend::new();
-    let (token, lease) = lease(&mut backend, Duration::from_secs(4)).await;
+    let (token, lease) = lease(&mut backend, TTL * 7 / 20).await;
     backend.signal(Signal::Ended { token, reason: LossReason::Session });
     assert_eq!(lease.loss(), Some(LossReason::Session));
 }
@@ -374,9 +375,7 @@ async fn a_suspect_signal_affects_only_the_locks_in_its_scope() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(backend.has_no_unread_requests(), "it is on server 0");
     backend.signal(Signal::Suspect(Scope::Server(0)));
-    // The timeout is shorter than the time until the regular renewal.
-    let recorded = tokio::time::timeout(TTL / 4, backend.next()).await;
-    assert_eq!(recorded, Ok(Recorded::Extend(token)));
+    assert_eq!(backend.next().await, Recorded::Extend(token));
     assert!(lease.is_held());
 }
 
@@ -395,15 +394,14 @@ async fn a_lease_is_confirmed_at_once_after_a_system_suspend() {
     let mut backend = FakeBackend::new();
     let (token, _lease) = lease(&mut backend, Duration::ZERO).await;
     backend.session.clone().confirm_leases_after_suspend();
-    let recorded = tokio::time::timeout(TTL / 4, backend.next()).await;
-    assert_eq!(recorded, Ok(Recorded::Extend(token)));
+    assert_eq!(backend.next().await, Recorded::Extend(token));
 }
 
 #[tokio::test]
 async fn a_lease_that_is_not_renewed_gets_no_time_when_it_is_confirmed() {
     let mut backend = FakeBackend::new();
     backend.push_attempt_response(Ok(grant(5)));
-    let lease = backend.client().lock("a").renew(false).acquire().await.unwrap();
+    let lease = backend.client().lock("a").ttl(TTL).renew(false).acquire().await.unwrap();
     let Recorded::Attempt(token, 0) = backend.next().await else { panic!("nothing was attempted") };
     backend.push_extend_response(Some(Moment::now() + TTL * 2));
     backend.signal(Signal::Suspect(Scope::Server(0)));
@@ -417,7 +415,7 @@ async fn a_lease_that_is_not_renewed_gets_no_time_when_it_is_confirmed() {
 #[tokio::test]
 async fn a_lease_has_only_one_renewal_in_flight() {
     let mut backend = FakeBackend::new();
-    let (token, lease) = lease(&mut backend, Duration::from_secs(4)).await;
+    let (token, lease) = lease(&mut backend, TTL * 7 / 20).await;
     assert_eq!(backend.next().await, Recorded::Extend(token));
     let by_hand = tokio::time::timeout(Duration::from_millis(50), lease.renew()).await;
     assert!(
@@ -430,9 +428,9 @@ async fn a_lease_has_only_one_renewal_in_flight() {
 async fn a_renewal_never_shortens_a_lease() {
     let mut backend = FakeBackend::new();
     backend.push_extend_response(Some(Moment::now()));
-    let (token, lease) = lease(&mut backend, Duration::from_secs(4)).await;
+    let (token, lease) = lease(&mut backend, TTL * 7 / 20).await;
     assert_eq!(backend.next().await, Recorded::Extend(token));
-    assert!(lease.remaining() > Duration::from_secs(5) && lease.is_held());
+    assert!(lease.remaining() > TTL / 4 && lease.is_held());
 }
 
 #[tokio::test]
@@ -453,7 +451,7 @@ async fn a_retry_that_a_grant_overtook_is_withdrawn_after_the_release() {
 #[tokio::test]
 async fn try_acquire_waits_for_the_release_of_its_own_clients_lingering_lock() {
     let mut backend = FakeBackend::new();
-    let lock = backend.client().lock("a").linger(Duration::from_millis(5));
+    let lock = backend.client().lock("a").ttl(TTL).linger(Duration::from_millis(5));
     backend.push_attempt_response(Ok(grant(1)));
     backend.leave_releases_open(true);
     lock.acquire().await.unwrap().release().await.unwrap();

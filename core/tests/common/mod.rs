@@ -11,9 +11,24 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 use fencelock_testserver::TestServer;
+pub(crate) use fencelock_testserver::report::HANG_LIMIT;
 use redis::ConnectionLike;
+
+/// A lease of this TTL is neither renewed nor over within [`HANG_LIMIT`].
+pub(crate) const LONG_TTL: Duration = Duration::from_secs(300);
+/// The TTL for tests of renewal. It leaves a renewal more than 3 s.
+pub(crate) const RENEWED_TTL: Duration = Duration::from_secs(5);
+/// The timeout of a call that has to run out after the server has answered. Without that answer,
+/// the call would fail with another error.
+pub(crate) const FAILING_WAIT: Duration = Duration::from_secs(3);
+
+/// Options whose timeouts outlast [`HANG_LIMIT`].
+pub(crate) fn patient() -> ClientOptions {
+    ClientOptions::new().connect_timeout(LONG_TTL).response_timeout(LONG_TTL)
+}
 
 /// A Redis server for one test, with helpers that inspect its keys and connections.
 pub(crate) struct Stage {
@@ -54,6 +69,18 @@ impl Stage {
         stats.lines().filter(called).filter_map(count).sum()
     }
 
+    /// Returns the median number of script calls in a round. The total would vary, as a client
+    /// resends its request when the server stalls.
+    pub(crate) fn usual_script_calls(&self, mut round: impl FnMut()) -> u64 {
+        let mut counts = [(); 9].map(|()| {
+            let before = self.script_calls();
+            round();
+            self.script_calls() - before
+        });
+        counts.sort_unstable();
+        counts[4]
+    }
+
     /// Returns the lines of `CLIENT LIST`, except for the connection that runs this command.
     pub(crate) fn connections(&self) -> Vec<String> {
         let list = self.query::<String>("CLIENT LIST");
@@ -67,6 +94,15 @@ impl Stage {
         let mut connections = self.connections();
         connections.retain(|line| line.contains(&last));
         connections
+    }
+
+    /// Uses a client until its threads have a connection of their own. If that is slow to open, they
+    /// use the engine's meanwhile. No other client may have acquired a lock yet.
+    pub(crate) fn await_caller_connection(&self, client: &Client) {
+        eventually("a caller has its own connection", || {
+            client.lock("warm").acquire().unwrap().release().unwrap();
+            self.connections_that_ran("evalsha").iter().any(|line| line.contains(" sub=0 "))
+        });
     }
 
     /// Returns the client ids of the waiters for lock `a`. A caller's connection that subscribes to
@@ -119,13 +155,72 @@ pub(crate) fn closed_address() -> SocketAddr {
     socket.local_addr().unwrap()
 }
 
-/// Polls until the condition holds. Panics after 10 s.
+/// Polls until the condition holds. Panics after [`HANG_LIMIT`].
 pub(crate) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(10);
+    let begun = Instant::now();
     while !is() {
-        assert!(Instant::now() < end, "[timing] timed out waiting until: {what}");
-        std::thread::sleep(Duration::from_millis(2));
+        assert!(begun.elapsed() < HANG_LIMIT, "timed out waiting until: {what}");
+        // A poll often opens a connection, so a long wait polls less often.
+        std::thread::sleep(
+            (begun.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(50)),
+        );
     }
+}
+
+/// Runs a call on another thread, and panics if it has not returned after [`HANG_LIMIT`].
+pub(crate) fn await_return<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
+    let thread = std::thread::spawn(call);
+    eventually("the call returns", || thread.is_finished());
+    thread.join().unwrap()
+}
+
+/// Asserts that a condition is true from now until at least `time` has passed.
+#[track_caller]
+pub(crate) fn assert_holds_for(time: Duration, mut is: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    loop {
+        let passed = begun.elapsed();
+        assert!(is(), "no longer so after {passed:?}");
+        if passed > time {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Asserts that a wait with a TTL of 30 s or more has ended before its first heartbeat was due.
+///
+/// A heartbeat makes up for a missed notification, and no option delays it beyond [`HANG_LIMIT`].
+/// Where the server shows the waiter's polls, count those instead.
+#[track_caller]
+pub(crate) fn assert_before_heartbeat(wait_began: Instant) {
+    assert!(wait_began.elapsed() < Duration::from_secs(9), "the wait lasted until its heartbeat");
+}
+
+/// Waits until a replica has confirmed a write. Without one, WAIT also counts a replica to which
+/// the primary does not stream yet.
+pub(crate) fn await_replica(primary: &TestServer) {
+    let mut connection = primary.connection();
+    eventually("the replica is in step", || {
+        redis::Cmd::pset_ex("in-step", "", 1).exec(&mut connection).unwrap();
+        redis::cmd("WAIT").arg(1).arg(100).query(&mut connection) == Ok(1)
+    });
+}
+
+/// Asserts that `is_granted` never succeeds, and waits until its error counts the replicas. It
+/// reports a timeout instead if the reply to WAIT is 200 ms late.
+pub(crate) fn await_too_few_replicas(
+    count: &str,
+    is_granted: impl Fn() -> fencelock::Result<bool>,
+) {
+    eventually("the error counts the replicas", || {
+        let outcome = is_granted();
+        assert!(!matches!(outcome, Ok(true)), "granted with too few replicas");
+        outcome.is_err_and(|error| {
+            assert_eq!(error.kind(), fencelock::ErrorKind::Unavailable, "{error}");
+            error.to_string().contains(&format!("only {count} replicas"))
+        })
+    });
 }
 
 /// Returns the `id=N` field of a line of `CLIENT LIST`. The server never reuses an id.
@@ -149,16 +244,12 @@ fn kill_connections(server: &TestServer) {
 
 /// Kills all connections while a lock has a holder and a waiter, and again before the release.
 pub(crate) fn assert_survives_killed_connections(client: &Client, server: &TestServer) {
-    let lock = client.lock("a").ttl(Duration::from_secs(3));
+    let lock = client.lock("a").ttl(RENEWED_TTL);
     let lease = lock.acquire().unwrap();
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
     eventually("a waiter is queued", || client.inspect("a").is_ok_and(|seen| seen.waiters == 1));
     kill_connections(server);
-    let end = Instant::now() + Duration::from_millis(4500);
-    eventually("the lease is renewed beyond its TTL", || {
-        assert!(lease.is_held());
-        Instant::now() > end
-    });
+    assert_holds_for(RENEWED_TTL, || lease.is_held());
     kill_connections(server);
     lease.release().unwrap();
     waiting.join().unwrap().release().unwrap();
@@ -166,14 +257,15 @@ pub(crate) fn assert_survives_killed_connections(client: &Client, server: &TestS
 
 /// Interrupts an acquire while the server is paused, and checks that a cancel follows the acquire.
 pub(crate) fn assert_interrupted_acquire_is_cancelled(client: &Client, server: &TestServer) {
-    client.lock("a").acquire().unwrap().release().unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
     server.pause();
     let mut asked = 0;
     let mut interrupt = || {
         asked += 1;
         asked > 2
     };
-    let error = client.lock("a").acquire_with(None, Some(&mut interrupt)).unwrap_err();
+    let error =
+        client.lock("a").ttl(LONG_TTL).acquire_with(None, Some(&mut interrupt)).unwrap_err();
     assert_eq!(error.kind(), fencelock::ErrorKind::Cancelled, "{error}");
     server.resume();
     let free = |server: &TestServer| {
@@ -183,5 +275,5 @@ pub(crate) fn assert_interrupted_acquire_is_cancelled(client: &Client, server: &
     };
     // The acquire was already sent, so the server runs it and then the cancel.
     eventually("nobody holds the lock", || free(server));
-    client.lock("a").acquire().unwrap().release().unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
 }

@@ -2,14 +2,14 @@
 //! each missing permission.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
-use fencelock::{ClientOptions, Error, ErrorKind, Result};
+use fencelock::{Error, ErrorKind, Result};
 
-use crate::common::{Stage, eventually};
-
-const TTL: Duration = Duration::from_secs(3);
+use crate::common::{
+    HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, eventually, patient,
+};
 
 /// Documented permissions that `run_lifecycle` doesn't need. It fails without any of the others.
 const OPTIONAL_RULES: [&str; 11] = [
@@ -50,17 +50,15 @@ pub(crate) fn grant(stage: &Stage, user: &str, rules: &[String]) {
 
 fn connect(stage: &Stage, user: &str, query: &str) -> Result<Client> {
     let url = format!("redis://{user}:secret@127.0.0.1:{}/1{query}", stage.server.port());
-    let soon = Duration::from_secs(5);
-    Client::connect_with(&url, ClientOptions::new().response_timeout(soon))
+    Client::connect_with(&url, patient())
 }
 
 /// Connects, acquires, waits, inspects, renews and releases. Returns the first error.
 fn run_lifecycle(stage: &Stage, user: &str, query: &str) -> Result<()> {
     let (holder, other) = (connect(stage, user, query)?, connect(stage, user, query)?);
-    let lock = |client: &Client| client.lock(user).ttl(TTL);
-    let lease = lock(&holder).acquire()?;
-    let waiter = lock(&other);
-    let waiting = std::thread::spawn(move || waiter.acquire_timeout(Duration::from_secs(8)));
+    let lease = holder.lock(user).ttl(LONG_TTL).acquire()?;
+    let waiter = other.lock(user).ttl(RENEWED_TTL);
+    let waiting = std::thread::spawn(move || waiter.acquire_timeout(HANG_LIMIT));
     let mut seen = Ok(());
     eventually("it waits, or can't", || {
         waiting.is_finished()
@@ -72,9 +70,13 @@ fn run_lifecycle(stage: &Stage, user: &str, query: &str) -> Result<()> {
                 }
             }
     });
-    // The waiter polls after a third of the TTL.
-    let end = Instant::now() + TTL / 3 + Duration::from_millis(300);
-    eventually("it polls", || waiting.is_finished() || Instant::now() > end);
+    // A poll moves the heartbeat deadline, which is stored with the waiters.
+    let mut observer = stage.server.connection();
+    redis::cmd("SELECT").arg(1).exec(&mut observer).unwrap();
+    let read = redis::Cmd::hvals(format!("{{{}{user}}}:fl:w", holder.prefix()));
+    let mut entries = || read.query::<Vec<String>>(&mut observer).unwrap();
+    let joined = entries();
+    eventually("it polls", || waiting.is_finished() || entries() != joined);
     let renewed = lease.renew();
     let released = lease.release();
     let next = waiting.join().unwrap();
@@ -192,14 +194,10 @@ fn a_user_who_loses_its_channels_keeps_its_leases() {
     let stage = Stage::new();
     grant(&stage, "app", &rules(&stage));
     let client = connect(&stage, "app", "").unwrap();
-    let lease = client.lock("a").ttl(TTL).acquire().unwrap();
+    let lease = client.lock("a").ttl(RENEWED_TTL).acquire().unwrap();
     stage.query::<String>("ACL SETUSER app resetchannels");
     stage.query::<u64>("CLIENT KILL USER app");
-    let end = Instant::now() + TTL * 3 / 2;
-    eventually("it is renewed", || {
-        assert!(lease.is_held(), "{:?}", lease.loss());
-        Instant::now() > end
-    });
+    assert_holds_for(RENEWED_TTL, || lease.is_held());
     lease.release().unwrap();
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 
-use crate::common::{Stage, eventually};
+use crate::common::{FAILING_WAIT, LONG_TTL, Stage, eventually};
 
 const KEEP: Option<Duration> = Some(Duration::from_secs(300));
 
@@ -44,7 +44,7 @@ fn a_failed_detach_releases_the_lock() {
     let stage = Stage::new();
     stage.query::<()>("ACL SETUSER app on >secret ~* &* +@all");
     let client = Client::connect(&stage.url().replace("//", "//app:secret@")).unwrap();
-    let lease = client.lock("a").ttl(Duration::from_secs(300)).acquire().unwrap();
+    let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
     stage.query::<()>("ACL SETUSER app -pexpire");
     let error = lease.detach(KEEP).unwrap_err();
     assert!(!error.is_retryable() && error.lock() == Some("a"), "{error}");
@@ -54,9 +54,9 @@ fn a_failed_detach_releases_the_lock() {
 #[test]
 fn a_detach_without_a_response_says_that_the_lock_may_stay_taken() {
     let stage = Stage::new();
-    let options = ClientOptions::new().response_timeout(Duration::from_secs(2));
+    let options = ClientOptions::new().response_timeout(FAILING_WAIT);
     let client = Client::connect_with(&stage.url(), options).unwrap();
-    let lease = client.lock("a").ttl(Duration::from_secs(300)).acquire().unwrap();
+    let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
     stage.query::<()>("CLIENT PAUSE 300000 WRITE");
     let error = lease.detach(KEEP).unwrap_err();
     assert!(error.to_string().contains("keep the client open"), "{error}");

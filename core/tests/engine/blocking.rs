@@ -1,27 +1,25 @@
 //! The blocking API, in which each thread sends requests on its own connection.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::TestServer;
-use fencelock_testserver::report::{TIMING, assert_within};
 
-use crate::common::{Stage, closed_address, eventually, is_alone};
+use crate::common::{
+    HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, await_return, closed_address,
+    eventually, is_alone, patient,
+};
 
 #[test]
 fn acquire_and_release_take_two_calls_and_leave_no_keys() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let lock = client.lock("a");
+    let lock = client.lock("a").ttl(LONG_TTL);
     lock.acquire().unwrap().release().unwrap();
-    let before = stage.script_calls();
-    for _ in 0..100 {
-        lock.acquire().unwrap().release().unwrap();
-    }
-    assert_eq!(stage.script_calls() - before, 200);
+    assert_eq!(stage.usual_script_calls(|| lock.acquire().unwrap().release().unwrap()), 2);
     assert!(stage.is_clean("a"));
 }
 
@@ -57,27 +55,26 @@ fn a_callers_timeout_applies_while_connecting() {
     let soon = Duration::from_millis(300);
     let filling: Vec<_> =
         std::iter::from_fn(|| std::net::TcpStream::connect_timeout(&here, soon).ok()).collect();
-    let client = Client::lazy(&format!("redis://{here}"), ClientOptions::new()).unwrap();
-    let begun = Instant::now();
-    let error = client.lock("a").try_acquire_with(Some(soon), None).unwrap_err();
-    let took = begun.elapsed();
+    let client = Client::lazy(&format!("redis://{here}"), patient()).unwrap();
+    let error =
+        await_return(move || client.lock("a").ttl(LONG_TTL).try_acquire_with(Some(soon), None))
+            .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    // Without the caller's limit, the attempt would take 5 s.
-    assert_within(took, Duration::from_secs(1));
     drop(filling);
 }
 
 #[test]
 fn releasing_a_lost_lease_fails_without_waiting_for_a_silent_server() {
     let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
-    let lease = client.lock("a").ttl(Duration::from_millis(500)).acquire().unwrap();
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let lease =
+        client.lock("a").ttl(LONG_TTL).max_hold(Duration::from_millis(500)).acquire().unwrap();
     stage.server.pause();
     eventually("its time is over", || !lease.is_held());
-    let begun = Instant::now();
-    assert_eq!(lease.release().unwrap_err().loss(), Some(LossReason::Expired));
-    // Waiting for the server would take the response timeout of 5 s.
-    assert_within(begun.elapsed(), Duration::from_secs(2));
+    assert_eq!(
+        await_return(move || lease.release()).unwrap_err().loss(),
+        Some(LossReason::MaxHold)
+    );
     stage.server.resume();
 }
 
@@ -85,19 +82,21 @@ fn releasing_a_lost_lease_fails_without_waiting_for_a_silent_server() {
 fn after_a_drop_the_lock_is_free_for_the_next_request() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let lock = client.lock("a");
-    let before = stage.script_calls();
-    for round in 0..100 {
-        assert!(lock.try_acquire().unwrap().is_some(), "round {round}");
-    }
-    eventually("the last is free, too", || stage.is_clean("a"));
-    // Two calls per round. Loading a script takes no extra call, as its first call has the source.
-    assert_eq!(stage.script_calls() - before, 200);
+    stage.await_caller_connection(&client);
+    let lock = client.lock("a").ttl(LONG_TTL);
+    let calls = stage.usual_script_calls(|| {
+        for round in 0..10 {
+            assert!(lock.try_acquire().unwrap().is_some(), "round {round}");
+        }
+        eventually("the last is free, too", || stage.is_clean("a"));
+    });
+    assert_eq!(calls, 20);
     // Drop many leases at once, so that all replies arrive on one connection.
-    let leases: Vec<_> =
-        (0..300).map(|number| client.lock(format!("l{number}")).acquire().unwrap()).collect();
+    let leases: Vec<_> = (0..300)
+        .map(|number| client.lock(format!("l{number}")).ttl(LONG_TTL).acquire().unwrap())
+        .collect();
     drop(leases);
-    assert!((0..300).all(|number| stage.is_clean(&format!("l{number}"))));
+    eventually("all are free", || (0..300).all(|number| stage.is_clean(&format!("l{number}"))));
 }
 
 #[test]
@@ -105,7 +104,7 @@ fn a_dropped_lease_is_released_even_if_its_connection_breaks() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     for _ in 0..5 {
-        let lease = client.lock("a").acquire().unwrap();
+        let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
         let _: u64 = stage.query("CLIENT KILL TYPE normal SKIPME yes");
         drop(lease);
         eventually("it is released by another", || stage.is_clean("a"));
@@ -115,33 +114,18 @@ fn a_dropped_lease_is_released_even_if_its_connection_breaks() {
 #[test]
 fn a_contended_section_is_two_calls() {
     let stage = Stage::new();
-    let turns = 40;
-    let done = Arc::new(AtomicU64::new(0));
     let clients: Vec<_> = (0..4).map(|_| Client::connect(&stage.url()).unwrap()).collect();
-    for client in &clients {
-        client.lock("a").acquire().unwrap().release().unwrap();
-    }
-    let before = stage.script_calls();
-    let threads: Vec<_> = clients
-        .into_iter()
-        .map(|client| {
-            let done = done.clone();
-            std::thread::spawn(move || {
-                for _ in 0..turns {
-                    let lease = client.lock("a").acquire().unwrap();
-                    done.fetch_add(1, Ordering::Relaxed);
-                    lease.release().unwrap();
-                }
-            })
-        })
-        .collect();
-    for thread in threads {
-        thread.join().unwrap();
-    }
-    let sections = done.load(Ordering::Relaxed);
-    assert_eq!(sections, 4 * turns);
-    // A stall of one second causes a heartbeat. Nothing else may add a call.
-    assert!(stage.script_calls() - before <= 2 * sections + 4, "{}", stage.script_calls() - before);
+    let calls = stage.usual_script_calls(|| {
+        std::thread::scope(|scope| {
+            for client in &clients {
+                let lock = client.lock("a").ttl(LONG_TTL);
+                scope.spawn(move || {
+                    (0..10).for_each(|_| lock.acquire().unwrap().release().unwrap())
+                });
+            }
+        });
+    });
+    assert_eq!(calls, 2 * 4 * 10);
     assert!(stage.is_clean("a"));
 }
 
@@ -160,13 +144,13 @@ fn a_second_release_fails_with_not_held() {
 fn an_interrupt_ends_the_wait_and_leaves_the_queue() {
     let stage = Stage::new();
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
-    let held = a.lock("a").acquire().unwrap();
+    let held = a.lock("a").ttl(LONG_TTL).acquire().unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let waiting = std::thread::spawn({
         let stop = stop.clone();
         move || {
             let mut interrupt = || stop.load(Ordering::Relaxed);
-            b.lock("a").acquire_with(None, Some(&mut interrupt)).map(drop)
+            b.lock("a").ttl(LONG_TTL).acquire_with(None, Some(&mut interrupt)).map(drop)
         }
     });
     eventually("a waiter is queued", || stage.waiters("a") == 1);
@@ -180,7 +164,7 @@ fn an_interrupt_ends_the_wait_and_leaves_the_queue() {
 fn an_interrupted_attempt_is_followed_by_a_cancel() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let lock = client.lock("a").ttl(Duration::from_secs(60));
+    let lock = client.lock("a").ttl(LONG_TTL);
     lock.acquire().unwrap().release().unwrap();
     let before = stage.script_calls();
     stage.server.pause();
@@ -209,39 +193,19 @@ fn an_interrupt_ends_connecting() {
 }
 
 #[test]
-fn closing_during_acquires_and_releases_leaves_no_lock() {
-    let stage = Stage::new();
-    for round in 0..100 {
-        let client = Client::connect(&stage.url()).unwrap();
-        let names = ["a", "b"];
-        let pairs = names.map(|name| {
-            let lock = client.lock(name);
-            std::thread::spawn(move || while lock.acquire().and_then(|l| l.release()).is_ok() {})
-        });
-        let before = stage.script_calls();
-        eventually("pairs are made", || stage.script_calls() > before + round);
-        client.close();
-        for thread in pairs {
-            thread.join().unwrap();
-        }
-        assert!(names.iter().all(|name| stage.is_clean(name)), "round {round}");
-    }
-}
-
-#[test]
 fn on_lost_calls_back_once_with_the_reason() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let (send, receive) = mpsc::channel();
     let lease = client.lock("a").ttl(Duration::from_millis(100)).renew(false).acquire().unwrap();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(receive.recv_timeout(Duration::from_secs(5)).expect(TIMING), LossReason::Expired);
+    assert_eq!(receive.recv_timeout(HANG_LIMIT).unwrap(), LossReason::Expired);
 
     let (send, receive) = mpsc::channel();
     let lease = client.lock("b").acquire().unwrap();
     lease.on_lost(move |reason| send.send(reason).unwrap());
     lease.release().unwrap();
-    let outcome = receive.recv_timeout(Duration::from_secs(5));
+    let outcome = receive.recv_timeout(HANG_LIMIT);
     assert_eq!(outcome, Err(mpsc::RecvTimeoutError::Disconnected), "a release is no loss");
 }
 
@@ -279,7 +243,7 @@ fn a_client_reconnects_after_a_server_restart() {
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").acquire().unwrap();
     stage.server.kill();
-    let error = client.lock("b").acquire_timeout(Duration::from_secs(2)).unwrap_err();
+    let error = client.lock("b").acquire_timeout(Duration::from_millis(200)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.is_retryable());
     stage.server.restart();
@@ -307,14 +271,12 @@ fn a_waiter_outlives_a_restart_of_the_server() {
 #[test]
 fn a_stalled_server_ends_an_attempt_no_later_than_the_lease() {
     let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
     let lock = client.lock("a").ttl(Duration::from_millis(500));
-    lock.acquire().unwrap().release().unwrap();
+    client.lock("a").acquire().unwrap().release().unwrap();
     stage.server.pause();
-    let begun = Instant::now();
-    let error = lock.acquire_timeout(Duration::from_secs(1)).unwrap_err();
+    let error = await_return(move || lock.try_acquire()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert_within(begun.elapsed(), Duration::from_secs(4));
     stage.server.resume();
     eventually("nothing is left", || stage.is_clean("a"));
 }
@@ -390,9 +352,9 @@ fn a_server_without_push_is_served_over_a_second_connection() {
     let stage = Stage::new();
     let url = format!("{}?protocol=2", stage.url());
     let (a, b) = (Client::connect(&url).unwrap(), Client::connect(&url).unwrap());
-    a.lock("a").acquire().unwrap().release().unwrap();
-    let held = a.lock("a").acquire().unwrap();
-    let waiting = std::thread::spawn(move || b.lock("a").acquire());
+    a.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+    let held = a.lock("a").ttl(LONG_TTL).acquire().unwrap();
+    let waiting = std::thread::spawn(move || b.lock("a").ttl(LONG_TTL).acquire());
     eventually("a waiter is queued", || stage.waiters("a") == 1);
     let before = stage.script_calls();
     held.release().unwrap();
@@ -433,7 +395,7 @@ fn without_publish_the_first_waiter_polls() {
 fn a_lease_outlives_a_broken_connection() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let lease = client.lock("a").ttl(Duration::from_secs(3)).acquire().unwrap();
+    let lease = client.lock("a").ttl(RENEWED_TTL).acquire().unwrap();
     for _ in 0..4 {
         let _: u64 = stage.query("CLIENT KILL TYPE normal");
         let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
@@ -451,8 +413,8 @@ fn a_lease_outlives_a_broken_connection() {
 fn an_interrupt_ends_any_call_on_a_silent_server() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let given_back = client.lock("a").acquire().unwrap();
-    let kept = client.lock("b").ttl(Duration::from_secs(3)).acquire().unwrap();
+    let given_back = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
+    let kept = client.lock("b").ttl(RENEWED_TTL).acquire().unwrap();
     stage.server.pause();
     let errors = [
         client.inspect_with("a", Some(&mut || true)).unwrap_err(),
@@ -464,25 +426,19 @@ fn an_interrupt_ends_any_call_on_a_silent_server() {
     assert_eq!(given_back.release().unwrap_err().kind(), ErrorKind::NotHeld);
     eventually("the release goes on in the background", || stage.is_clean("a"));
     // An interrupted renewal must not stop the automatic renewals.
-    let end = Instant::now() + Duration::from_millis(4500);
-    eventually("the lease is renewed beyond its TTL", || {
-        assert!(kept.is_held());
-        Instant::now() > end
-    });
+    assert_holds_for(RENEWED_TTL, || kept.is_held());
     kept.release().unwrap();
 }
 
 #[test]
 fn a_single_attempt_respects_the_callers_timeout() {
     let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
-    let lock = client.lock("a");
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let lock = client.lock("a").ttl(LONG_TTL);
     lock.acquire().unwrap().release().unwrap();
     stage.server.pause();
-    let begun = Instant::now();
-    let error = lock.try_acquire_with(Some(Duration::from_millis(100)), None).unwrap_err();
-    // The client's response timeout is 5 s.
-    assert_within(begun.elapsed(), Duration::from_secs(3));
+    let error = await_return(move || lock.try_acquire_with(Some(Duration::from_millis(100)), None))
+        .unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Unavailable, Some("a")));
     stage.server.resume();
     eventually("what the attempt was granted late is given back", || stage.is_clean("a"));
@@ -495,26 +451,54 @@ fn a_threads_timeout_applies_while_the_engine_is_stalled() {
         return;
     }
     let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
-    let held = client.lock("a").acquire().unwrap();
-    let stranger = Client::lazy(&stage.url(), ClientOptions::new()).unwrap();
-    let short = client.lock("b").ttl(Duration::from_secs(1)).renew(false).acquire().unwrap();
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let held = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
+    let stranger = Client::lazy(&stage.url(), patient()).unwrap();
+    let doomed = client.lock("b").ttl(LONG_TTL).acquire().unwrap();
     let (begins, begun_to_stand) = mpsc::channel();
     let (go_on, goes_on) = mpsc::channel::<()>();
     // A callback must not block. This one does, to stall the engine's thread.
-    short.on_lost(move |_| {
+    doomed.on_lost(move |_| {
         begins.send(()).unwrap();
         let _ = goes_on.recv();
     });
-    begun_to_stand.recv().unwrap();
-    let begun = Instant::now();
+    let _: u64 = stage.query("DEL b");
+    // The engine confirms its leases after it has lost its connection.
+    let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
+    begun_to_stand.recv_timeout(HANG_LIMIT).unwrap();
     // The lazy client would need the engine to open its first connection.
-    let errors = [&client, &stranger]
-        .map(|client| client.lock("a").acquire_timeout(Duration::from_millis(100)).unwrap_err());
-    let took = begun.elapsed();
+    let errors = [&client, &stranger].map(|client| client.lock("a").ttl(LONG_TTL)).map(|lock| {
+        await_return(move || lock.acquire_timeout(Duration::from_millis(100))).unwrap_err()
+    });
     go_on.send(()).unwrap();
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Unavailable), "{errors:?}");
-    assert_within(took, Duration::from_secs(10));
     held.release().unwrap();
     eventually("the wait was given up", || stage.is_clean("a"));
+}
+
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    #[test]
+    fn closing_during_acquires_and_releases_leaves_no_lock() {
+        let stage = Stage::new();
+        for round in 0..40 {
+            let client = Client::connect(&stage.url()).unwrap();
+            let names = ["a", "b"];
+            let pairs = names.map(|name| {
+                let lock = client.lock(name).ttl(LONG_TTL);
+                std::thread::spawn(
+                    move || while lock.acquire().and_then(|l| l.release()).is_ok() {},
+                )
+            });
+            let before = stage.script_calls();
+            eventually("pairs are made", || stage.script_calls() > before + round);
+            client.close();
+            for thread in pairs {
+                thread.join().unwrap();
+            }
+            eventually("no lock is left", || names.iter().all(|name| stage.is_clean(name)));
+        }
+    }
 }

@@ -2,13 +2,12 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Mutex;
-use std::time::Duration;
 
 use fencelock::{Client, ErrorKind, Lease, Result};
 use fencelock_testserver::TestServer;
 use tokio::task::JoinSet;
 
-use crate::common::{Stage, eventually};
+use crate::common::{LONG_TTL, Stage, eventually};
 use crate::proxy::{self, Action};
 
 const LOCKS: usize = 48;
@@ -31,7 +30,7 @@ async fn run_concurrently<T: Send + 'static>(
 }
 
 async fn try_all(client: &Client, names: &[String]) -> Vec<Result<Option<Lease>>> {
-    let locks = names.iter().map(|name| client.lock(name).label("a label"));
+    let locks = names.iter().map(|name| client.lock(name).ttl(LONG_TTL).label("a label"));
     run_concurrently(locks.map(|lock| async move { lock.try_acquire().await })).await
 }
 
@@ -90,7 +89,9 @@ async fn each_lock_of_a_bundle_gets_its_ttl_its_label_and_a_greater_fence() {
         assert!(lease.fence() > last, "{}", lease.name());
         let holder = &client.inspect(lease.name()).await.unwrap().holders[0];
         assert_eq!((holder.fence, &*holder.label), (Some(lease.fence()), "a label"));
-        assert!((1..=10_000).contains(&stage.query::<i64>(&format!("PTTL {}", lease.name()))));
+        assert!(
+            (200_000..=300_000).contains(&stage.query::<i64>(&format!("PTTL {}", lease.name())))
+        );
     }
     release_all(leases).await.into_iter().for_each(Result::unwrap);
     assert!(names.iter().all(|name| stage.is_clean(name)));
@@ -139,8 +140,8 @@ async fn a_bundle_does_not_overtake_the_waiter_of_a_free_lock() {
     let stage = Stage::new();
     let client = bundling_client(&stage).await;
     let other = fencelock::blocking::Client::connect(&stage.url()).unwrap();
-    let first = other.lock("a9").renew(false).ttl(Duration::from_secs(60)).acquire().unwrap();
-    let lock = other.lock("a9").ttl(Duration::from_secs(60));
+    let first = other.lock("a9").renew(false).ttl(LONG_TTL).acquire().unwrap();
+    let lock = other.lock("a9").ttl(LONG_TTL);
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
     eventually("a waiter is queued", || stage.waiters("a9") == 1);
     stage.query::<u64>("DEL a9");
@@ -154,17 +155,7 @@ async fn bundles_go_on_after_the_server_has_forgotten_the_scripts() {
     let client = bundling_client(&stage).await;
     stage.query::<String>("SCRIPT FLUSH");
     round(&client, &names("a")).await;
-    assert!(is_bundled(&stage, &client).await);
-}
-
-#[tokio::test]
-async fn a_user_who_lacks_a_permission_for_bundles_is_served_without_them() {
-    let stage = Stage::new();
-    for (user, lacks) in [("a", "-client"), ("b", "-mget")] {
-        stage.query::<String>(&format!("ACL SETUSER {user} on >secret ~* &* +@all {lacks}"));
-        let url = format!("redis://{user}:secret@127.0.0.1:{}", stage.server.port());
-        assert!(!starts_bundling(&stage, &Client::connect(&url).await.unwrap()).await);
-    }
+    assert!(starts_bundling(&stage, &client).await);
 }
 
 /// Asserts that each lock is on the right server, behind a proxy that routes a call by the first
@@ -220,4 +211,19 @@ async fn releases_reveal_a_proxy_that_looks_like_a_single_server() {
 async fn locks_with_one_hash_tag_do_not_prove_that_there_is_one_server() {
     // A `{` goes to the same server as an `a`.
     assert_locks_reach_their_servers(|| Action::ShowAddress, &names("{billing}:")).await;
+}
+
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_user_who_lacks_a_permission_for_bundles_is_served_without_them() {
+        let stage = Stage::new();
+        for (user, lacks) in [("a", "-client"), ("b", "-mget")] {
+            stage.query::<String>(&format!("ACL SETUSER {user} on >secret ~* &* +@all {lacks}"));
+            let url = format!("redis://{user}:secret@127.0.0.1:{}", stage.server.port());
+            assert!(!starts_bundling(&stage, &Client::connect(&url).await.unwrap()).await);
+        }
+    }
 }

@@ -8,9 +8,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fencelock::Client;
-use fencelock_testserver::report::TIMING;
 
-use crate::common::{Stage, eventually};
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually};
 
 /// Drops the inner future after the given number of polls.
 struct DropAfter<F>(Option<F>, usize);
@@ -39,7 +38,7 @@ impl<F: Future + Unpin> Future for DropAfter<F> {
 
 /// A lock whose lease would not end by itself within the test.
 fn lock(client: &Client) -> fencelock::Lock {
-    client.lock("a").ttl(Duration::from_secs(60))
+    client.lock("a").ttl(LONG_TTL)
 }
 
 /// Waits until the lock has no holder and no waiters.
@@ -115,7 +114,7 @@ async fn a_dropped_acquire_is_cancelled_on_its_own_connection() {
             client.lock("warm").acquire().await.unwrap().release().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), opening).await.expect(TIMING);
+    tokio::time::timeout(HANG_LIMIT, opening).await.unwrap();
     stage.server.pause();
     let mut acquire = lock(&client).acquire();
     let mut nobody = Context::from_waker(Waker::noop());
@@ -146,7 +145,7 @@ async fn a_grant_whose_future_is_dropped_is_released() {
         assert!(acquire.as_mut().poll(&mut Context::from_waker(polls)).is_pending());
         // Replies arrive in order, so the first acquire's reply is there once these calls return.
         other.acquire().await.unwrap().release().await.unwrap();
-        assert!(!stage.is_clean("a"), "it was granted");
+        eventually("it was granted", || !stage.is_clean("a"));
         drop(acquire);
         await_clean(&stage, "a");
     }
@@ -162,8 +161,10 @@ async fn drops_that_race_grants_lose_nothing() {
         let inside = inside.clone();
         tasks.push(tokio::spawn(async move {
             let mut held = 0;
-            for round in 0..150_u64 {
-                let timeout = Duration::from_micros((number * 397 + round * 193) % 4000);
+            for round in 0..=150_u64 {
+                let brief = Duration::from_micros((number * 397 + round * 193) % 4000);
+                // The last round shows that no dropped acquire blocks the lock.
+                let timeout = if round == 150 { HANG_LIMIT } else { brief };
                 let acquire = lock(&client).acquire();
                 let Ok(lease) = tokio::time::timeout(timeout, acquire).await else { continue };
                 let lease = lease.unwrap();

@@ -39,7 +39,9 @@ fn a_function_that_hangs_costs_no_lease() {
 #[test]
 fn a_function_that_panics_fails_the_connect() {
     let stage = Stage::new();
-    let options = ClientOptions::new().credentials(|| -> Result<_, String> { panic!("no token") });
+    // `panic!` may print a backtrace, which can take longer than the function is given.
+    let function = || -> Result<_, String> { std::panic::resume_unwind(Box::new("no token")) };
+    let options = ClientOptions::new().credentials(function);
     let error = Client::connect_with(&stage.url(), options).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("the credentials function failed"), "{error}");

@@ -9,7 +9,7 @@ use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::{TestEnsemble, TestPostgres, TestServer, create_dir};
 
-use crate::common::{Stage, eventually};
+use crate::common::{Stage, await_replica, await_too_few_replicas, eventually};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -112,16 +112,17 @@ fn a_holder_in_the_same_client_is_notified_of_a_release_by_its_token() {
 fn a_renewal_by_token_succeeds_only_when_replicated() {
     let (primary, replica) = (Stage::new(), Stage::new());
     replica.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
-    eventually("the replica is in step", || primary.query::<u32>("WAIT 1 100") == 1);
+    await_replica(&primary.server);
     let client = Client::connect(&format!("{}?min_replicas=1", primary.url())).unwrap();
     let lease = expiring(&client, "a");
     lease.abandon();
     assert!(client.renew_by_token("a", &lease.owner_token(), 5 * MINUTE, None).unwrap());
     assert!(replica.query::<u64>("TTL a") > 240);
     replica.server.pause();
-    let error = client.renew_by_token("a", &lease.owner_token(), 9 * MINUTE, None).unwrap_err();
+    await_too_few_replicas("0 of 1", || {
+        client.renew_by_token("a", &lease.owner_token(), 9 * MINUTE, None)
+    });
     replica.server.resume();
-    assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
 }
 
 #[test]

@@ -31,8 +31,7 @@ macro_rules! on_both_clients {
 }
 pub(crate) use on_both_clients;
 
-/// How long a call of the portable client may take before the test fails.
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::common::HANG_LIMIT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -75,9 +74,9 @@ impl Kind {
 }
 
 impl Client {
-    /// Waits for a lock for 30 s at most.
+    /// Waits for a lock until the hang limit.
     pub(crate) fn acquire(&self, name: &str, settings: &LockSettings) -> Result<Lease> {
-        self.acquire_within(name, settings, Some(LIMIT / 2)).map(Option::unwrap)
+        self.acquire_within(name, settings, Some(HANG_LIMIT)).map(Option::unwrap)
     }
 
     pub(crate) fn try_acquire(&self, name: &str, settings: &LockSettings) -> Result<Option<Lease>> {
@@ -142,14 +141,25 @@ impl Client {
         }
     }
 
-    /// Applies an action to a lock by its owner token, and retries through an outage of up to 30 s.
+    /// Applies an action to a lock by its owner token, and retries through an outage.
     pub(crate) fn act(
         &self,
         name: &str,
         token: &str,
         action: TokenAction,
     ) -> Result<Option<Duration>> {
-        let (token, outage) = (token.as_bytes(), Some(LIMIT / 2));
+        self.act_within(name, token, action, HANG_LIMIT)
+    }
+
+    /// Like [`act`](Self::act), but gives up after an outage of this length.
+    pub(crate) fn act_within(
+        &self,
+        name: &str,
+        token: &str,
+        action: TokenAction,
+        outage: Duration,
+    ) -> Result<Option<Duration>> {
+        let (token, outage) = (token.as_bytes(), Some(outage));
         match self {
             Self::Native(client) => client.token_action(name, token, action, outage, None),
             Self::Portable(host) => {
@@ -200,7 +210,7 @@ impl Pending {
     pub(crate) fn grant(self) -> Result<Option<Lease>> {
         match self {
             Self::Native { outcome, _keeps } => {
-                Ok(outcome.recv_timeout(LIMIT).unwrap()?.map(Lease::Native))
+                Ok(outcome.recv_timeout(HANG_LIMIT).unwrap()?.map(Lease::Native))
             }
             Self::Portable(host, call) => Ok(match finish(&host, call)? {
                 Event::Acquired { lease, .. } => Some(Lease::Portable(host, lease)),
@@ -306,6 +316,7 @@ pub(crate) struct Host {
     client: portable::Client,
     started: Instant,
     sockets: HashMap<u32, TcpStream>,
+    buffer: Vec<u8>,
     last_call: u32,
     /// The final event of each call that its caller has not taken yet.
     ended: HashMap<u32, Event>,
@@ -337,7 +348,7 @@ fn start(host: &Mutex<Host>, begin: impl FnOnce(&mut portable::Client, u32, Mome
 }
 
 fn finish(host: &Mutex<Host>, number: u32) -> Result<Event> {
-    let end = Instant::now() + LIMIT;
+    let end = Instant::now() + HANG_LIMIT;
     loop {
         let ended = host.lock().unwrap().ended.remove(&number);
         match ended {
@@ -367,6 +378,7 @@ impl Host {
             client: portable::Client::new(url, options, outside, moment(started))?,
             started,
             sockets: HashMap::new(),
+            buffer: vec![0; 1 << 18],
             last_call: 0,
             ended: HashMap::new(),
         }));
@@ -403,9 +415,9 @@ impl Host {
     }
 
     fn read(&mut self) {
-        let mut bytes = vec![0; 1 << 18];
+        let bytes = &mut self.buffer;
         self.sockets.retain(|&number, socket| {
-            let (read, now) = (socket.read(&mut bytes), moment(self.started));
+            let (read, now) = (socket.read(bytes), moment(self.started));
             match read {
                 Ok(count @ 1..) => self.client.received(number, &bytes[..count], now),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

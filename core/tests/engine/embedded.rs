@@ -6,12 +6,14 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LossReason};
 
-use crate::common::{eventually, is_alone};
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, assert_before_heartbeat, eventually, is_alone,
+};
 
 /// A temporary directory, removed with its contents on drop.
 struct Folder(PathBuf);
@@ -86,26 +88,23 @@ fn a_waiter_is_handed_the_lock_by_another_client() {
     let (a, b) = (Client::connect(&folder.url()).unwrap(), Client::connect(&folder.url()).unwrap());
     let lease = a.lock("x").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("x").acquire().unwrap().release());
-    while a.inspect("x").unwrap().waiters == 0 {}
+    eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
     lease.release().unwrap();
     waiting.join().unwrap().unwrap();
 }
 
-/// With this TTL, a waiter that missed the signal would poll only after 9 s.
 #[test]
 fn a_waiter_with_a_prefix_is_notified_of_its_grant() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:notified".to_owned()] {
         let [a, b] = [(); 2].map(|()| Client::connect(&format!("{url}?prefix=app:")).unwrap());
-        let ttl = Duration::from_secs(60);
+        let (ttl, began) = (LONG_TTL, Instant::now());
         let lease = a.lock("x").ttl(ttl).acquire().unwrap();
         let waiting = std::thread::spawn(move || b.lock("x").ttl(ttl).acquire().unwrap().release());
         eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
-        let released = std::time::Instant::now();
         lease.release().unwrap();
         waiting.join().unwrap().unwrap();
-        let took = released.elapsed();
-        assert!(took < Duration::from_secs(5), "[timing] {url}: the grant took {took:?}");
+        assert_before_heartbeat(began);
     }
 }
 
@@ -223,7 +222,7 @@ fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
         .unwrap();
     drop(other);
     let client = Client::connect(&folder.url()).unwrap();
-    let next = client.lock("x").acquire_with(Some(Duration::from_secs(10)), None).unwrap();
+    let next = client.lock("x").acquire_with(Some(HANG_LIMIT), None).unwrap();
     assert!(next.fence() > fence + 1_000_000_000_000);
     next.release().unwrap();
 }
@@ -232,12 +231,10 @@ fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
 fn a_deleted_store_loses_its_leases_and_the_next_is_granted_in_the_new_one() {
     let folder = Folder::new();
     let client = Client::connect(&folder.url()).unwrap();
-    let lease = client.lock("x").ttl(Duration::from_millis(600)).acquire().unwrap();
+    let lease = client.lock("x").ttl(RENEWED_TTL).acquire().unwrap();
     fs::remove_file(folder.file()).unwrap();
     let other = Client::connect(&folder.url()).unwrap();
-    while lease.is_held() {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    eventually("the lease is lost", || !lease.is_held());
     assert_eq!(lease.loss(), Some(LossReason::Refused));
     let next = other.lock("x").try_acquire().unwrap().unwrap();
     assert!(next.fence() > lease.fence());
@@ -260,7 +257,7 @@ fn connect_waits_for_a_blocking_process_and_then_names_it() {
     }
     let folder = Folder::new();
     let refused = || {
-        let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(1));
+        let options = fencelock::ClientOptions::new().connect_timeout(FAILING_WAIT);
         let error = Client::connect_with(&folder.url(), options).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         error.to_string()
@@ -279,22 +276,6 @@ fn connect_waits_for_a_blocking_process_and_then_names_it() {
     writes.execute_batch("BEGIN IMMEDIATE").unwrap();
     let error = refused();
     assert!(error.contains(&format!("process {} ", std::process::id())), "{error}");
-}
-
-/// Imitates short scheduled jobs, which exit before a background checkpoint of the WAL could run.
-#[test]
-fn the_log_of_short_programs_stops_growing() {
-    let folder = Folder::new();
-    let length = || fs::metadata(folder.0.join("locks.db-wal")).map_or(0, |log| log.len());
-    let mut longest = 0;
-    for _ in 0..40 {
-        let client = Client::connect(&folder.url()).unwrap();
-        for _ in 0..50 {
-            client.lock("x").acquire().unwrap().release().unwrap();
-        }
-        longest = longest.max(length());
-    }
-    assert!((1 << 20..2 << 20).contains(&longest), "{longest} bytes");
 }
 
 #[test]
@@ -376,4 +357,25 @@ fn released_names_are_deleted_by_clients_that_close_at_once() {
         Client::connect(&folder.url()).unwrap().close();
     }
     assert_eq!(number(&store, "SELECT count(*) FROM lock"), 0);
+}
+
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    /// Imitates short scheduled jobs, which exit before a background checkpoint of the WAL could run.
+    #[test]
+    fn the_log_of_short_programs_stops_growing() {
+        let folder = Folder::new();
+        let length = || fs::metadata(folder.0.join("locks.db-wal")).map_or(0, |log| log.len());
+        let mut longest = 0;
+        for _ in 0..40 {
+            let client = Client::connect(&folder.url()).unwrap();
+            for _ in 0..50 {
+                client.lock("x").acquire().unwrap().release().unwrap();
+            }
+            longest = longest.max(length());
+        }
+        assert!((1 << 20..2 << 20).contains(&longest), "{longest} bytes");
+    }
 }

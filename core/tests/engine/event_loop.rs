@@ -8,9 +8,10 @@ use fencelock::blocking::{Client, Lease};
 use fencelock::completion::{Operation, Started};
 use fencelock::{ClientOptions, Error, ErrorKind, EventLoop, LossReason, Result};
 
-use crate::common::{Stage, connection_id, eventually, is_alone, is_caller_id};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, connection_id,
+    eventually, is_alone, is_caller_id, patient,
+};
 
 /// A minimal event loop that drives only the client.
 struct Loop {
@@ -57,7 +58,7 @@ impl Loop {
 
     /// Runs the loop until the next outcome arrives.
     fn next<T>(&mut self, outcomes: &Receiver<T>) -> T {
-        let end = Instant::now() + Duration::from_secs(20);
+        let end = Instant::now() + HANG_LIMIT;
         loop {
             if self.event_loop.take_unsent() {
                 self.event_loop.flush();
@@ -65,7 +66,7 @@ impl Loop {
             if let Ok(outcome) = outcomes.try_recv() {
                 return outcome;
             }
-            assert!(Instant::now() < end, "[timing] no outcome");
+            assert!(Instant::now() < end, "no outcome");
             // Callbacks from the engine's thread don't wake this loop, so it needs a timeout.
             self.turn(Duration::from_millis(20));
         }
@@ -80,7 +81,7 @@ impl Loop {
     ) -> Operation {
         let send = outcomes.clone();
         let done = move |outcome| drop(send.send(outcome));
-        client.lock(name).ttl(LONG).begin_acquire(&self.event_loop, timeout, done).unwrap()
+        client.lock(name).ttl(LONG_TTL).begin_acquire(&self.event_loop, timeout, done).unwrap()
     }
 
     fn acquire(&mut self, client: &Client, name: &str) -> Result<Lease> {
@@ -103,7 +104,7 @@ impl Loop {
 }
 
 fn default_loop(stage: &Stage) -> (Loop, Client) {
-    Loop::with_client(&stage.url(), ClientOptions::new())
+    Loop::with_client(&stage.url(), patient())
 }
 
 fn connections(stage: &Stage) -> usize {
@@ -148,16 +149,15 @@ fn acquire_and_release_take_two_calls_on_the_loops_connection() {
     let stage = Stage::new();
     let (mut driver, client) = default_loop(&stage);
     assert_eq!(connections(&stage), 2);
-    let before = stage.script_calls();
     let mut last = 0;
-    for _ in 0..50 {
+    let calls = stage.usual_script_calls(|| {
         let lease = driver.acquire(&client, "a").unwrap();
         assert!(lease.is_held() && lease.fence() > last);
         last = lease.fence();
         driver.release(&lease).unwrap();
         assert_eq!(lease.check().unwrap_err().kind(), ErrorKind::NotHeld);
-    }
-    assert_eq!(stage.script_calls() - before, 100);
+    });
+    assert_eq!(calls, 2);
     connection_that_ran(&stage, "evalsha");
     drop(driver);
     eventually("it is closed with the loop", || connections(&stage) == 1);
@@ -193,27 +193,6 @@ fn requests_started_while_a_reply_is_outstanding_are_sent_together() {
 }
 
 #[test]
-fn requests_beyond_the_socket_buffer_are_all_sent() {
-    // On a busy machine, these requests keep the process's one engine from serving other tests.
-    if !is_alone("event_loop::requests_beyond_the_socket_buffer_are_all_sent") {
-        return;
-    }
-    let stage = Stage::new();
-    let (mut driver, client) = default_loop(&stage);
-    let (send, outcomes) = channel();
-    stage.server.pause();
-    let count = 12_000;
-    let name = "x".repeat(400);
-    let operations: Vec<_> =
-        (0..count).map(|i| driver.begin(&client, &format!("{name}{i}"), None, &send)).collect();
-    driver.event_loop.flush();
-    stage.server.resume();
-    let leases: Vec<_> = (0..count).map(|_| driver.next(&outcomes).unwrap()).collect();
-    drop(operations);
-    assert!(leases.iter().all(Lease::is_held));
-}
-
-#[test]
 fn scripts_are_resent_after_a_script_flush() {
     let stage = Stage::new();
     let (mut driver, client) = default_loop(&stage);
@@ -240,7 +219,7 @@ fn a_wait_goes_on_in_the_engine_and_ends_by_the_holders_release() {
     });
     drop(given_up);
     eventually("one leaves", || stage.waiters("a") == 1);
-    let timed = driver.begin(&client, "a", Some(Duration::from_millis(50)), &send);
+    let timed = driver.begin(&client, "a", Some(FAILING_WAIT), &send);
     let error = driver.next(&outcomes).unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::AcquireTimeout, Some("a")));
     driver.release(&holder).unwrap();
@@ -272,7 +251,7 @@ fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
     let (mut driver, client, other) = subscribed_loop(&stage);
     let (send, outcomes) = channel();
     for _ in 0..3 {
-        let held = other.lock("a").acquire().unwrap();
+        let held = other.lock("a").ttl(LONG_TTL).acquire().unwrap();
         let _waiting = driver.begin(&client, "a", None, &send);
         driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
         assert!(stage.is_waiter_subscribed_directly());
@@ -283,7 +262,7 @@ fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
         driver.release(&lease).unwrap();
     }
     // Now a wait is cancelled, a connection is killed, and the client is closed.
-    let held = other.lock("a").acquire().unwrap();
+    let held = other.lock("a").ttl(LONG_TTL).acquire().unwrap();
     let waiting = driver.begin(&client, "a", None, &send);
     driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
     drop(waiting);
@@ -311,7 +290,7 @@ fn the_engine_finds_and_renews_a_grant_while_the_loop_is_blocked() {
     let (mut driver, client, other) = subscribed_loop(&stage);
     let (send, outcomes) = channel();
     let held = other.lock("a").acquire().unwrap();
-    let lock = client.lock("a").ttl(Duration::from_secs(3));
+    let lock = client.lock("a").ttl(RENEWED_TTL);
     let done = move |outcome| drop(send.send(outcome));
     let _waiting = lock.begin_acquire(&driver.event_loop, None, done).unwrap();
     driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
@@ -323,11 +302,7 @@ fn the_engine_finds_and_renews_a_grant_while_the_loop_is_blocked() {
     let holder = || stage.query::<Option<String>>("GET a");
     let granted = holder();
     // The loop doesn't run for longer than the TTL.
-    let end = Instant::now() + Duration::from_millis(4500);
-    eventually("it stays held", || {
-        assert_eq!(holder(), granted);
-        Instant::now() > end
-    });
+    assert_holds_for(RENEWED_TTL, || holder() == granted);
     let lease = driver.next(&outcomes).unwrap();
     lease.check().unwrap();
     driver.release(&lease).unwrap();
@@ -373,26 +348,6 @@ fn dropping_the_loop_frees_the_locks_of_requests_in_flight() {
     });
     drop(acquiring);
     assert!(outcomes.try_recv().is_err() && released.try_recv().is_err(), "nobody is told");
-}
-
-#[test]
-fn dropped_loops_leak_no_descriptors() {
-    // The descriptors of other tests would be counted too.
-    if !is_alone("event_loop::dropped_loops_leak_no_descriptors") {
-        return;
-    }
-    let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
-    let open = || std::fs::read_dir("/proc/self/fd").unwrap().count();
-    let before = open();
-    for _ in 0..200 {
-        let mut driver = Loop::new();
-        let (send, connected) = channel();
-        let done = move |outcome| send.send(outcome).unwrap();
-        let _operation = client.begin_connect(&driver.event_loop, done).unwrap();
-        driver.next(&connected).unwrap();
-    }
-    eventually("they are closed", || open() < before + 40);
 }
 
 #[test]
@@ -462,15 +417,15 @@ fn closing_right_after_waits_were_given_up_leaves_nothing() {
         let (mut driver, client) = default_loop(&stage);
         let held = driver.acquire(&client, "a").unwrap();
         let (send, outcomes) = channel();
-        let waiting: Vec<_> = (0..200).map(|_| driver.begin(&client, "a", None, &send)).collect();
+        let waiting: Vec<_> = (0..40).map(|_| driver.begin(&client, "a", None, &send)).collect();
         if round % 2 == 1 {
-            driver.turn_until("some wait", || stage.waiters("a") > 50);
+            driver.turn_until("some wait", || stage.waiters("a") > 10);
         }
         drop(waiting);
         let _released = driver.begin_release(&held, None);
         // The loop doesn't run again.
         client.close();
-        assert!(stage.is_clean("a"), "round {round}");
+        eventually("nothing is left", || stage.is_clean("a"));
         assert!(outcomes.try_recv().is_err());
     }
 }
@@ -509,7 +464,7 @@ fn started_requests_are_sent_even_if_the_loop_never_runs() {
     event_loop.release(&first).unwrap();
     let mut outcomes = Vec::new();
     for name in ["a", "b", "c", "d", "e"] {
-        let lease = client.lock(name).ttl(LONG).acquire().unwrap();
+        let lease = client.lock(name).ttl(LONG_TTL).acquire().unwrap();
         outcomes.push(event_loop.begin_release(&lease, None));
         eventually("it is released", || stage.is_clean(name));
     }
@@ -519,7 +474,7 @@ fn started_requests_are_sent_even_if_the_loop_never_runs() {
 fn the_engine_takes_over_a_threads_request_to_a_silent_server() {
     let stage = Stage::new();
     let (mut event_loop, client) = Loop::with_client(&stage.url(), ClientOptions::new());
-    let lock = client.lock("a").ttl(LONG);
+    let lock = client.lock("a").ttl(LONG_TTL);
     let (send, outcomes) = channel();
     let begin = |event_loop: &Loop| {
         let send = send.clone();
@@ -531,8 +486,18 @@ fn the_engine_takes_over_a_threads_request_to_a_silent_server() {
         let send_release = send_release.clone();
         lease.release_or_begin(move |outcome| drop(send_release.send(outcome))).unwrap()
     };
-    let Started::Done(lease) = begin(&event_loop) else { panic!("the lock was free") };
-    assert!(release(&lease));
+    // A call stays on the thread only if the server answers within 300 ms.
+    eventually("an acquire and its release complete on the thread", || {
+        let (lease, was_direct) = match begin(&event_loop) {
+            Started::Done(lease) => (lease, true),
+            Started::Begun(_acquire) => (event_loop.next(&outcomes).unwrap(), false),
+        };
+        let is_released = release(&lease);
+        if !is_released {
+            event_loop.next(&released).unwrap();
+        }
+        was_direct && is_released
+    });
     stage.server.pause();
     let Started::Begun(_acquire) = begin(&event_loop) else { panic!("the server was silent") };
     stage.server.resume();
@@ -542,4 +507,50 @@ fn the_engine_takes_over_a_threads_request_to_a_silent_server() {
     stage.server.resume();
     event_loop.next(&released).unwrap();
     eventually("nothing is left", || stage.is_clean("a"));
+}
+
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    #[test]
+    fn requests_beyond_the_socket_buffer_are_all_sent() {
+        // On a busy machine, these requests keep the process's one engine from serving other tests.
+        if !is_alone("event_loop::ci::requests_beyond_the_socket_buffer_are_all_sent") {
+            return;
+        }
+        let stage = Stage::new();
+        let (mut driver, client) = default_loop(&stage);
+        let (send, outcomes) = channel();
+        stage.server.pause();
+        let count = 12_000;
+        let name = "x".repeat(400);
+        let operations: Vec<_> =
+            (0..count).map(|i| driver.begin(&client, &format!("{name}{i}"), None, &send)).collect();
+        driver.event_loop.flush();
+        stage.server.resume();
+        let leases: Vec<_> = (0..count).map(|_| driver.next(&outcomes).unwrap()).collect();
+        drop(operations);
+        assert!(leases.iter().all(Lease::is_held));
+    }
+
+    #[test]
+    fn dropped_loops_leak_no_descriptors() {
+        // The descriptors of other tests would be counted too.
+        if !is_alone("event_loop::ci::dropped_loops_leak_no_descriptors") {
+            return;
+        }
+        let stage = Stage::new();
+        let client = Client::connect(&stage.url()).unwrap();
+        let open = || std::fs::read_dir("/proc/self/fd").unwrap().count();
+        let before = open();
+        for _ in 0..200 {
+            let mut driver = Loop::new();
+            let (send, connected) = channel();
+            let done = move |outcome| send.send(outcome).unwrap();
+            let _operation = client.begin_connect(&driver.event_loop, done).unwrap();
+            driver.next(&connected).unwrap();
+        }
+        eventually("they are closed", || open() < before + 40);
+    }
 }

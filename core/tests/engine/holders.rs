@@ -1,13 +1,13 @@
 //! What holders can rely on while they hold a lock: their details stay visible, and they learn of a loss.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::portable::LockSettings;
 use fencelock::{ClientOptions, blocking};
 use fencelock_testserver::{TestCluster, TestServer};
 
-use crate::common::{Stage, eventually};
+use crate::common::{RENEWED_TTL, Stage, assert_holds_for, eventually};
 use crate::either::{Client, Kind, Lease, on_both_clients};
 
 /// A lease of this TTL is not renewed before `eventually` gives up.
@@ -19,7 +19,7 @@ fn labelled(label: &str, settings: &LockSettings) -> LockSettings {
 
 /// Has two readers and two slot holders outlast their TTL, and checks what `inspect` shows of them.
 pub(crate) fn assert_sharers_keep_their_details(client: &Client) {
-    let ttl = Duration::from_secs(2);
+    let ttl = RENEWED_TTL;
     let reader = LockSettings { ttl: Some(ttl), shared: true, ..LockSettings::default() };
     let slot = LockSettings { ttl: Some(ttl), slots: Some(3), ..LockSettings::default() };
     let hold = |name, settings| {
@@ -28,10 +28,8 @@ pub(crate) fn assert_sharers_keep_their_details(client: &Client) {
     let locks = [hold("book", &reader), hold("pool", &slot)];
     // The details are stored for the TTL and one second more.
     let outlasted = ttl + Duration::from_millis(1500);
-    let end = Instant::now() + outlasted;
-    eventually("the TTL has passed", || Instant::now() > end);
+    assert_holds_for(outlasted, || locks.iter().flat_map(|(_, leases)| leases).all(Lease::is_held));
     for (name, leases) in locks {
-        assert!(leases.iter().all(Lease::is_held), "[timing] a lease was not renewed in time");
         let mut holders = client.inspect(name).holders;
         holders.sort_by_key(|holder| holder.fence);
         let shown: Vec<_> = holders.iter().map(|holder| (&*holder.label, holder.fence)).collect();
@@ -130,7 +128,6 @@ fn a_lazy_holder_learns_of_a_forced_release(kind: Kind) {
 #[test]
 fn a_lazy_holder_that_waits_for_replicas_listens() {
     let (primary, replica) = (Stage::new(), Stage::new());
-    primary.query::<String>("CONFIG SET repl-diskless-sync-delay 0");
     replica.query::<String>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
     eventually("the replica follows", || {
         primary.query::<String>("INFO replication").contains("state=online")

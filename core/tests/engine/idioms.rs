@@ -1,6 +1,7 @@
 //! Rust idioms: futures, closures and `Debug` output. These tests need no server.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use crate::common::HANG_LIMIT;
 use std::future::pending;
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ async fn a_closure_ends_with_the_lease() {
 async fn an_acquire_can_be_spawned() {
     let client = client("spawn").await;
     let held = client.lock("a").acquire().await.unwrap();
-    let waiting = tokio::spawn(client.lock("a").acquire().timeout(Duration::from_secs(30)));
+    let waiting = tokio::spawn(client.lock("a").acquire().timeout(HANG_LIMIT));
     assert!(tokio::spawn(client.lock("a").try_acquire()).await.unwrap().unwrap().is_none());
     held.release().await.unwrap();
     assert!(waiting.await.unwrap().unwrap().is_held());

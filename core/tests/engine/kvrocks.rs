@@ -1,7 +1,6 @@
 //! Locks on a real Kvrocks with its default settings. `FENCELOCK_KVROCKS` names the program.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 use fencelock::blocking;
 use fencelock::portable::LockSettings;
 
-use crate::common::eventually;
+use crate::common::{RENEWED_TTL, eventually};
 use crate::either::{Kind, on_both_clients};
 use crate::holders::assert_sharers_keep_their_details;
 
@@ -26,19 +25,17 @@ struct Kvrocks {
 impl Kvrocks {
     fn start() -> Self {
         let program = std::env::var_os("FENCELOCK_KVROCKS").expect(MISSING);
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = fencelock_testserver::reserve_port();
         let folder = fencelock_testserver::create_dir();
         let mut command = Command::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"]).arg(&folder);
         command.stdout(Stdio::null());
         let process = fencelock_testserver::start_child(command).expect(MISSING);
         let mut server = Self { process, folder, url: format!("redis://127.0.0.1:{port}") };
-        let end = Instant::now() + Duration::from_secs(60);
-        while server.send::<String>(&["PING"]).is_err() {
+        eventually("Kvrocks answers", || {
             assert_eq!(server.process.try_wait().unwrap(), None, "Kvrocks has ended");
-            assert!(Instant::now() < end, "[timing] Kvrocks did not start");
-            thread::sleep(Duration::from_millis(20));
-        }
+            server.send::<String>(&["PING"]).is_ok()
+        });
         server
     }
 
@@ -58,11 +55,11 @@ impl Drop for Kvrocks {
 
 on_both_clients!(a_lease_is_renewed_and_waiters_are_served_in_order);
 fn a_lease_is_renewed_and_waiters_are_served_in_order(kind: Kind) {
-    let (server, ttl) = (Kvrocks::start(), Duration::from_secs(2));
+    let (server, ttl) = (Kvrocks::start(), RENEWED_TTL);
     let settings = LockSettings { ttl: Some(ttl), ..LockSettings::default() };
     let client = kind.connect(&server.url).unwrap();
     let lease = client.acquire("a", &settings).unwrap();
-    let (end, mut fences) = (Instant::now() + ttl * 3 / 2, vec![lease.fence()]);
+    let (end, mut fences) = (Instant::now() + ttl, vec![lease.fence()]);
     let waiters = [1, 2, 3].map(|count| {
         let (other, settings) = (kind.connect(&server.url).unwrap(), settings.clone());
         let waiter = thread::spawn(move || {

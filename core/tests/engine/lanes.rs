@@ -4,7 +4,7 @@ use std::time::Duration;
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 
-use crate::common::{Stage, connection_id, eventually};
+use crate::common::{LONG_TTL, Stage, connection_id, eventually};
 
 #[test]
 fn a_lazy_client_with_room_for_one_connection_renews_its_lease() {
@@ -28,14 +28,16 @@ fn a_lazy_client_with_room_for_one_connection_renews_its_lease() {
 fn a_thread_gets_a_connection_again_while_it_keeps_dropping_leases() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let take = |number| client.lock(format!("a{number}")).acquire().unwrap();
+    stage.await_caller_connection(&client);
+    let take = |number| client.lock(format!("a{number}")).ttl(LONG_TTL).acquire().unwrap();
     let mut leases: Vec<_> = (0..300).map(take).collect();
     let mut admin = stage.server.connection();
     let mut set_limit = |limit| {
         redis::cmd("CONFIG").arg(&["SET", "maxclients", limit]).exec(&mut admin).unwrap();
     };
     // The thread's connection ends, and the next one is refused.
-    let own = stage.connections_that_ran("evalsha");
+    let mut own = stage.connections_that_ran("evalsha");
+    own.retain(|line| line.contains(" sub=0 "));
     let () = stage.query(&format!("CLIENT KILL {}", connection_id(&own[0]).replace('=', " ")));
     set_limit("1");
     client.lock("b").acquire().unwrap().release().unwrap();

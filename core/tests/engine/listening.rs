@@ -10,20 +10,19 @@ use std::time::{Duration, Instant};
 
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
-use fencelock_testserver::report::assert_within;
 
-use crate::common::{Stage, eventually, is_caller_id};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually, is_caller_id};
 
 type Waiting = JoinHandle<fencelock::Result<Lease>>;
 
 fn spawn_waiter(client: &Client) -> Waiting {
-    let lock = client.lock("a");
+    let lock = client.lock("a").ttl(LONG_TTL);
     std::thread::spawn(move || lock.acquire())
 }
 
 /// Makes `a` hold the lock and `b` wait for it.
 fn contended(stage: &Stage, a: &Client, b: &Client) -> (Lease, Waiting) {
-    let held = a.lock("a").acquire().unwrap();
+    let held = a.lock("a").ttl(LONG_TTL).acquire().unwrap();
     let waiting = spawn_waiter(b);
     eventually("a waiter is queued", || stage.waiters("a") == 1);
     (held, waiting)
@@ -39,6 +38,7 @@ fn hand_over(held: &Lease, waiting: Waiting) {
 fn stage() -> (Stage, Client, Client) {
     let stage = Stage::new();
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
+    stage.await_caller_connection(&b);
     let held = a.lock("a").acquire().unwrap();
     let waiting = spawn_waiter(&b);
     eventually("its connection listens", || stage.caller_channels() == 1);
@@ -116,7 +116,7 @@ fn the_engine_ends_a_wait_that_it_does_not_listen_for() {
     waiting.join().unwrap().unwrap().release().unwrap();
     // The wait times out.
     let held = a.lock("a").acquire().unwrap();
-    let late = b.lock("a").acquire_timeout(Duration::from_millis(150)).unwrap_err();
+    let late = b.lock("a").acquire_timeout(FAILING_WAIT).unwrap_err();
     assert_eq!(late.kind(), ErrorKind::AcquireTimeout);
     // The wait is interrupted.
     let stop = Arc::new(AtomicBool::new(false));
@@ -142,12 +142,13 @@ fn the_engine_ends_a_wait_that_it_does_not_listen_for() {
 fn only_a_few_waiting_threads_subscribe_and_all_are_served_in_order() {
     let (stage, a, b) = stage();
     for round in 0..3 {
-        let held = a.lock("a").acquire().unwrap();
+        let held = a.lock("a").ttl(LONG_TTL).acquire().unwrap();
         let served = Arc::new(Mutex::new(Vec::new()));
         let most = Arc::new(AtomicU64::new(0));
         let threads: Vec<_> = (0..20)
             .map(|number| {
-                let (lock, served, most) = (b.lock("a"), served.clone(), most.clone());
+                let (lock, served, most) =
+                    (b.lock("a").ttl(LONG_TTL), served.clone(), most.clone());
                 let thread = std::thread::spawn(move || {
                     let lease = lock.acquire().unwrap();
                     assert_eq!(
@@ -200,18 +201,18 @@ fn after_its_first_wait_a_runtime_receives_grants_on_its_connection() {
         let a = fencelock::Client::connect(&url).await.unwrap();
         let b = fencelock::Client::connect(&url).await.unwrap();
         let await_condition = async |what: &str, is: &dyn Fn() -> bool| {
-            let end = Instant::now() + Duration::from_secs(10);
+            let end = Instant::now() + HANG_LIMIT;
             while !is() {
-                assert!(Instant::now() < end, "[timing] timed out waiting until: {what}");
+                assert!(Instant::now() < end, "timed out waiting until: {what}");
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
         for breaks in [false, true, false] {
             // The runtime's connection opens in the background, and subscribes after its first wait.
-            let end = Instant::now() + Duration::from_secs(10);
+            let end = Instant::now() + HANG_LIMIT;
             let mut own = false;
             while !own {
-                assert!(Instant::now() < end, "[timing] its connection does not listen");
+                assert!(Instant::now() < end, "its connection does not listen");
                 let held = a.lock("a").acquire().await.unwrap();
                 let lock = b.lock("a");
                 let waiting = tokio::spawn(async move { lock.acquire().await });
@@ -261,7 +262,7 @@ fn the_first_waiter_after_a_manual_failover_is_notified() {
     let () = old.query(&format!("REPLICAOF 127.0.0.1 {}", new.server.port()));
     let holder = Client::connect(&new.url()).unwrap();
     let held = holder.lock("a").acquire().unwrap();
-    let lock = waiter.lock("a").ttl(Duration::from_secs(60));
+    let lock = waiter.lock("a").ttl(LONG_TTL);
     let waiting = std::thread::spawn(move || lock.acquire());
     eventually("a waiter is queued", || new.waiters("a") == 1);
     eventually("both engines listen there", || {
@@ -269,8 +270,7 @@ fn the_first_waiter_after_a_manual_failover_is_notified() {
         // Both engines also subscribe to the shared channel for forced releases.
         channels.iter().filter(|one| !is_caller_id(one) && *one != "fl:c:forced").count() == 2
     });
-    let begun = Instant::now();
-    hand_over(&held, waiting);
-    // A waiter that was passed over would get the lock only at its heartbeat.
-    assert_within(begun.elapsed(), Duration::from_secs(5));
+    held.release().unwrap();
+    assert!(new.query::<bool>("EXISTS a"), "the release has passed the waiter over");
+    waiting.join().unwrap().unwrap().release().unwrap();
 }

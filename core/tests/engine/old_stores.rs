@@ -9,13 +9,12 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use fencelock::ErrorKind;
 use fencelock::blocking::Client;
 use rusqlite::Connection;
 
-use crate::common::is_alone;
+use crate::common::{FAILING_WAIT, HANG_LIMIT, is_alone, patient};
 
 const STORES: [(i64, &[u8]); 2] =
     [(1, include_bytes!("stores/format-1.db")), (3, include_bytes!("stores/format-3.db"))];
@@ -56,7 +55,7 @@ impl OldStore {
     /// Asserts that connecting fails and names `process`. Tests that call this run alone, because a
     /// process opens one store at a time, and the wait would use up the timeouts of other tests.
     fn assert_in_use_by(&self, process: &str) {
-        let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(2));
+        let options = fencelock::ClientOptions::new().connect_timeout(FAILING_WAIT);
         let refused = Client::connect_with(&self.url(), options).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unavailable);
         assert!(refused.is_retryable());
@@ -89,7 +88,7 @@ fn an_old_store_opens_with_its_fences_and_its_leases() {
         // The lease runs for its TTL from now on, as after a restart of the machine.
         store.change(&format!(
             "UPDATE lock SET fence = fence + {AHEAD};
-             UPDATE lock SET ttl = 1000, until = {} WHERE name = 'held'",
+             UPDATE lock SET ttl = 300000, until = {} WHERE name = 'held'",
             i64::MAX / 2
         ));
         let before = store.fences();
@@ -98,9 +97,10 @@ fn an_old_store_opens_with_its_fences_and_its_leases() {
         assert_eq!(store.format(), 3);
         assert!(client.lock("held").try_acquire().unwrap().is_none(), "{format}: its lease runs");
         assert_eq!(client.inspect("held").unwrap().holders[0].label, "old holder");
+        store.change("UPDATE lock SET ttl = 50 WHERE name = 'held'");
         for (name, fence) in before {
             let lock = client.lock(name.as_str());
-            let lease = lock.acquire_with(Some(Duration::from_secs(20)), None).unwrap();
+            let lease = lock.acquire_with(Some(HANG_LIMIT), None).unwrap();
             assert!(i64::try_from(lease.fence()).unwrap() > fence, "{format}: {name}");
             lease.release().unwrap();
         }
@@ -141,7 +141,7 @@ fn a_process_with_an_old_store_open_is_waited_for_even_without_side_files() {
     }
     let store = OldStore::new("open", STORES[0].1);
     let mut other = Command::new("sleep")
-        .arg("60")
+        .arg("300")
         .stdin(fs::File::open(store.file()).unwrap())
         .spawn()
         .unwrap();
@@ -157,7 +157,7 @@ fn many_processes_can_convert_a_store_at_once() {
     const URL: &str = "FENCELOCK_OLD_STORE";
     if let Ok(url) = std::env::var(URL) {
         // The others wait for the conversion, which can outlast the default on a busy machine.
-        let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(60));
+        let options = patient();
         let client = Client::connect_with(&url, options).unwrap();
         return client.lock("lock-9").acquire().unwrap().release().unwrap();
     }

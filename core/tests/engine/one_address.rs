@@ -1,31 +1,21 @@
 //! One address that stands for several servers, as with hosted servers and proxies.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
-
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
-use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{TestCluster, TestServer};
 
-use crate::common::{Stage, eventually};
+use crate::common::{LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, await_return, eventually};
 use crate::proxy::{self, Action};
 
-const TTL: Duration = Duration::from_secs(1);
 const UNKNOWN: Action = Action::Refuse("ERR unknown command 'HELLO'");
 
 /// Asserts that locks acquired at the same time, and so renewed in one batch, outlive their TTL.
 fn assert_leases_are_renewed(port: u16) {
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let names = ["a", "b", "c", "d"];
-    let leases = names.map(|name| client.lock(name).ttl(TTL).acquire().unwrap());
-    let end = Instant::now() + 3 * TTL;
-    eventually("their TTL has passed", || {
-        for lease in &leases {
-            assert!(lease.is_held(), "{} was lost: {:?}", lease.name(), lease.loss());
-        }
-        Instant::now() > end
-    });
+    let leases = names.map(|name| client.lock(name).ttl(RENEWED_TTL).acquire().unwrap());
+    assert_holds_for(RENEWED_TTL, || leases.iter().all(Lease::is_held));
     let listed = client.list("*", 10).unwrap();
     assert_eq!(listed.iter().map(|lock| &*lock.name).collect::<Vec<_>>(), names);
     // A holder is still notified of a real loss.
@@ -59,12 +49,8 @@ fn servers_that_know_nothing_of_each_other_keep_all_leases() {
         Action::Pass(words.get(key).map_or(0, |key| usize::from(key[0] % 2)))
     });
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
-    let leases = ["a", "b", "c"].map(|name| client.lock(name).ttl(TTL).acquire().unwrap());
-    let end = Instant::now() + 3 * TTL;
-    eventually("their TTL has passed", || {
-        assert!(leases.iter().all(Lease::is_held), "{leases:?}");
-        Instant::now() > end
-    });
+    let leases = ["a", "b", "c"].map(|name| client.lock(name).ttl(RENEWED_TTL).acquire().unwrap());
+    assert_holds_for(RENEWED_TTL, || leases.iter().all(Lease::is_held));
     for lease in leases {
         lease.release().unwrap();
     }
@@ -94,10 +80,14 @@ fn the_first_waiter_polls_where_scripts_are_limited_to_one_slot() {
         let lease = client.lock("a").acquire().unwrap();
         let waiting = scope.spawn(|| client.lock("a").acquire().unwrap());
         eventually("a waiter is queued", || client.inspect("a").unwrap().waiters == 1);
-        let begun = Instant::now();
+        // A waiter's entry has `-` in place of the kind of its channel if it polls.
+        eventually("the waiter polls", || {
+            let entries: Vec<String> =
+                redis::Cmd::hvals("{a}:fl:w").query(&mut server.connection()).unwrap();
+            entries.iter().any(|entry| entry.split(' ').nth(2) == Some("-"))
+        });
         lease.release().unwrap();
         waiting.join().unwrap().release().unwrap();
-        assert_within(begun.elapsed(), Duration::from_secs(2));
     });
 }
 
@@ -106,12 +96,10 @@ fn a_command_that_the_server_lacks_in_scripts_is_named_at_once() {
     for (command, named) in [("TIME", "TIME"), ("PEXPIRE", "PEXPIRE")] {
         let server = TestServer::start_with(&["--rename-command", command, ""]);
         let client = Client::connect(&server.url()).unwrap();
-        let begun = Instant::now();
-        let lock = client.lock("a");
-        let error = lock.acquire().and_then(|lease| lease.renew()).unwrap_err();
+        let lock = client.lock("a").ttl(LONG_TTL);
+        let error = await_return(move || lock.acquire_timeout(LONG_TTL)?.renew()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Backend, "{error}");
         assert!(error.to_string().contains(named), "{error}");
-        assert_within(begun.elapsed(), Duration::from_secs(2));
     }
 }
 
@@ -120,12 +108,13 @@ fn a_command_that_the_server_lacks_in_scripts_is_named_at_once() {
 fn list_makes_no_calls_for_free_locks() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    drop(client.lock("x").acquire().unwrap());
+    drop(client.lock("x").ttl(LONG_TTL).acquire().unwrap());
     let mut many = redis::cmd("EVAL");
     many.arg("for i = 1, 5000 do redis.call('SET', '{x' .. i .. '}:fl:f', '1 1 fl1-x ') end")
         .arg(0);
     many.exec(&mut stage.server.connection()).unwrap();
-    let held = ["x7", "x4000", "y{x}"].map(|name| client.lock(name).acquire().unwrap());
+    let held =
+        ["x7", "x4000", "y{x}"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap());
     let before = stage.script_calls();
     let listed = client.list("*", 1000).unwrap();
     assert_eq!(listed.iter().map(|lock| &*lock.name).collect::<Vec<_>>(), ["x4000", "x7", "y{x}"]);

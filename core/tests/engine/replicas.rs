@@ -4,13 +4,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
-use std::time::Duration;
 
-use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lock};
 use fencelock_testserver::TestServer;
 
-use crate::common::eventually;
+use crate::common::{LONG_TTL, await_replica, await_too_few_replicas};
 use crate::proxy::{self, Action};
 
 fn query<T: redis::FromRedisValue>(server: &TestServer, words: &str) -> T {
@@ -24,7 +22,7 @@ fn query<T: redis::FromRedisValue>(server: &TestServer, words: &str) -> T {
 fn primary_with_replica() -> (TestServer, TestServer) {
     let (primary, replica) = (TestServer::start(), TestServer::start());
     let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
+    await_replica(&primary);
     (primary, replica)
 }
 
@@ -39,15 +37,13 @@ fn assert_none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
         assert_eq!(lock.acquire().unwrap().replicas(), 1);
     }
     // These leases are longer, so our acquires don't extend the expiry of the locks' keys.
-    let longer = |lock: Lock| lock.ttl(Duration::from_secs(60)).acquire().unwrap();
+    let longer = |lock: Lock| lock.ttl(LONG_TTL).acquire().unwrap();
     let others = [longer(other.lock("b").shared(true)), longer(other.lock("c").slots(3))];
     disturb(&primary, &other);
-    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 1000") == 1);
+    await_replica(&primary);
     replica.pause();
     for lock in &locks {
-        let error = lock.try_acquire().unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Unavailable);
-        assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
+        await_too_few_replicas("0 of 1", || Ok(lock.try_acquire()?.is_some()));
     }
     replica.resume();
     for lock in &locks {
@@ -66,8 +62,9 @@ fn without_a_replica_no_lock_is_granted_after_scripts_are_evicted() {
     assert_none_is_granted(|primary, _| query(primary, "SCRIPT FLUSH"));
     // The server evicts scripts that were sent by EVAL once it has 500 others.
     assert_none_is_granted(|primary, _| {
+        let mut connection = primary.connection();
         for number in 0..600 {
-            let _: () = query(primary, &format!("EVAL --{number} 0"));
+            redis::cmd("EVAL").arg(format!("--{number}")).arg(0).exec(&mut connection).unwrap();
         }
     });
 }

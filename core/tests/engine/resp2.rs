@@ -5,11 +5,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use fencelock::blocking::Client;
 
-use crate::common::{Stage, eventually};
+use crate::common::{HANG_LIMIT, Stage, eventually};
 
 /// A proxy that rejects some commands as unknown, and forwards the rest.
 struct Proxy {
@@ -150,7 +149,7 @@ fn assert_forgotten_waiter_is_withdrawn(holders: u32, token_suffix: &str) {
     let lock = Client::connect(&proxy.url()).unwrap().lock("a");
     let lock = if holders > 1 { lock.slots(holders) } else { lock };
     let leases: Vec<_> = (0..holders).map(|_| lock.acquire().unwrap()).collect();
-    let waiting = std::thread::spawn(move || lock.acquire_timeout(Duration::from_secs(20)));
+    let waiting = std::thread::spawn(move || lock.acquire_timeout(HANG_LIMIT));
     eventually("a waiter is queued", || stage.waiters("a") == 1);
     let entries: Vec<String> = stage.query("HVALS {a}:fl:w");
     let entry = entries.iter().find(|entry| entry.split(' ').nth(2) == Some("-")).unwrap();

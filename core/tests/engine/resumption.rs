@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use fencelock::{ErrorKind, Expiry, LockSettings, blocking};
 
-use crate::common::{Stage, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, Stage, eventually};
 use crate::either::{Client, Kind, on_both_clients, with};
 
-const BRIEF: Duration = Duration::from_millis(500);
-const WAIT: Option<Duration> = Some(Duration::from_secs(30));
+/// A TTL that the tests let run out. It also limits the wait for the response to an attempt.
+const BRIEF: Duration = FAILING_WAIT;
+const WAIT: Option<Duration> = Some(HANG_LIMIT);
 
 fn brief() -> LockSettings {
     LockSettings { ttl: Some(BRIEF), renew: Some(false), ..LockSettings::default() }
@@ -35,9 +36,10 @@ fn an_event_loop_waits_again_at_its_old_place(kind: Kind) {
     let late = ended.resume();
     eventually("it is back in the queue", || stage.waiters("a") == 2);
     second.release().unwrap();
-    let _lease = late.finish().unwrap().unwrap();
-    assert_eq!(stage.waiters("a"), 1, "it has come before the third waiter");
-    third.finish().unwrap().unwrap().release().unwrap();
+    let lease = late.finish().unwrap().unwrap();
+    let fence = lease.fence();
+    drop(lease.release());
+    assert!(fence < third.finish().unwrap().unwrap().fence(), "it comes before the third waiter");
 }
 
 on_both_clients!(several_locks_are_taken_again_if_one_has_ended);
@@ -95,13 +97,13 @@ fn a_blocked_host_does_not_blame_the_server_for_its_single_attempt() {
     let stage = Stage::new();
     let client = Kind::Portable.connect(&stage.url()).unwrap();
     let Client::Portable(host) = &client else { unreachable!() };
-    client.acquire("loads the script", &brief()).unwrap().release().unwrap();
+    client.acquire("loads the script", &LockSettings::default()).unwrap().release().unwrap();
     stage.server.pause();
     let pending = client.begin(&["a"], &brief(), None).unwrap();
     with(host, |client, began| {
         stage.server.resume();
         let blocked = Instant::now();
-        eventually("the response timeout is over", || blocked.elapsed() > 2 * BRIEF);
+        eventually("the response timeout is over", || blocked.elapsed() > BRIEF * 3 / 2);
         stage.query::<()>("SET a theirs PX 60000");
         // An event loop runs its timers before it reads its sockets.
         client.wake(began + blocked.elapsed());

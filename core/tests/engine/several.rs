@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use fencelock::ErrorKind;
 use fencelock::blocking::Client;
-use fencelock_testserver::report::TIMING;
 
-use crate::common::Stage;
+use crate::common::{FAILING_WAIT, Stage};
 use crate::proxy::{self, Action};
 
 #[test]
@@ -24,8 +23,8 @@ fn earlier_locks_are_free_when_the_timeout_is_reported() {
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let both = client.lock_all([client.lock("a"), client.lock("b")]);
 
-    let error = both.acquire_timeout(Duration::from_secs(1)).unwrap_err();
-    assert!(stage.is_clean("a"), "{TIMING} the first lock is still taken");
+    let error = both.acquire_timeout(FAILING_WAIT).unwrap_err();
+    assert!(stage.is_clean("a"), "the first lock is still taken");
     assert_eq!((error.kind(), error.lock()), (ErrorKind::AcquireTimeout, Some("b")), "{error}");
 }
 

@@ -8,7 +8,7 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error, ErrorKind, Pem, TlsVersion};
 use fencelock_testserver::{Authority, Issued, TestEnsemble, TestServer};
 
-use crate::common::{self, eventually};
+use crate::common::{self, FAILING_WAIT, HANG_LIMIT, LONG_TTL, eventually, patient};
 
 const LOCAL_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
@@ -47,7 +47,7 @@ fn with_client_certificate(options: ClientOptions, issued: &Issued) -> ClientOpt
 
 /// Acquires, waits for, renews and releases a lock.
 fn assert_locks_work(client: &Client) {
-    let lock = client.lock("a").ttl(Duration::from_secs(2));
+    let lock = client.lock("a").ttl(LONG_TTL);
     let lease = lock.acquire().unwrap();
     assert!(lock.try_acquire().unwrap().is_none());
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
@@ -130,14 +130,14 @@ fn locks_work_on_a_cluster() {
 fn locks_work_on_zookeeper() {
     let authority = Authority::new();
     let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
-    let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
+    let trusting = patient().tls_ca(Pem::file(authority.ca()));
     assert_locks_work(&Client::connect_with(&ensemble.tls_url(), trusting.clone()).unwrap());
     let strange = Authority::new();
-    let trusts_another = ClientOptions::new().tls_ca(Pem::file(strange.ca()));
+    let trusts_another = patient().tls_ca(Pem::file(strange.ca()));
     let error = Client::connect_with(&ensemble.tls_url(), trusts_another).unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, &["no trusted CA", "tls_ca"]);
     let plain = ensemble.url().replace("zookeeper:", "zookeeper+tls:");
-    let soon = trusting.connect_timeout(Duration::from_secs(2));
+    let soon = trusting.connect_timeout(FAILING_WAIT);
     let error = Client::connect_with(&plain, soon).unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, &["secureClientPort"]);
 }
@@ -148,7 +148,7 @@ fn a_zookeeper_that_is_slow_to_answer_at_first_is_waited_for() {
     let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
     // On a busy machine, Java's real handshake can use up the default.
-    let trusting = trusting.connect_timeout(Duration::from_secs(60));
+    let trusting = trusting.connect_timeout(HANG_LIMIT);
     ensemble.pause(0);
     std::thread::scope(|threads| {
         let connecting =

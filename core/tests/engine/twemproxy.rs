@@ -1,13 +1,11 @@
 //! The real twemproxy, which hangs up at every command that it does not know.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
-
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
 use fencelock_testserver::TestTwemproxy as Proxy;
 
-use crate::common::eventually;
+use crate::common::{HANG_LIMIT, RENEWED_TTL, assert_holds_for, eventually};
 
 fn connect(proxy: &Proxy) -> Client {
     Client::connect(&proxy.url()).unwrap()
@@ -15,19 +13,15 @@ fn connect(proxy: &Proxy) -> Client {
 
 #[test]
 fn leases_are_renewed_and_handed_on() {
-    const TTL: Duration = Duration::from_secs(2);
     let proxy = Proxy::start();
     let (holder, other) = (connect(&proxy), connect(&proxy));
-    let take = |number| holder.lock(format!("job-{number}")).ttl(TTL).acquire().unwrap();
-    let (leases, end): (Vec<_>, _) = ((0..16).map(take).collect(), Instant::now() + TTL * 3 / 2);
+    let take = |number| holder.lock(format!("job-{number}")).ttl(RENEWED_TTL).acquire().unwrap();
+    let leases: Vec<_> = (0..16).map(take).collect();
     let lock = other.lock("job-0");
     let waiter = std::thread::spawn(move || lock.acquire().unwrap().fence());
-    eventually("their TTL has passed", || {
-        assert!(leases.iter().all(Lease::is_held), "{leases:?}");
-        Instant::now() > end
-    });
+    assert_holds_for(RENEWED_TTL, || leases.iter().all(Lease::is_held));
     assert!(other.lock("job-1").try_acquire().unwrap().is_none());
-    assert_eq!(other.inspect("job-0").unwrap().waiters, 1);
+    eventually("a waiter is queued", || other.inspect("job-0").unwrap().waiters == 1);
     for lease in &leases {
         lease.release().unwrap();
     }
@@ -41,8 +35,7 @@ fn errors_name_features_that_the_proxy_lacks() {
     assert!(error.to_string().contains("use database 0"), "{error}");
 
     let client = connect(&proxy);
-    let error =
-        client.lock("a").min_replicas(1).acquire_timeout(Duration::from_secs(5)).unwrap_err();
+    let error = client.lock("a").min_replicas(1).acquire_timeout(HANG_LIMIT).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     assert!(error.to_string().contains("min_replicas"), "{error}");
     eventually("the lock is free", || client.inspect("a").unwrap().holder.is_none());

@@ -8,20 +8,15 @@ use fencelock::ErrorKind;
 use fencelock::blocking::Client;
 use fencelock_testserver::{TestEnsemble, TestPostgres};
 
-use crate::common::Stage;
+use crate::common::{HANG_LIMIT, Stage, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// `ZooKeeper` knows the time of a grant only to within a second, so the gap must be longer.
 const GAP: Duration = Duration::from_millis(1200);
 /// `ZooKeeper`'s clock has whole ms.
 const ROUNDING: Duration = Duration::from_millis(2);
 
 fn await_waiters(client: &Client, count: u64) {
-    let begun = Instant::now();
-    while client.inspect("a").unwrap().waiters != count {
-        assert!(begun.elapsed() < LIMIT, "[timing] never: {count} waiters");
-        thread::sleep(Duration::from_millis(2));
-    }
+    eventually("the waiters are queued", || client.inspect("a").unwrap().waiters == count);
 }
 
 /// Asserts that something began after `earliest`, and at least `least` ago.
@@ -36,7 +31,7 @@ fn assert_wait_and_hold_times(url: &str) {
     let holder = || client.inspect("a").unwrap().holder.unwrap();
     let wait = |label: &str| {
         let lock = client.lock("a").label(label);
-        thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap())
+        thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap())
     };
     assert_eq!(client.waiters("a").unwrap(), []);
     assert_eq!(client.waiters("").unwrap_err().kind(), ErrorKind::InvalidArgument);
@@ -96,7 +91,7 @@ fn older_clients_show_no_wait_time_and_at_most_100_waiters_are_listed() {
     let client = Client::connect(&stage.url()).unwrap();
     let held = client.lock("a").acquire().unwrap();
     let lock = client.lock("a");
-    let waiting = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+    let waiting = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
     await_waiters(&client, 1);
     let (_, ticket): (String, f64) = stage.query("ZRANGE {a}:fl:q 0 0 WITHSCORES");
     // Older clients join with a counter as their ticket.

@@ -6,14 +6,13 @@
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use fencelock::blocking::Client;
-use fencelock_testserver::report::TIMING;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 
-use crate::common::{eventually, is_alone};
+use crate::common::{HANG_LIMIT, assert_before_heartbeat, eventually, is_alone};
 
 const TEST: &str = "without_pidfd::a_killed_holder_is_noticed_long_before_its_ttl";
 const HOLD: &str = "FENCELOCK_TEST_HOLD";
@@ -59,14 +58,16 @@ fn a_killed_holder_is_noticed_long_before_its_ttl() {
     eventually("a holder", || !client.inspect("x").unwrap().holders.is_empty());
 
     let (lock, (granted, grant)) = (client.lock("x").ttl(TTL), mpsc::channel());
+    let began = Instant::now();
     thread::spawn(move || granted.send(lock.acquire().map(drop)));
     eventually("a waiter", || client.inspect("x").unwrap().waiters == 1);
     assert!(grant.recv_timeout(Duration::from_millis(150)).is_err(), "the holder lives");
     holder.kill().unwrap();
     // The holder isn't reaped yet, so its pid still exists.
-    let granted = grant.recv_timeout(Duration::from_secs(6));
+    let granted = grant.recv_timeout(HANG_LIMIT);
+    assert_before_heartbeat(began);
     holder.wait().unwrap();
     client.close();
     fs::remove_dir_all(folder).unwrap();
-    granted.expect(TIMING).unwrap();
+    granted.unwrap().unwrap();
 }

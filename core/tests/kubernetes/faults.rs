@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use fencelock_testserver::Interception::{self, LoseResponse, Pass, Respond};
 use fencelock_testserver::TestNamespace;
 
-use crate::{LIMIT, connect, enqueue, eventually, lock, namespace};
+use crate::{HANG_LIMIT, connect, enqueue, eventually, lock, namespace};
 
 fn status(code: u16, headers: &str) -> Interception {
     let body = format!(r#"{{"kind":"Status","code":{code},"message":"injected"}}"#);
@@ -87,7 +87,7 @@ fn a_denial_by_a_starting_server_is_retried() {
     let (url, reads) = scripted(&namespace, "/leases/", script);
     let client = connect(&url);
     client.inspect("a").unwrap();
-    let _lease = lock(&client, "b").acquire_timeout(LIMIT).unwrap();
+    let _lease = lock(&client, "b").acquire_timeout(HANG_LIMIT).unwrap();
     assert!(reads.load(Ordering::Relaxed) > 3);
 }
 

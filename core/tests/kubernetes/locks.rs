@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock::{Error, ErrorKind, Expiry, LockSettings, LossReason};
 use serde_json::{Value, json};
 
-use crate::{LIMIT, TTL, backdate, connect, enqueue, eventually, fill_queue, lock, namespace};
+use crate::{HANG_LIMIT, TTL, backdate, connect, enqueue, eventually, fill_queue, lock, namespace};
 
 #[test]
 fn a_holder_excludes_others_and_fences_grow() {
@@ -176,7 +176,7 @@ fn dead_waiters_are_passed() {
     let client = connect(&namespace.url());
     lock(&client, "a").acquire().unwrap().release().unwrap();
     namespace.patch("a", &json!({"metadata": {"annotations": {"waiter.fencelock/dead": "1"}}}));
-    let _lease = lock(&client, "a").acquire_timeout(LIMIT).unwrap();
+    let _lease = lock(&client, "a").acquire_timeout(HANG_LIMIT).unwrap();
     assert!(namespace.waiters("a").is_empty());
 }
 

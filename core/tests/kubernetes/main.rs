@@ -9,6 +9,7 @@ mod access;
 mod faults;
 mod locks;
 mod manual;
+mod released;
 mod slow;
 
 use std::thread::{self, JoinHandle};
@@ -16,11 +17,10 @@ use std::time::{Duration, Instant};
 
 use fencelock::ClientOptions;
 use fencelock::blocking::{Client, Lease, Lock};
+use fencelock_testserver::report::HANG_LIMIT;
 use fencelock_testserver::{TestKubernetes, TestNamespace};
 use serde_json::{Map, Value, json};
 
-/// The limit for anything that should happen soon.
-const LIMIT: Duration = Duration::from_secs(120);
 /// A TTL that outlasts every test.
 const TTL: Duration = Duration::from_secs(3600);
 
@@ -29,7 +29,7 @@ fn namespace() -> TestNamespace<'static> {
 }
 
 fn options() -> ClientOptions {
-    ClientOptions::new().connect_timeout(LIMIT).response_timeout(LIMIT)
+    ClientOptions::new().connect_timeout(HANG_LIMIT).response_timeout(HANG_LIMIT)
 }
 
 fn connect(url: &str) -> Client {
@@ -41,9 +41,9 @@ fn lock(client: &Client, name: &str) -> Lock {
 }
 
 fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
+    let end = Instant::now() + HANG_LIMIT;
     while !is() {
-        assert!(Instant::now() < end, "[timing] timed out waiting until: {what}");
+        assert!(Instant::now() < end, "timed out waiting until: {what}");
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -51,7 +51,7 @@ fn eventually(what: &str, mut is: impl FnMut() -> bool) {
 /// Begins to acquire a lock, and returns once its queue has `length` waiters.
 fn enqueue(namespace: &TestNamespace<'_>, lock: Lock, length: usize) -> JoinHandle<Lease> {
     let name = lock.name().to_owned();
-    let waiting = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+    let waiting = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
     eventually("the waiter has joined", || namespace.waiters(&name).len() == length);
     waiting
 }

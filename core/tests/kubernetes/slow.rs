@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::ErrorKind;
 
-use crate::{LIMIT, connect, enqueue, eventually, fill_queue, lock, namespace};
+use crate::{HANG_LIMIT, connect, enqueue, eventually, fill_queue, lock, namespace};
 
 /// The default of client-go.
 const DURATION: Duration = Duration::from_secs(15);
@@ -48,7 +48,7 @@ fn single_attempts_of_new_clients_get_a_dead_holders_lock() {
     let namespace = namespace();
     let begun = Instant::now();
     let dead = connect(&namespace.url()).lock("a").ttl(Duration::from_secs(3)).renew(false);
-    dead.acquire_timeout(LIMIT).unwrap().abandon();
+    dead.acquire_timeout(HANG_LIMIT).unwrap().abandon();
     eventually("a new client gets the lock", || {
         std::thread::sleep(Duration::from_millis(300));
         lock(&connect(&namespace.url()), "a").try_acquire().unwrap().is_some()
@@ -60,7 +60,7 @@ fn single_attempts_of_new_clients_get_a_dead_holders_lock() {
 fn a_waiter_that_has_watched_a_dead_holder_for_longer_passes_no_earlier_one() {
     let namespace = namespace();
     let dead = connect(&namespace.url()).lock("a").ttl(Duration::from_secs(8)).renew(false);
-    dead.acquire_timeout(LIMIT).unwrap().abandon();
+    dead.acquire_timeout(HANG_LIMIT).unwrap().abandon();
     let watcher = connect(&namespace.url());
     assert!(lock(&watcher, "a").try_acquire().unwrap().is_none());
     // Longer than the grace that the second waiter leaves to the first.

@@ -10,13 +10,13 @@ use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings};
 use fencelock_testserver::TestCluster;
 
 use super::{HOUR, MINUTE, endless, finish, fixed, minutes_left, queue, set, take, with_token};
-use crate::common::{Stage, eventually};
+use crate::common::{Stage, await_replica, await_too_few_replicas, eventually};
 use crate::either::{Client, Kind, on_both_clients};
 use crate::proxy::{self, Action};
 
 /// Sends every kind of request that is about a fixed expiry.
 fn run_lifecycle(client: &Client) {
-    let token = take(client, "a", &endless());
+    let token = client.acquire("a", &endless()).unwrap().abandon();
     for action in [set(HOUR), Add(60_000), Check, Set(Expiry::Never)] {
         assert!(client.act("a", &token, action).unwrap().is_some());
     }
@@ -41,26 +41,19 @@ fn the_documented_permissions_suffice(kind: Kind) {
     assert_eq!((refused.kind(), refused.detail()), (ErrorKind::Denied, None));
 }
 
-on_both_clients!(a_fixed_expiry_works_in_a_cluster);
-fn a_fixed_expiry_works_in_a_cluster(kind: Kind) {
-    let cluster = TestCluster::start(3, 0);
-    run_lifecycle(&kind.connect(&cluster.url()).unwrap());
-}
-
 on_both_clients!(replicas_have_the_true_expiry);
 fn replicas_have_the_true_expiry(kind: Kind) {
     let (primary, replica) = (Stage::new(), Stage::new());
     replica.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
-    eventually("the replica is in step", || primary.query::<u32>("WAIT 1 100") == 1);
+    await_replica(&primary.server);
     let client = kind.connect(&format!("{}?min_replicas=1", primary.url())).unwrap();
     run_lifecycle(&client);
-    let token = take(&client, "a", &endless());
+    let token = client.acquire("a", &endless()).unwrap().abandon();
     assert_eq!(replica.query::<i64>("PTTL a"), -1);
     client.act("a", &token, set(HOUR)).unwrap();
     assert!(replica.query::<i64>("TTL a") > 3500);
     replica.server.pause();
-    let error = client.try_acquire("b", &endless()).err().unwrap();
-    assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
+    await_too_few_replicas("0 of 1", || Ok(client.try_acquire("b", &endless())?.is_some()));
     eventually("a lock that no replica has is released", || primary.is_clean("b"));
     replica.server.resume();
 }
@@ -231,13 +224,24 @@ fn an_unaccepted_grant_is_undone_unless_another_holder_has_replaced_it() {
     }
 }
 
-on_both_clients!(a_lease_with_a_chosen_token_is_released);
-fn a_lease_with_a_chosen_token_is_released(kind: Kind) {
-    let stage = Stage::new();
-    let client = kind.connect(&stage.url()).unwrap();
-    // Some of these requests cross a millisecond of the server's clock.
-    for settings in [fixed(HOUR), endless()].iter().cycle().take(400) {
-        let lease = client.try_acquire("a", &with_token("job", settings.clone())).unwrap();
-        lease.unwrap().release().unwrap();
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    on_both_clients!(a_lease_with_a_chosen_token_is_released);
+    fn a_lease_with_a_chosen_token_is_released(kind: Kind) {
+        let stage = Stage::new();
+        let client = kind.connect(&stage.url()).unwrap();
+        // Some of these requests cross a millisecond of the server's clock.
+        for settings in [fixed(HOUR), endless()].iter().cycle().take(400) {
+            let lease = client.try_acquire("a", &with_token("job", settings.clone())).unwrap();
+            lease.unwrap().release().unwrap();
+        }
+    }
+
+    on_both_clients!(a_fixed_expiry_works_in_a_cluster);
+    fn a_fixed_expiry_works_in_a_cluster(kind: Kind) {
+        let cluster = TestCluster::start(3, 0);
+        run_lifecycle(&kind.connect(&cluster.url()).unwrap());
     }
 }

@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use fencelock::TokenAction::{Add, AtLeast, Check, Release, ReleaseHolder, Replace, Set};
 use fencelock::{ErrorKind, Expiry, LockSettings};
 
-use crate::common::{Stage, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, Stage, assert_before_heartbeat, eventually};
 use crate::either::{Client, Kind, Lease, Pending, on_both_clients};
 use crate::proxy::{self, Action};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
-const WAIT: Option<Duration> = Some(Duration::from_secs(30));
+const WAIT: Option<Duration> = Some(HANG_LIMIT);
 
 fn fixed(time: Duration) -> LockSettings {
     LockSettings { expiry: Some(Expiry::After(time)), ..LockSettings::default() }
@@ -187,7 +187,7 @@ fn a_lapsed_offer_passes_on_and_its_caller_returns_to_its_place(kind: Kind) {
     let stage = Stage::new();
     let (client, plain) = (kind.connect(&stage.url()).unwrap(), LockSettings::default());
     let first = client.acquire("a", &plain).unwrap();
-    let late = queue(&client, "a", &fixed(SECOND), 1);
+    let late = queue(&client, "a", &fixed(FAILING_WAIT), 1);
     let (second, third) = (queue(&client, "a", &plain, 2), queue(&client, "a", &plain, 3));
     first.release().unwrap();
     let offer = late.grant().unwrap().unwrap();
@@ -229,7 +229,7 @@ fn a_second_acquire_with_the_same_chosen_token_waits(kind: Kind) {
         (kind.connect(&stage.url()).unwrap(), with_token("job-17", fixed(HOUR)));
     let first = client.acquire("a", &settings).unwrap();
     assert!(client.try_acquire("a", &settings).unwrap().is_none(), "[broken promise] two holders");
-    let timeout = client.acquire_within("a", &settings, Some(SECOND / 5)).err().unwrap();
+    let timeout = client.acquire_within("a", &settings, Some(FAILING_WAIT)).err().unwrap();
     assert_eq!(timeout.kind(), ErrorKind::AcquireTimeout);
     assert_eq!(minutes_left(&client, "a"), 60, "the waiter's cancel has left the lock alone");
     let waiter = queue(&client, "a", &settings, 1);
@@ -250,29 +250,30 @@ fn a_waiter_notices_a_deleted_key(kind: Kind) {
     let client = kind.connect(&stage.url()).unwrap();
     // With this TTL, a waiter's heartbeats are at least 9 s apart.
     let slow = LockSettings { ttl: Some(MINUTE), ..LockSettings::default() };
-    let follows_deletion = |waiter: Pending| {
-        let deleted = Instant::now();
+    let follows_deletion = |began: Instant, waiter: Pending| {
         stage.query::<()>("DEL a");
         let lease = finish(waiter);
-        assert!(deleted.elapsed() < 4 * SECOND, "[timing] it has waited for its heartbeat");
+        assert_before_heartbeat(began);
         lease
     };
     take(&client, "a", &fixed(HOUR));
-    let lease = follows_deletion(queue(&client, "a", &slow, 1));
+    let lease = follows_deletion(Instant::now(), queue(&client, "a", &slow, 1));
 
     // This waiter comes to the head when the one before it claims the lock.
+    let began = Instant::now();
     let (claims, behind) = (queue(&client, "a", &fixed(HOUR), 1), queue(&client, "a", &slow, 2));
     lease.release().unwrap();
     finish(claims).abandon();
-    follows_deletion(behind).release().unwrap();
+    follows_deletion(began, behind).release().unwrap();
 
     // This waiter comes to the head when the one before it times out.
     take(&client, "a", &fixed(HOUR));
-    let gives_up = client.begin(&["a"], &slow, Some(SECOND)).unwrap();
+    let began = Instant::now();
+    let gives_up = client.begin(&["a"], &slow, Some(FAILING_WAIT)).unwrap();
     eventually("a waiter is queued", || stage.waiters("a") == 1);
     let behind = queue(&client, "a", &slow, 2);
     assert!(gives_up.finish().is_err());
-    follows_deletion(behind).release().unwrap();
+    follows_deletion(began, behind).release().unwrap();
 }
 
 /// Checks `replaces` and `ReleaseHolder`, on any backend that has a queue and releases by token.

@@ -5,10 +5,10 @@ use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings, Result};
 use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
 
 use super::{
-    HOUR, MINUTE, SECOND, assert_replaces_only_the_named_holder, endless, finish, fixed, minutes,
+    HOUR, MINUTE, assert_replaces_only_the_named_holder, endless, finish, fixed, minutes,
     minutes_left, queue, set, take, with_token,
 };
-use crate::common::Stage;
+use crate::common::{FAILING_WAIT, Stage};
 use crate::either::{Client, Kind, on_both_clients};
 
 fn assert_refused<T>(result: Result<T>, feature: &str) {
@@ -72,7 +72,7 @@ fn on_postgres() {
     let lease = client.acquire("checked", &fixed(HOUR)).unwrap();
     session.run(&format!("BEGIN; SELECT fencelock.check('checked', {})", lease.fence()));
     lease.release().unwrap();
-    let error = client.acquire_within("checked", &fixed(HOUR), Some(2 * SECOND)).err().unwrap();
+    let error = client.acquire_within("checked", &fixed(HOUR), Some(FAILING_WAIT)).err().unwrap();
     assert_eq!(error.detail(), Some(ErrorDetail::OpenTransaction), "{error}");
 }
 

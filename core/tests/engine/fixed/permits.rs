@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock::{ErrorKind, LockSettings};
 
 use super::{HOUR, WAIT, finish, fixed};
-use crate::common::{Stage, eventually};
+use crate::common::{LONG_TTL, Stage, eventually};
 use crate::either::{Kind, Pending, on_both_clients};
 
 on_both_clients!(a_drop_in_takes_all_of_its_permits_or_none);
@@ -17,10 +17,12 @@ fn a_drop_in_takes_all_of_its_permits_or_none(kind: Kind) {
     assert_eq!(error.unwrap().kind(), ErrorKind::InvalidArgument, "only a drop-in may do that");
 
     let outage = Some(Duration::ZERO);
-    for (name, settings) in [("b", fixed(HOUR)), ("c", LockSettings::default())] {
-        let permit = LockSettings { slots: slots.slots, outage, ..settings };
+    let renewed = LockSettings { ttl: Some(LONG_TTL), ..LockSettings::default() };
+    // Permits with a fixed expiry are few, as all have to be granted within one offer of 10 s.
+    for (name, settings, count) in [("b", fixed(HOUR), 5_u8), ("c", renewed, 150)] {
+        let permit = LockSettings { slots: Some(count.into()), outage, ..settings };
         let holder = client.acquire(name, &permit).unwrap();
-        let all = [name; 150];
+        let all = vec![name; count.into()];
         assert!(client.begin(&all, &permit, None).unwrap().finish().unwrap().is_none());
         eventually("the other slots are free", || client.inspect(name).holders.len() == 1);
         let waiter = client.begin(&all, &permit, WAIT).unwrap();
@@ -28,10 +30,10 @@ fn a_drop_in_takes_all_of_its_permits_or_none(kind: Kind) {
         holder.release().unwrap();
         let first = finish(waiter);
         let others: Vec<_> = std::iter::from_fn(|| first.take_other()).collect();
-        assert_eq!(others.iter().filter(|lease| lease.is_held()).count(), 149);
+        assert_eq!(others.iter().filter(|lease| lease.is_held()).count(), all.len() - 1);
         assert!(
             client.try_acquire(name, &permit).unwrap().is_none(),
-            "[broken promise] 151 holders"
+            "[broken promise] too many holders"
         );
     }
 }

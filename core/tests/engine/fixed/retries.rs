@@ -9,7 +9,7 @@ use fencelock::ErrorKind;
 use fencelock::TokenAction::{Add, Check, Release, Replace};
 
 use super::{HOUR, MINUTE, endless, fixed, minutes_left, set, take, with_token};
-use crate::common::{Stage, eventually};
+use crate::common::{FAILING_WAIT, Stage, eventually};
 use crate::either::{Client, Kind, on_both_clients};
 use crate::proxy::{self, Action};
 
@@ -145,7 +145,7 @@ fn a_failed_release_goes_on_in_the_background_and_spares_later_holders(kind: Kin
         for (name, token) in [("random", &*random), ("chosen", "job"), ("retaken", "job")] {
             let client = &client;
             threads.spawn(move || {
-                let error = client.act(name, token, Release).unwrap_err();
+                let error = client.act_within(name, token, Release, FAILING_WAIT).unwrap_err();
                 assert_eq!(error.kind(), ErrorKind::Unavailable);
             });
         }

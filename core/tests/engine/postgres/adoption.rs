@@ -2,7 +2,8 @@
 
 use fencelock::ErrorKind;
 
-use super::{LIMIT, Stage};
+use super::Stage;
+use crate::common::HANG_LIMIT;
 
 #[test]
 fn an_adoption_is_refused_while_a_transaction_of_the_sender_is_open() {
@@ -10,7 +11,7 @@ fn an_adoption_is_refused_while_a_transaction_of_the_sender_is_open() {
     let (client, mut writer) = (stage.client(), stage.session());
     let lease = client.lock("a").acquire().unwrap();
     writer.run(&format!("BEGIN; SELECT fencelock.check('a', {})", lease.fence()));
-    let text = lease.detach(Some(LIMIT * 10)).unwrap();
+    let text = lease.detach(Some(HANG_LIMIT * 10)).unwrap();
     let error = client.adopt(&text).unwrap_err();
     assert!(error.kind() == ErrorKind::Unavailable && error.is_retryable(), "{error}");
     assert!(error.to_string().contains("still open"), "{error}");

@@ -2,12 +2,13 @@
 
 use std::sync::Barrier;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Lease, Lock};
 use fencelock_testserver::Session;
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::{HANG_LIMIT, RENEWED_TTL, assert_before_heartbeat};
 
 /// No lease of this TTL is renewed or ends while a test runs.
 const TTL: Duration = Duration::from_secs(300);
@@ -109,7 +110,6 @@ fn a_lapsed_lease_passes_if_nobody_has_had_the_lock_and_keeps_others_out() {
     assert_eq!(count(&stage), 1);
 }
 
-/// The short timeout proves a notification: the first waiter would poll only after about 10 s.
 #[test]
 fn after_a_release_before_the_commit_the_next_holder_reads_what_was_written() {
     let stage = stock_database();
@@ -119,7 +119,9 @@ fn after_a_release_before_the_commit_the_next_holder_reads_what_was_written() {
         let (next, observer) = (lock(&stage), stage.client());
         thread::scope(|scope| {
             let reading = scope.spawn(|| {
-                let _lease = next.acquire_timeout(Duration::from_secs(6)).unwrap();
+                let began = Instant::now();
+                let _lease = next.acquire_timeout(HANG_LIMIT).unwrap();
+                assert_before_heartbeat(began);
                 count(&stage)
             });
             await_waiters(&observer, "a", 1);
@@ -269,7 +271,7 @@ fn the_server_ends_a_stalled_writer() {
     let write = format!("BEGIN; UPDATE stock SET count = 2; {}", check(&lease));
     session.run(&format!("SET {limit} = 100; {write}"));
     lease.release().unwrap();
-    let _next = lock(&stage).acquire_timeout(LIMIT).unwrap();
+    let _next = lock(&stage).acquire_timeout(HANG_LIMIT).unwrap();
     assert!(session.query("COMMIT").is_err());
     assert_eq!(count(&stage), 1);
 }
@@ -301,7 +303,7 @@ fn a_new_name_has_one_holder_whatever_the_default_isolation() {
 fn a_row_that_is_locked_by_hand_costs_only_its_own_lease() {
     let stage = Stage::new();
     let client = stage.client();
-    let take = |name: String| client.lock(name).ttl(Duration::from_secs(4)).acquire().unwrap();
+    let take = |name: String| client.lock(name).ttl(RENEWED_TTL).acquire().unwrap();
     let others: Vec<_> = (0..20).map(|number| take(format!("{number}"))).collect();
     // This lease is granted last, so the others outlive it only if they are renewed.
     let stuck = take("10 stuck".to_owned());

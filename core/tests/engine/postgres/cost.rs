@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use fencelock_testserver::Session;
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::HANG_LIMIT;
 
 /// Short forms of the calls, for the lock `a`. A token is a number, and a suffix for its kind.
 const CALLS: &str = "
@@ -158,7 +159,7 @@ fn a_full_queue_of_notifications_breaks_no_call() {
     let (holder, other) = (stage.client(), stage.client());
     let wait = || {
         let lock = other.lock("a").ttl(Duration::from_secs(3600));
-        let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+        let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
         await_waiters(&holder, "a", 1);
         waiter
     };
@@ -173,7 +174,7 @@ fn a_full_queue_of_notifications_breaks_no_call() {
     // A release during a writer's transaction sends a different notification.
     session.run(&format!("BEGIN; SELECT fencelock.check('a', {})", second.fence()));
     let lock = holder.lock("a");
-    let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+    let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
     await_waiters(&holder, "a", 1);
     second.release().unwrap();
     session.run("COMMIT");

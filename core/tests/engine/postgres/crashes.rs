@@ -8,14 +8,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Client, Lease, Lock};
-use fencelock_testserver::report::TIMING;
 
 use super::eventually;
+use crate::common::{HANG_LIMIT, RENEWED_TTL};
 use gate::Gate;
 use site::{CrashServer, TTL, client_of};
 
 /// The TTL for tests that wait for the pause to end.
-const SHORT: Duration = Duration::from_secs(2);
+const SHORT: Duration = RENEWED_TTL;
 /// A lease of this TTL outlasts the longest pause.
 const LONG: Duration = Duration::from_secs(120);
 
@@ -63,7 +63,7 @@ fn nobody_gets_a_lost_grant_before_its_holder_has_given_up() {
 
     let asked = Instant::now();
     // The pause's length depends on the TTLs before the crash, and not on the new client's.
-    let next = site.direct_client().lock("a").ttl(SHORT / 2).acquire_timeout(TTL).unwrap();
+    let next = site.direct_client().lock("a").ttl(SHORT / 2).acquire_timeout(HANG_LIMIT).unwrap();
     assert!(!lease.is_held());
     assert!(asked.elapsed() >= SHORT);
     assert!(next.fence() > lease.fence());
@@ -265,7 +265,7 @@ fn waiters_keep_their_order() {
     assert_reclaimed(&site, &[&lease]);
     site.end_pause();
     lease.release().unwrap();
-    assert_eq!([(); 3].map(|()| order.recv_timeout(TTL).expect(TIMING)), [1, 2, 3]);
+    assert_eq!([(); 3].map(|()| order.recv_timeout(HANG_LIMIT).unwrap()), [1, 2, 3]);
 }
 
 /// Fails over to a replica that has received the effects of `before`, but not the later grant.

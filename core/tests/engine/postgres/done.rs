@@ -7,6 +7,7 @@ use fencelock::{Error, Result};
 
 use super::check::refusal;
 use super::{Stage, await_waiters, eventually};
+use crate::common::RENEWED_TTL;
 
 fn invoice_database() -> Stage {
     let stage = Stage::new();
@@ -157,7 +158,7 @@ fn a_job_that_ends_in_the_pause_is_recorded() {
         Ok(())
     };
     let client = stage.client();
-    let once = client.once("billing", "monday").ttl(Duration::from_secs(3));
+    let once = client.once("billing", "monday").ttl(RENEWED_TTL);
     assert_eq!(once.run(job).unwrap(), Some(()));
     assert!(stage.session().truth("SELECT opens > 0 FROM fencelock.boot"), "there was no pause");
     assert!(client.inspect("billing@monday:done").unwrap().holder.is_some());

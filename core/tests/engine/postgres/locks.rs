@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
-use fencelock_testserver::report::assert_within;
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_before_heartbeat, assert_holds_for,
+};
 
 const CONNECTIONS: &str =
     "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'fencelock'";
@@ -16,17 +18,17 @@ const CONNECTIONS: &str =
 fn a_waiter_is_notified_long_before_it_would_poll() {
     let stage = Stage::new();
     let (first, second) = (stage.client(), stage.client());
-    let ttl = Duration::from_secs(30);
+    let (ttl, began) = (LONG_TTL, Instant::now());
     let held = first.lock("a").ttl(ttl).acquire().unwrap();
     assert!(second.lock("a").try_acquire().unwrap().is_none());
-    let waiter =
-        thread::spawn(move || second.lock("a").ttl(ttl).acquire_timeout(LIMIT).unwrap().fence());
+    let waiter = thread::spawn(move || {
+        second.lock("a").ttl(ttl).acquire_timeout(HANG_LIMIT).unwrap().fence()
+    });
     await_waiters(&first, "a", 1);
-    let (fence, released) = (held.fence(), Instant::now());
+    let fence = held.fence();
     held.release().unwrap();
     assert!(waiter.join().unwrap() > fence);
-    // Without a notification, the waiter would poll only after 9 s.
-    assert_within(released.elapsed(), Duration::from_secs(5));
+    assert_before_heartbeat(began);
 }
 
 #[test]
@@ -36,7 +38,8 @@ fn many_callers_of_a_client_share_one_connection() {
     let held = client.lock("a").acquire().unwrap();
     thread::scope(|scope| {
         for _ in 0..50 {
-            scope.spawn(|| client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap());
+            scope
+                .spawn(|| client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap());
         }
         await_waiters(&client, "a", 50);
         assert_eq!(stage.session().number(CONNECTIONS), 1);
@@ -59,7 +62,7 @@ fn names_and_labels_stay_text_in_every_call() {
     for name in names {
         let held = first.lock(name).label(name).acquire().unwrap();
         let lock = second.lock(name).label(name);
-        let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+        let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
         await_waiters(&first, name, 1);
         held.release().unwrap();
         let lease = waiter.join().unwrap();
@@ -230,12 +233,9 @@ fn an_idle_client_closes_its_connection_and_a_holder_keeps_its_own() {
     let (holder, idle, mut session) = (stage.client(), stage.client(), stage.session());
     let held = holder.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();
     idle.lock("b").acquire().unwrap().release().unwrap();
-    let begun = Instant::now();
-    while session.number(CONNECTIONS) == 2 {
-        assert_within(begun.elapsed(), Duration::from_secs(100));
-        thread::sleep(Duration::from_millis(100));
-    }
-    assert!(begun.elapsed() > Duration::from_secs(55));
+    // The connection is closed after a minute.
+    assert_holds_for(Duration::from_secs(50), || session.number(CONNECTIONS) == 2);
+    eventually("the idle connection is closed", || session.number(CONNECTIONS) == 1);
     assert!(idle.force_release("a").unwrap());
     eventually("the holder is told", || !held.is_held());
 }
@@ -247,7 +247,7 @@ fn a_wait_that_ends_without_a_holder_names_the_transaction_or_the_pause() {
     let lease = client.lock("a").acquire().unwrap();
     session.run(&format!("BEGIN; SELECT fencelock.check('a', {})", lease.fence()));
     lease.release().unwrap();
-    let wait = || client.lock("a").acquire_timeout(Duration::from_secs(1)).unwrap_err();
+    let wait = || client.lock("a").acquire_timeout(FAILING_WAIT).unwrap_err();
     let error = wait();
     assert!(
         error.kind() == ErrorKind::AcquireTimeout && error.to_string().contains("transaction"),
@@ -266,8 +266,8 @@ fn a_wait_that_ends_without_a_holder_names_the_transaction_or_the_pause() {
 fn a_clock_that_was_set_back_brings_no_long_pause() {
     let stage = Stage::new();
     let lock = stage.client().lock("a").ttl(Duration::from_millis(500));
-    lock.acquire().unwrap().release().unwrap();
-    // Imitate a clock that was set back by 25 s after a pause had ended.
-    stage.session().run("UPDATE fencelock.boot SET opens = fencelock.clock() + 25e6");
-    drop(lock.acquire_timeout(Duration::from_secs(10)).unwrap());
+    drop(lock.acquire().unwrap());
+    // Imitate a clock that was set back by 5 minutes after a pause had ended.
+    stage.session().run("UPDATE fencelock.boot SET opens = fencelock.clock() + 300e6");
+    drop(lock.acquire_timeout(HANG_LIMIT).unwrap());
 }

@@ -18,13 +18,11 @@ mod repair;
 mod schema;
 mod unfit;
 
-use std::time::{Duration, Instant};
-
+use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 use fencelock_testserver::{Session, TestPostgres};
 
-/// The timeout for anything that a test waits for, generous enough for a slow machine.
-const LIMIT: Duration = Duration::from_secs(30);
+use crate::common::{HANG_LIMIT, eventually};
 
 /// A PostgreSQL server for one test.
 struct Stage {
@@ -42,21 +40,13 @@ impl Stage {
 
     /// A new client of the superuser.
     fn client(&self) -> Client {
-        Client::connect(&self.server.url()).unwrap()
+        Client::connect_with(&self.server.url(), ClientOptions::new().connect_timeout(HANG_LIMIT))
+            .unwrap()
     }
 
     /// A new session of the superuser.
     fn session(&self) -> Session {
         self.server.session("postgres")
-    }
-}
-
-/// Polls until the condition holds. Panics after `LIMIT`.
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < LIMIT, "[timing] never: {what}");
-        std::thread::sleep(Duration::from_millis(2));
     }
 }
 

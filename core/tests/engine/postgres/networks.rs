@@ -11,7 +11,8 @@ use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 use fencelock_testserver::TestBouncer;
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::{HANG_LIMIT, RENEWED_TTL, patient};
 
 /// A TCP relay that injects faults. It numbers its connections from 0.
 #[derive(Default)]
@@ -80,8 +81,7 @@ fn a_lease_outlives_silent_connections_however_long_the_response_timeout() {
     let outlive = |port: u16| {
         let options = ClientOptions::new().response_timeout(Duration::from_secs(3600));
         let (network, client) = Network::before_port(port, options);
-        let held =
-            client.lock(port.to_string()).ttl(Duration::from_millis(2900)).acquire().unwrap();
+        let held = client.lock(port.to_string()).ttl(RENEWED_TTL).acquire().unwrap();
         network.fall_silent();
         eventually("a spare and a new connection", || network.opened.load(SeqCst) >= 3);
         // The call is repeated if it was sent on the first connection.
@@ -106,7 +106,7 @@ fn the_first_lock_behind_a_pooler_needs_no_second_connection() {
     let stage = Stage::new();
     drop(stage.client());
     let bouncer = TestBouncer::start(&stage.server, "transaction");
-    let options = ClientOptions::new().response_timeout(LIMIT);
+    let options = ClientOptions::new().response_timeout(HANG_LIMIT);
     let (network, _client) = Network::before_port(bouncer.port(), options);
     assert_eq!(network.opened.load(SeqCst), 1);
 }
@@ -123,7 +123,8 @@ fn a_try_on_a_silent_connection_is_repeated_on_a_new_one_before_its_deadline() {
 fn a_slow_server_keeps_its_connection_for_the_response_timeout() {
     let stage = Stage::new();
     let bouncer = TestBouncer::start(&stage.server, "transaction");
-    let clients = [stage.client(), Client::connect(&bouncer.url()).unwrap()];
+    let clients = [stage.server.url(), bouncer.url()]
+        .map(|url| Client::connect_with(&url, patient()).unwrap());
     stage.session().run(
         "CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean
          LANGUAGE sql AS 'SELECT true FROM pg_sleep(2.5)'",
@@ -142,8 +143,8 @@ fn a_waiter_keeps_its_place_when_its_old_session_lives_on_in_silence() {
     let ((network, client), other) = (Network::before(&stage), stage.client());
     let held = other.lock("a").acquire().unwrap();
     let wait = |client: &Client| {
-        let lock = client.lock("a").ttl(Duration::from_secs(3));
-        thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap().fence())
+        let lock = client.lock("a").ttl(RENEWED_TTL);
+        thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap().fence())
     };
     let first = wait(&client);
     await_waiters(&other, "a", 1);

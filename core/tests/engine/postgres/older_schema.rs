@@ -6,7 +6,8 @@ use std::thread;
 use fencelock::blocking::Client;
 use fencelock::postgres_schema;
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::HANG_LIMIT;
 
 /// A database with a schema of this version, in which the role `app` may lock. `PUBLIC` may call no function.
 fn with_schema(version: u32) -> Stage {
@@ -38,7 +39,7 @@ fn assert_app_can_work(stage: &Stage) {
     let client = Client::connect(&stage.url_for("app")).unwrap();
     let lease = client.lock("a").acquire().unwrap();
     let lock = client.lock("a").label("next");
-    let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+    let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
     await_waiters(&client, "a", 1);
     assert_eq!(client.waiters("a").unwrap()[0].label, "next");
     lease.renew().unwrap();
@@ -113,8 +114,8 @@ fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() 
                 let lock = Client::connect(url).unwrap().lock(format!("busy{slots}"));
                 let lock = if slots > 1 { lock.slots(slots) } else { lock };
                 let begun = std::time::Instant::now();
-                while !is_over.load(SeqCst) && begun.elapsed() < 2 * LIMIT {
-                    let lease = lock.acquire_timeout(LIMIT).unwrap();
+                while !is_over.load(SeqCst) && begun.elapsed() < 2 * HANG_LIMIT {
+                    let lease = lock.acquire_timeout(HANG_LIMIT).unwrap();
                     let others = inside.fetch_add(1, SeqCst);
                     assert!(others < slots, "[broken promise] too many holders");
                     lease.renew().unwrap();
@@ -138,7 +139,7 @@ fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() 
 fn a_lease_can_be_adopted_once_the_owner_has_migrated() {
     let stage = with_schema(2);
     let client = Client::connect(&stage.url_for("app")).unwrap();
-    let text = client.lock("a").acquire().unwrap().detach(Some(LIMIT * 10)).unwrap();
+    let text = client.lock("a").acquire().unwrap().detach(Some(HANG_LIMIT * 10)).unwrap();
     let error = client.adopt(&text).unwrap_err();
     assert!(error.to_string().contains("fencelock postgres-schema"), "{error}");
     stage.session().run(&postgres_schema());

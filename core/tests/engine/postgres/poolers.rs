@@ -11,7 +11,8 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 use fencelock_testserver::{Session, TestBouncer};
 
-use super::{LIMIT, Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT};
 
 /// The application's defaults. Each differs from what fencelock needs for its calls.
 const DEFAULTS: [&str; 3] =
@@ -72,7 +73,7 @@ fn assert_served_in_order(url: &str) {
         for number in 1..=4 {
             let (client, order) = (Client::connect(url).unwrap(), &order);
             scope.spawn(move || {
-                let lease = client.lock("a").acquire_timeout(LIMIT).unwrap();
+                let lease = client.lock("a").acquire_timeout(HANG_LIMIT).unwrap();
                 lease.renew().unwrap();
                 order.lock().unwrap().push(number);
                 lease.release().unwrap();
@@ -122,7 +123,8 @@ fn clients_that_connect_at_once_never_change_a_session_of_the_application() {
             scope.spawn(|| {
                 for number in 0..8 {
                     let client = Client::connect(&bouncer.url()).unwrap();
-                    let lease = client.lock(format!("n{number}")).acquire_timeout(LIMIT).unwrap();
+                    let lease =
+                        client.lock(format!("n{number}")).acquire_timeout(HANG_LIMIT).unwrap();
                     lease.renew().unwrap();
                     lease.release().unwrap();
                 }
@@ -243,8 +245,7 @@ fn a_role_that_may_not_use_plpgsql_is_still_notified() {
 fn a_call_keeps_its_place_in_a_full_pool_for_the_response_timeout() {
     let stage = Stage::new();
     let bouncer = TestBouncer::start_with(&stage.server, "transaction", &["default_pool_size=1"]);
-    let options =
-        ClientOptions::new().connect_timeout(Duration::from_secs(1)).response_timeout(LIMIT);
+    let options = ClientOptions::new().connect_timeout(FAILING_WAIT).response_timeout(HANG_LIMIT);
     drop(stage.client());
     let open = Client::connect_with(&bouncer.url(), options.clone()).unwrap();
     let lazy = Client::lazy(&bouncer.url(), options).unwrap();
@@ -254,7 +255,7 @@ fn a_call_keeps_its_place_in_a_full_pool_for_the_response_timeout() {
         // A forced release is sent only once, so it fails if its connection is given up.
         let calls = [&open, &lazy].map(|client| scope.spawn(|| client.force_release("a")));
         eventually("both clients wait", || waiting_clients(&bouncer) == 2);
-        application.run("SELECT pg_sleep(2.5); COMMIT");
+        application.run("SELECT pg_sleep(4.5); COMMIT");
         for call in calls {
             assert!(!call.join().unwrap().unwrap());
         }
@@ -271,7 +272,7 @@ fn a_call_in_a_full_pool_ends_by_its_deadline_and_the_next_one_works() {
     application.run("BEGIN");
     assert_eq!(client.lock("a").try_acquire().unwrap_err().kind(), ErrorKind::Unavailable);
     application.run("COMMIT");
-    client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+    client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
 }
 
 #[test]

@@ -6,7 +6,8 @@ use fencelock::blocking::Client;
 use fencelock::{ErrorKind, postgres_schema};
 use fencelock_testserver::Session;
 
-use super::{LIMIT, Stage, eventually};
+use super::{Stage, eventually};
+use crate::common::HANG_LIMIT;
 
 /// Each table, index and function, with its owner and its grants.
 const PARTS: &str = "
@@ -78,7 +79,7 @@ fn no_held_lock_is_granted_again_whichever_table_is_lost() {
         for (name, lease) in [("a", alone), ("b", slot)] {
             let fence = lease.fence();
             lease.release().unwrap();
-            let next = rival.lock(name).acquire_timeout(LIMIT).unwrap();
+            let next = rival.lock(name).acquire_timeout(HANG_LIMIT).unwrap();
             assert!(next.fence() > fence, "[broken promise] a fence fell without {table}");
             next.release().unwrap();
         }
@@ -109,7 +110,7 @@ fn a_repair_that_has_to_wait_for_a_transaction_stops_no_client() {
     let (stage, mut session) = installed();
     session.run("ALTER TABLE fencelock.sharer DROP CONSTRAINT sharer_token_key");
     session.run("BEGIN; TABLE fencelock.sharer");
-    stage.client().lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+    stage.client().lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::thread;
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, postgres_schema};
 
-use super::{LIMIT, Stage};
+use super::Stage;
+use crate::common::HANG_LIMIT;
 
 impl Stage {
     fn pretend_version(&self, version: u32, oldest: u32) {
@@ -33,7 +34,7 @@ fn concurrent_clients_install_the_schema_once_whatever_the_roles_settings() {
         for _ in 0..8 {
             scope.spawn(|| {
                 let client = Client::connect(&stage.url_for("app")).unwrap();
-                client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+                client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
             });
         }
     });
@@ -45,7 +46,7 @@ fn the_error_for_missing_permissions_says_what_to_run() {
     let stage = Stage::new();
     let mut owner = stage.session();
     owner.run("CREATE ROLE app LOGIN");
-    let take = || Client::connect(&stage.url_for("app"))?.lock("a").acquire_timeout(LIMIT);
+    let take = || Client::connect(&stage.url_for("app"))?.lock("a").acquire_timeout(HANG_LIMIT);
     let missing = take().unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::Denied);
     assert!(missing.to_string().contains("fencelock postgres-schema"), "{missing}");
@@ -95,7 +96,7 @@ fn a_client_goes_on_when_a_test_suite_has_emptied_or_dropped_the_schema() {
         "DROP SCHEMA fencelock CASCADE",
     ] {
         stage.session().run(sql);
-        let lease = client.lock("a").acquire_timeout(LIMIT).unwrap();
+        let lease = client.lock("a").acquire_timeout(HANG_LIMIT).unwrap();
         assert!(std::mem::replace(&mut fence, lease.fence()) < lease.fence());
         lease.release().unwrap();
     }

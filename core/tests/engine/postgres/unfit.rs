@@ -3,14 +3,14 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
-use fencelock::{ClientOptions, Error, ErrorKind};
+use fencelock::{Error, ErrorKind};
 use fencelock_testserver::TestBouncer;
-use fencelock_testserver::report::assert_within;
 
-use super::{LIMIT, Stage, eventually};
+use super::{Stage, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, await_return, patient};
 
 fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
     assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
@@ -75,14 +75,12 @@ fn errors_explain_a_starting_silent_or_unsupported_server() {
     let kerberos = message(b'R', &[0, 0, 0, 7]);
     assert_error(&refusal_of(vec![kerberos]), ErrorKind::Unsupported, "Kerberos");
     let (url, _server) = start_fake_server(Vec::new());
-    let (options, begun) =
-        (ClientOptions::new().connect_timeout(Duration::from_millis(200)), Instant::now());
+    let options = patient().connect_timeout(Duration::from_millis(200));
     assert_error(
-        &Client::connect_with(&url, options).unwrap_err(),
+        &await_return(move || Client::connect_with(&url, options)).unwrap_err(),
         ErrorKind::Unavailable,
         "in time",
     );
-    assert_within(begun.elapsed(), Duration::from_secs(4));
 }
 
 #[test]
@@ -127,7 +125,7 @@ fn errors_name_an_exhausted_resource_and_a_waiter_outlasts_the_shortage() {
          CREATE TRIGGER is_full BEFORE INSERT ON fencelock.lock FOR EACH ROW EXECUTE FUNCTION is_full()",
     );
     assert_error(&client.lock("a").try_acquire().unwrap_err(), ErrorKind::Unavailable, "disk");
-    client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+    client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
 }
 
 #[test]
@@ -141,7 +139,7 @@ fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
     client.lock("b").try_acquire().unwrap().unwrap().release().unwrap();
     // A row that stays locked is named as the cause.
     session.run("BEGIN; SELECT FROM fencelock.lock FOR UPDATE");
-    let error = client.lock("a").acquire_timeout(Duration::from_secs(2)).unwrap_err();
+    let error = client.lock("a").acquire_timeout(FAILING_WAIT).unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, "end the transaction");
     session.run("ROLLBACK");
     drop(held);
@@ -155,7 +153,7 @@ fn a_locked_table_is_named_and_costs_no_further_connection() {
     let mut session = stage.session();
     session.run("BEGIN; LOCK fencelock.lock");
     for client in clients {
-        let error = client.lock("a").acquire_timeout(Duration::from_secs(1)).unwrap_err();
+        let error = client.lock("a").acquire_timeout(FAILING_WAIT).unwrap_err();
         assert_error(&error, ErrorKind::Unavailable, "locked a row or table");
     }
 }

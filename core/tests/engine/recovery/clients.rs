@@ -8,6 +8,7 @@ use fencelock::{ClientOptions, Result, blocking};
 use tokio::runtime::Runtime;
 
 use super::host::Host;
+use crate::common::HANG_LIMIT;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
@@ -56,9 +57,9 @@ impl Kind {
 }
 
 impl Client {
-    /// Waits for the lock for 20 s at most.
+    /// Waits for the lock until the hang limit.
     pub(super) fn acquire(&self, name: &str, ttl: Duration) -> Result<Lease> {
-        self.request(name, ttl, Some(Duration::from_secs(20))).map(Option::unwrap)
+        self.request(name, ttl, Some(HANG_LIMIT)).map(Option::unwrap)
     }
 
     pub(super) fn try_acquire(&self, name: &str, ttl: Duration) -> Result<Option<Lease>> {

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use fencelock::portable::{Address, Client, Event, HostFunctions, Moment};
 use fencelock::{ClientOptions, Result};
 
-/// A call that takes longer than this is assumed to hang.
-const LONGEST_CALL: Duration = Duration::from_secs(60);
+use crate::common::HANG_LIMIT;
 
 pub(super) struct Host {
     began: Instant,
@@ -60,7 +59,7 @@ impl Host {
         state.calls.insert(call, send);
         drop(state);
         self.run(|client, now| begin(client, call, now));
-        match ended.recv_timeout(LONGEST_CALL).expect("the call never ends") {
+        match ended.recv_timeout(HANG_LIMIT).expect("the call never ends") {
             Event::Failed { error, .. } => Err(error),
             event => Ok(event),
         }

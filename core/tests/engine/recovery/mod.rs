@@ -15,18 +15,18 @@ use std::cell::RefCell;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::{ClientOptions, ErrorKind, Pem};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use self::clients::{Client, Kind};
 use self::relay::Relay;
-use crate::common::{Stage, closed_address, eventually};
+use crate::common::{LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, closed_address, eventually};
 use crate::proxy::{self, Action};
 
 /// Longer than any test waits, so that no lock becomes free by itself.
-const TTL: Duration = Duration::from_secs(60);
+const TTL: Duration = LONG_TTL;
 
 macro_rules! for_each_client {
     ($($test:ident),* $(,)?) => {$(
@@ -52,12 +52,20 @@ for_each_client!(
     replica_is_named_as_the_cause,
     waiter_keeps_its_place_while_its_connection_is_replaced,
     waiter_keeps_its_place_with_resp2,
-    connect_needs_no_particular_server_of_a_cluster,
-    leases_outlive_another_server_of_a_cluster_without_new_connections,
     refused_connection_is_not_ambiguous,
     tls_to_a_plain_port_is_named,
     pem_of_the_wrong_kind_is_named,
 );
+
+/// Tests that take much processor time.
+mod ci {
+    use super::*;
+
+    for_each_client!(
+        connect_needs_no_particular_server_of_a_cluster,
+        leases_outlive_another_server_of_a_cluster_without_new_connections,
+    );
+}
 
 fn is_script(words: &[Vec<u8>], lock: &str) -> bool {
     words[0].starts_with(b"EVAL") && words[3] == lock.as_bytes()
@@ -314,19 +322,12 @@ fn connect_needs_no_particular_server_of_a_cluster(kind: Kind) {
     let cluster = TestCluster::start(3, 0);
     let (silent, other) = (cluster.owner_of(0), cluster.another_than(0));
     let name = locks_on_other_servers(&cluster, silent).remove(0);
-    // Otherwise the whole cluster is down half a second after one server has gone silent.
-    for server in cluster.servers() {
-        let mut set = redis::cmd("CONFIG");
-        set.arg(&["SET", "cluster-require-full-coverage", "no"]);
-        set.exec(&mut server.connection()).unwrap();
-    }
     silent.pause();
     let client = kind.connect(&other.url()).unwrap();
     client.acquire(&name, TTL).unwrap().release().unwrap();
 }
 
 fn leases_outlive_another_server_of_a_cluster_without_new_connections(kind: Kind) {
-    const SHORT: Duration = Duration::from_millis(2400);
     let cluster = TestCluster::start(3, 0);
     let ports: Vec<_> = cluster.servers().iter().map(TestServer::port).collect();
     let relays: Vec<_> = ports.iter().map(|&port| Relay::start(port)).collect();
@@ -336,23 +337,19 @@ fn leases_outlive_another_server_of_a_cluster_without_new_connections(kind: Kind
     let client = kind.connect(&url).unwrap();
     let healthy = locks_on_other_servers(&cluster, &cluster.servers()[0]);
     let names = (0..12).map(|number| format!("job-{number}"));
-    let leases: Vec<_> = names.map(|name| (client.acquire(&name, SHORT).unwrap(), name)).collect();
+    let leases: Vec<_> =
+        names.map(|name| (client.acquire(&name, RENEWED_TTL).unwrap(), name)).collect();
     let stay_held = |time, all| {
-        let end = Instant::now() + time;
-        eventually("the time is over", || {
-            for (lease, name) in leases.iter().filter(|(_, name)| all || healthy.contains(name)) {
-                assert!(lease.is_held(), "[timing] {name} is lost");
-            }
-            Instant::now() > end
-        });
+        let watched = || leases.iter().filter(|(_, name)| all || healthy.contains(name));
+        assert_holds_for(time, || watched().all(|(lease, _)| lease.is_held()));
     };
     // After one round of renewals, the client has a connection to each server.
-    stay_held(SHORT / 2, true);
+    stay_held(RENEWED_TTL / 2, true);
     for relay in &relays {
         relay.hold_from(Some(relay.accepted()));
     }
     relays[0].cut();
-    stay_held(SHORT * 2, false);
+    stay_held(RENEWED_TTL, false);
 }
 
 fn refused_connection_is_not_ambiguous(kind: Kind) {

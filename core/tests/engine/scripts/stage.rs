@@ -1,17 +1,20 @@
 //! A Redis server with one lock, and helpers that call the scripts and parse their replies.
 
-use std::cell::RefCell;
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
 
 use fencelock_testserver::TestServer;
 use redis::{Cmd, Connection, ConnectionLike, FromRedisValue, RedisError, RedisResult, Value};
 
 use super::lua::{self, Script};
+use crate::common::HANG_LIMIT;
 
 pub(crate) const TTL: i64 = 10_000;
 pub(crate) const WINDOW: i64 = 10_000;
 pub(crate) const MINUTE: i64 = 60_000;
 pub(crate) const DAY: i64 = 86_400_000;
+/// The server's time when a test begins, and how far each command advances it.
+const START_US: i64 = 1_800_000_000_000_000;
+const COMMAND_US: i64 = 100;
 
 /// The arguments of the acquire script.
 #[derive(Clone)]
@@ -94,6 +97,8 @@ pub(crate) struct Stage {
     /// Whether the scripts get a watermark as their last key.
     has_watermark: bool,
     connection: RefCell<Connection>,
+    /// The server's time. It advances only with the test's commands, so that no stall changes a TTL.
+    now_us: Cell<i64>,
 }
 
 impl Stage {
@@ -102,9 +107,16 @@ impl Stage {
     }
 
     pub(crate) fn named(lock: impl Into<Vec<u8>>) -> Self {
-        let server = TestServer::start();
+        let server = TestServer::start_with_clock();
+        server.stop_clock_at(START_US);
         let connection = RefCell::new(server.connection());
-        Self { server, lock: lock.into(), has_watermark: false, connection }
+        Self {
+            server,
+            lock: lock.into(),
+            has_watermark: false,
+            connection,
+            now_us: Cell::new(START_US),
+        }
     }
 
     pub(crate) fn with_watermark() -> Self {
@@ -123,6 +135,8 @@ impl Stage {
     }
 
     pub(crate) fn call(&self, cmd: &Cmd) -> RedisResult<Value> {
+        self.now_us.set(self.now_us.get() + COMMAND_US);
+        self.server.stop_clock_at(self.now_us.get());
         self.connection.borrow_mut().req_command(cmd)?.extract_error()
     }
 
@@ -396,7 +410,7 @@ pub(crate) struct Listener {
 impl Listener {
     pub(crate) fn on(stage: &Stage, subscribe: &str, channel: &str) -> Self {
         let mut connection = stage.server.connection();
-        connection.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        connection.set_read_timeout(Some(HANG_LIMIT)).unwrap();
         let cmd = redis::cmd(subscribe).arg(channel).get_packed_command();
         connection.send_packed_command(&cmd).unwrap();
         connection.recv_response().unwrap();

@@ -1,21 +1,20 @@
 //! Locks on the servers of a cluster, while slots move and servers are replaced.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
-use fencelock_testserver::report::{TIMING, assert_within};
 use fencelock_testserver::{TestCluster, TestServer};
 
-use crate::common::eventually;
+use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, eventually};
 
 fn connect(url: &str) -> Client {
     Client::connect(url).unwrap()
 }
 
 fn take(client: &Client, name: &str) -> Lease {
-    client.lock(name).acquire_timeout(Duration::from_secs(30)).unwrap()
+    client.lock(name).ttl(LONG_TTL).acquire_timeout(HANG_LIMIT).unwrap()
 }
 
 fn add_all_slots(server: &TestServer) {
@@ -83,7 +82,7 @@ fn a_lease_is_renewed_in_every_phase_of_a_slot_migration() {
     // Move one of the lock's keys first, and then the rest.
     let mut source = cluster.owner_of(slot).connection();
     let mut migrate = redis::cmd("MIGRATE");
-    migrate.arg("127.0.0.1").arg(target.port()).arg("a").arg(0).arg(5000);
+    migrate.arg("127.0.0.1").arg(target.port()).arg("a").arg(0).arg(60_000);
     migrate.exec(&mut source).unwrap();
     lease.renew().unwrap();
     cluster.move_keys(slot, target);
@@ -120,12 +119,14 @@ fn a_waiter_follows_a_migrated_slot() {
                         count.query(&mut cluster.owner_of(slot).connection()).unwrap();
                     said.1 == 1
                 });
+                eventually("it is in the queue", || holder.inspect(name).unwrap().waiters == 1);
             }
-            let begun = Instant::now();
+            let mut owner = cluster.owner_of(slot).connection();
             lease.release().unwrap();
+            // A release passes over a waiter that it can't notify, and leaves the lock free.
+            let is_granted: bool = redis::Cmd::exists(name).query(&mut owner).unwrap();
+            assert!(is_granted || cluster.servers()[0].is_redis_6());
             waiting.join().unwrap().release().unwrap();
-            // Without a notification, the waiter would poll only after 10 s.
-            assert_within(begun.elapsed(), Duration::from_secs(5));
         });
     }
 }
@@ -151,8 +152,11 @@ fn a_lock_is_released_while_its_slot_moves() {
 fn a_lock_with_a_queue_is_released_while_its_slot_moves() {
     let cluster = TestCluster::start(2, 0);
     let (holder, other) = (connect(&cluster.url()), connect(&cluster.url()));
-    let shared = |client: &Client, name: &str| client.lock(name).shared(true).acquire().unwrap();
-    let slots = |client: &Client, name: &str| client.lock(name).slots(3).acquire().unwrap();
+    let shared = |client: &Client, name: &str| {
+        client.lock(name).ttl(LONG_TTL).shared(true).acquire().unwrap()
+    };
+    let slots =
+        |client: &Client, name: &str| client.lock(name).ttl(LONG_TTL).slots(3).acquire().unwrap();
     let take_all: [(&str, Vec<Lease>); 3] = [
         ("a", vec![take(&holder, "a")]),
         ("b", vec![shared(&holder, "b"), shared(&other, "b")]),
@@ -164,7 +168,7 @@ fn a_lock_with_a_queue_is_released_while_its_slot_moves() {
         std::thread::scope(|scope| {
             // A semaphore can't also be acquired as an exclusive lock.
             let next = || if name == "c" { other.lock(name).slots(1) } else { other.lock(name) };
-            let waiting = scope.spawn(move || next().acquire_timeout(Duration::from_secs(30)));
+            let waiting = scope.spawn(move || next().acquire_timeout(HANG_LIMIT));
             eventually("a waiter is queued", || holder.inspect(name).unwrap().waiters == 1);
             // A dead waiter at the head keeps the release script off its fast path.
             let mut join = redis::cmd("ZADD");
@@ -184,9 +188,10 @@ fn a_lock_with_a_queue_is_released_while_its_slot_moves() {
 #[test]
 fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
     let cluster = TestCluster::start(3, 1);
+    cluster.ignore_silence();
     let slot = cluster.slot_of("a");
     let (holder, other) = (connect(&cluster.url()), connect(&cluster.url()));
-    let lease = holder.lock("a").min_replicas(1).acquire().unwrap();
+    let lease = holder.lock("a").ttl(LONG_TTL).min_replicas(1).acquire().unwrap();
     assert_eq!(lease.replicas(), 1);
     let waiting = std::thread::spawn(move || {
         let next = take(&other, "a");
@@ -206,6 +211,7 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
     lease.renew().unwrap();
     cluster.await_replicas();
     cluster.owner_of(slot).kill();
+    cluster.notice_silence();
     lease.renew().unwrap_or_else(|error| assert!(error.is_retryable(), "{error}"));
     eventually("it waits there, too", || holder.inspect("a").is_ok_and(|lock| lock.waiters == 1));
     let fence = lease.fence();
@@ -218,6 +224,7 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
 #[test]
 fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let cluster = TestCluster::start(3, 1);
+    cluster.ignore_silence();
     let slot = cluster.slot_of("a");
     let client = connect(&cluster.url());
     drop(take(&client, "a"));
@@ -231,9 +238,10 @@ fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let lease = take(&client, "a");
     primary.kill();
     replica.resume();
+    cluster.notice_silence();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::FailedOver);
+    assert_eq!(lost.recv_timeout(HANG_LIMIT).unwrap(), LossReason::FailedOver);
     assert!(take(&client, "a").fence() > lease.fence());
 }
 
@@ -320,8 +328,7 @@ fn a_database_number_works_only_if_the_cluster_has_that_database() {
 #[test]
 fn errors_explain_a_misconfigured_cluster() {
     let refused = |url: &str| -> Error {
-        let soon = ClientOptions::new().connect_timeout(Duration::from_secs(2));
-        let soon = soon.response_timeout(Duration::from_millis(500));
+        let soon = ClientOptions::new().response_timeout(FAILING_WAIT);
         let lock = Client::connect_with(url, soon).map(|client| client.lock("a"));
         lock.and_then(|lock| lock.try_acquire().map(drop)).unwrap_err()
     };

@@ -1,26 +1,39 @@
 //! Redis Sentinel: finding the primary, and following a failover.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
-use fencelock_testserver::report::TIMING;
 use fencelock_testserver::{TestGroup, TestServer};
 
-use crate::common::eventually;
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, await_too_few_replicas, eventually, patient,
+};
+
+/// Starts a group that fails over only when the test says so.
+fn steady_group(replicas: usize) -> TestGroup {
+    let group = TestGroup::start(replicas);
+    group.ignore_silence();
+    group
+}
+
+fn kill_primary(group: &TestGroup) {
+    group.primary().kill();
+    group.notice_silence();
+}
 
 fn connect(url: &str) -> Client {
-    Client::connect(url).unwrap()
+    Client::connect_with(url, patient()).unwrap()
 }
 
 fn refused(url: &str) -> Error {
-    let soon = ClientOptions::new().connect_timeout(Duration::from_secs(2));
+    let soon = ClientOptions::new().connect_timeout(FAILING_WAIT);
     Client::connect_with(url, soon).unwrap_err()
 }
 
 fn take(client: &Client, name: &str) -> Lease {
-    client.lock(name).acquire_timeout(Duration::from_secs(30)).unwrap()
+    client.lock(name).ttl(LONG_TTL).acquire_timeout(HANG_LIMIT).unwrap()
 }
 
 #[track_caller]
@@ -33,7 +46,7 @@ fn assert_error(error: &Error, kind: ErrorKind, words: &[&str]) {
 
 #[test]
 fn a_forced_fail_over_is_followed_by_holder_and_waiters() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     let holder = connect(&group.url());
     // This URL names one Sentinel, which the client must recognize as such.
     let other = connect(&group.one_url());
@@ -59,14 +72,12 @@ fn a_forced_fail_over_is_followed_by_holder_and_waiters() {
 
 #[test]
 fn a_killed_primary_costs_no_lease_that_its_replica_has() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     let client = connect(&group.url());
     let lease = take(&client, "a");
     group.await_replicas();
-    group.primary().kill();
-    let begun = Instant::now();
+    kill_primary(&group);
     let another = take(&client, "b");
-    println!("granted {:.2} s after the primary was killed", begun.elapsed().as_secs_f64());
     lease.renew().unwrap();
     another.release().unwrap();
     lease.release().unwrap();
@@ -74,30 +85,30 @@ fn a_killed_primary_costs_no_lease_that_its_replica_has() {
 
 #[test]
 fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     let client = connect(&group.url());
     drop(take(&client, "before"));
     group.await_replicas();
     group.cut_replicas_off();
     let lease = take(&client, "a");
-    group.primary().kill();
+    kill_primary(&group);
     group.resume_replicas();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::FailedOver);
+    assert_eq!(lost.recv_timeout(HANG_LIMIT).unwrap(), LossReason::FailedOver);
     let next = take(&client, "a");
     assert!(next.fence() > lease.fence());
 }
 
 #[test]
 fn a_lock_released_on_the_old_primary_is_free_on_the_new_one() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     let client = connect(&group.url());
     let lease = client.lock("a").ttl(Duration::from_secs(600)).acquire().unwrap();
     group.await_replicas();
     group.cut_replicas_off();
     lease.release().unwrap();
-    group.primary().kill();
+    kill_primary(&group);
     group.resume_replicas();
     // The lock is free long before its TTL would end on the new primary.
     take(&connect(&group.url()), "a").release().unwrap();
@@ -105,23 +116,22 @@ fn a_lock_released_on_the_old_primary_is_free_on_the_new_one() {
 
 #[test]
 fn connecting_during_a_failover_reaches_the_new_primary() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     group.await_replicas();
-    group.primary().kill();
-    let patient = ClientOptions::new().connect_timeout(Duration::from_secs(60));
-    drop(take(&Client::connect_with(&group.url(), patient).unwrap(), "a"));
+    kill_primary(&group);
+    drop(take(&Client::connect_with(&group.url(), patient()).unwrap(), "a"));
 }
 
 #[test]
 fn a_lease_with_min_replicas_expires_when_renewals_stop_replicating() {
-    let group = TestGroup::start(1);
+    let group = steady_group(1);
     let client = connect(&group.url());
-    let lease = client.lock("a").min_replicas(1).ttl(Duration::from_secs(2)).acquire().unwrap();
+    let lease = client.lock("a").min_replicas(1).ttl(RENEWED_TTL).acquire().unwrap();
     lease.renew().unwrap();
     group.cut_replicas_off();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::Expired);
+    assert_eq!(lost.recv_timeout(HANG_LIMIT).unwrap(), LossReason::Expired);
     // Closing the client also ends an acquire that waits for replicas.
     let other = connect(&group.url());
     let waiting = other.clone();
@@ -201,7 +211,7 @@ fn sentinels_and_servers_may_have_passwords_of_their_own() {
 
 #[test]
 fn a_lock_can_require_replicas() {
-    let group = TestGroup::start(2);
+    let group = steady_group(2);
     let client = connect(&group.url());
     let lease = client.lock("a").min_replicas(2).acquire().unwrap();
     assert_eq!(lease.replicas(), 2);
@@ -219,9 +229,11 @@ fn a_lock_can_require_replicas() {
     assert_eq!(take(&client, "a").replicas(), 0);
 
     let wanted = client.lock("a").min_replicas(3);
-    let error = wanted.acquire_timeout(Duration::from_millis(300)).unwrap_err();
-    assert_error(&error, ErrorKind::Unavailable, &["\"a\"", "only 2 of 3 replicas"]);
-    assert!(client.inspect("a").unwrap().holders.is_empty(), "it was given back");
+    await_too_few_replicas("2 of 3", || {
+        let outcome = wanted.acquire_timeout(FAILING_WAIT).map(|_| true);
+        outcome.inspect_err(|error| assert_eq!(error.lock(), Some("a")))
+    });
+    eventually("it is given back", || client.inspect("a").unwrap().holders.is_empty());
     let error =
         Client::connect("memory:").unwrap().lock("a").min_replicas(1).acquire().unwrap_err();
     assert_error(&error, ErrorKind::Unsupported, &["min_replicas"]);

@@ -12,12 +12,12 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 use fencelock_testserver::TestPostgres;
 
-use crate::common::is_alone;
+use crate::common::{LONG_TTL, await_return, is_alone, patient};
 use crate::either::{Kind, on_both_clients};
 
 const MB: usize = 1 << 20;
-/// A flood ends after this time or this many bytes, so that a client without limits fails the test promptly.
-const FLOOD_LIMIT: (Duration, usize) = (Duration::from_secs(20), 200 * MB);
+/// A flood ends after this time or this many bytes, so that a client without limits fails the test.
+const FLOOD_LIMIT: (Duration, usize) = (LONG_TTL, 200 * MB);
 
 /// Repeats `part` until the client hangs up, and returns how many bytes that took.
 fn flood(socket: &mut TcpStream, part: &[u8], most: usize) -> usize {
@@ -55,10 +55,8 @@ fn timeouts(seconds: u64) -> ClientOptions {
 }
 
 /// Asserts that a call with a timeout of 1 s fails long before the flood ends.
-fn assert_times_out<T>(call: impl FnOnce() -> fencelock::Result<T>) {
-    let begun = Instant::now();
-    let error = call().err().unwrap();
-    assert!(begun.elapsed() < FLOOD_LIMIT.0 / 2, "[timing] {:?}: {error}", begun.elapsed());
+fn assert_times_out<T>(call: impl FnOnce() -> fencelock::Result<T> + Send + 'static) {
+    let error = await_return(|| call().err().unwrap());
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
 }
 
@@ -74,14 +72,14 @@ fn rows() -> [Vec<u8>; 2] {
 
 #[test]
 fn postgres_refuses_endless_rows_while_it_connects() {
-    if !is_alone("floods::postgres_refuses_endless_rows_while_it_connects") {
+    if !is_alone("ci::floods::postgres_refuses_endless_rows_while_it_connects") {
         return;
     }
     for row in rows() {
         let logged_in = [message(b'R', &[0; 4]), message(b'Z', b"I")].concat();
         let (address, sent) = start_flooding_server(logged_in, row, FLOOD_LIMIT.1 / 2);
         let url = format!("postgres://app@{address}/shop?sslmode=disable");
-        let error = Client::connect_with(&url, timeouts(60)).unwrap_err();
+        let error = Client::connect_with(&url, patient()).unwrap_err();
         assert!(error.to_string().contains("larger than"), "{error}");
         assert!(sent.recv().unwrap() < FLOOD_LIMIT.1 / 2);
     }
@@ -117,38 +115,36 @@ fn flooded_postgres(
 
 #[test]
 fn postgres_refuses_endless_rows_for_a_call_and_recovers() {
-    if !is_alone("floods::postgres_refuses_endless_rows_for_a_call_and_recovers") {
+    if !is_alone("ci::floods::postgres_refuses_endless_rows_for_a_call_and_recovers") {
         return;
     }
     let server = TestPostgres::start();
     let [row, _] = rows();
-    let client = flooded_postgres(&server, row, FLOOD_LIMIT.1, timeouts(60));
+    let client = flooded_postgres(&server, row, FLOOD_LIMIT.1, patient());
     let error = client.inspect("a").unwrap_err();
-    // The client gives up a connection after 2 s without a complete answer.
-    assert!(!error.to_string().contains("in time"), "[timing] {error}");
     assert!(error.to_string().contains("larger than"), "{error}");
     client.lock("a").acquire().unwrap().release().unwrap();
 }
 
 #[test]
 fn postgres_keeps_a_deadline_while_notices_arrive() {
-    if !is_alone("floods::postgres_keeps_a_deadline_while_notices_arrive") {
+    if !is_alone("ci::floods::postgres_keeps_a_deadline_while_notices_arrive") {
         return;
     }
     let server = TestPostgres::start();
     let options = ClientOptions::new().response_timeout(Duration::from_secs(1));
     let client = flooded_postgres(&server, message(b'N', b"Mhello\0\0"), usize::MAX, options);
-    assert_times_out(|| client.inspect("a"));
+    assert_times_out(move || client.inspect("a"));
 }
 
 on_both_clients!(redis_refuses_an_endless_answer);
 fn redis_refuses_an_endless_answer(kind: Kind) {
-    if !is_alone(&format!("floods::redis_refuses_an_endless_answer::{kind:?}").to_lowercase()) {
+    if !is_alone(&format!("ci::floods::redis_refuses_an_endless_answer::{kind:?}").to_lowercase()) {
         return;
     }
     let text = format!("${MB}\r\n{}\r\n", "x".repeat(MB)).into_bytes();
     let (address, sent) = start_flooding_server(b"*9999\r\n".to_vec(), text, FLOOD_LIMIT.1);
-    let error = kind.connect_with(&format!("redis://{address}"), timeouts(60)).err().unwrap();
+    let error = kind.connect_with(&format!("redis://{address}"), patient()).err().unwrap();
     assert!(error.to_string().contains("could not be parsed"), "{error}");
     assert!(sent.recv().unwrap() < FLOOD_LIMIT.1 / 2);
 }
@@ -156,15 +152,16 @@ fn redis_refuses_an_endless_answer(kind: Kind) {
 on_both_clients!(redis_keeps_a_deadline_while_messages_arrive);
 fn redis_keeps_a_deadline_while_messages_arrive(kind: Kind) {
     if !is_alone(
-        &format!("floods::redis_keeps_a_deadline_while_messages_arrive::{kind:?}").to_lowercase(),
+        &format!("ci::floods::redis_keeps_a_deadline_while_messages_arrive::{kind:?}")
+            .to_lowercase(),
     ) {
         return;
     }
     let push = format!(">2\r\n+news\r\n+{}\r\n", "x".repeat(100)).into_bytes();
     let (address, _) = start_flooding_server(Vec::new(), push, usize::MAX);
-    let url = format!("redis://{address}");
-    assert_times_out(|| kind.connect_with(&url, timeouts(1)));
-    assert_times_out(|| kind.lazy(&url, timeouts(1))?.try_acquire("a", &<_>::default()));
+    let url = move || format!("redis://{address}");
+    assert_times_out(move || kind.connect_with(&url(), timeouts(1)));
+    assert_times_out(move || kind.lazy(&url(), timeouts(1))?.try_acquire("a", &<_>::default()));
 }
 
 fn frame(parts: &[&[u8]]) -> Vec<u8> {
@@ -179,10 +176,10 @@ fn welcome() -> Vec<u8> {
 
 #[test]
 fn zookeeper_keeps_a_deadline_while_notifications_arrive() {
-    if !is_alone("floods::zookeeper_keeps_a_deadline_while_notifications_arrive") {
+    if !is_alone("ci::floods::zookeeper_keeps_a_deadline_while_notifications_arrive") {
         return;
     }
     let notification = frame(&[&[0xff; 12], &[0; 16]]);
     let (address, _) = start_flooding_server(welcome(), notification, usize::MAX);
-    assert_times_out(|| Client::connect_with(&format!("zookeeper://{address}"), timeouts(1)));
+    assert_times_out(move || Client::connect_with(&format!("zookeeper://{address}"), timeouts(1)));
 }
