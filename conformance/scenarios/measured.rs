@@ -1,7 +1,5 @@
 //! Metrics: every language records the same operations in the same way.
 
-use std::time::Duration;
-
 use fencelock::measurements::Instrument::{
     AcquireDuration, Acquires, ActiveLeases, ActiveWaiters, HoldDuration, Losses, Reconnects,
     RenewalMargin, Renewals, RequestDuration, Requests, WaitDuration,
@@ -40,9 +38,10 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     let acquire = || party.acquire("x").group("orders");
     let begun = boot_nanos();
     let first = acquire().lease();
-    assert_eq!(first.waited, Duration::ZERO);
+    // After a stall, a retry may have waited behind its own first attempt.
+    let early_waits = u8::from(!first.waited.is_zero());
     assert_eq!(meter.count(ActiveLeases, "group=orders"), 1, "the earlier lease is not counted");
-    assert_eq!(meter.count(WaitDuration, ""), 0);
+    assert_eq!(meter.count(WaitDuration, ""), i64::from(early_waits));
 
     assert!(acquire().attempt().is_none());
     acquire().timeout(0).expect_error().assert_timed_out();
@@ -70,7 +69,10 @@ fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
         meter.values(WaitDuration, "outcome=acquired"),
         meter.values(HoldDuration, "group=orders"),
     );
-    assert!(matches!(waits[..], [wait] if likely.contains(&wait)), "{waits:?}");
+    assert!(
+        matches!(waits[usize::from(early_waits)..], [wait] if likely.contains(&wait)),
+        "{waits:?}"
+    );
     assert!(likely.contains(&second.waited.as_secs_f64()), "{:?}", second.waited);
     assert!(matches!(holds[..], [hold, _] if likely.contains(&hold)), "{holds:?}");
     let backend = match stage.backend {
@@ -111,30 +113,32 @@ fn check_losses(stage: &Stage, party: &Party, meter: &mut Meter) {
 }
 
 fn measured_recipes_renewals_and_reconnects(stage: &Stage) {
-    // A stall makes a client reconnect, so only one that was not stalled shows a count of 0.
-    let (party, mut meter) = eventually("the first connection counts as no reconnect", || {
+    // A stall can make a client reconnect, or wait for its own release. One that was spared shows that
+    // neither the first connection nor a free lock is counted so.
+    let mut ticks = 1_u32..;
+    let (party, mut meter) = eventually("a client counts no reconnect and no wait", || {
         let party = stage.party(0);
         let mut meter = Meter::of(&party);
         for lease in party.acquire("a").together_with("b").unwrap() {
             lease.release().unwrap();
         }
-        (meter.count(Reconnects, "") == 0).then_some((party, meter))
+        assert_eq!(meter.count(Acquires, ""), 2, "each of several locks counts");
+        let job = party.acquire("job").once(&ticks.next()?.to_string());
+        job.await_start();
+        job.finish();
+        assert!(job.ran().unwrap());
+        assert_eq!(meter.count(Acquires, ""), 3, "the mark of a job does not count");
+        party.acquire("hot").linger(20).sections(5).finish();
+        assert_eq!(
+            meter.count(Acquires, "outcome=acquired"),
+            8,
+            "each caller's acquire should count, but not the client's own"
+        );
+        assert_eq!((meter.count(HoldDuration, ""), meter.count(ActiveLeases, "")), (8, 0));
+        (meter.count(Reconnects, "") == 0 && meter.count(WaitDuration, "") == 0)
+            .then_some((party, meter))
     });
     let meter = &mut meter;
-    assert_eq!(meter.count(Acquires, ""), 2, "each of several locks counts");
-    let job = party.acquire("job").once("1");
-    job.await_start();
-    job.finish();
-    assert!(job.ran().unwrap());
-    assert_eq!(meter.count(Acquires, ""), 3, "the mark of a job does not count");
-    party.acquire("hot").linger(20).sections(5).finish();
-    assert_eq!(
-        meter.count(Acquires, "outcome=acquired"),
-        8,
-        "each caller's acquire should count, but not the client's own"
-    );
-    assert_eq!((meter.count(HoldDuration, ""), meter.count(ActiveLeases, "")), (8, 0));
-    assert_eq!(meter.count(WaitDuration, ""), 0);
 
     // Only the response to the release reveals this loss.
     let deleted = party.acquire("deleted").lease();
