@@ -232,3 +232,7 @@ pub use {
 #[doc = include_str!("../../docs/rust.md")]
 #[doc = include_str!("../../docs/testing.md")]
 struct ManualDoctests;
+
+/// The time after which a unit test counts as hung.
+#[cfg(test)]
+const HANG_LIMIT: std::time::Duration = std::time::Duration::from_secs(60);

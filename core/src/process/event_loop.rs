@@ -410,7 +410,7 @@ mod tests {
         }
         let began = Instant::now();
         while !busy.iter().all(|busy| busy.0.lock().ended) {
-            assert!(began.elapsed() < Duration::from_secs(5), "some sockets were forgotten");
+            assert!(began.elapsed() < crate::HANG_LIMIT, "some sockets were forgotten");
             tokio::task::yield_now().await;
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
-use std::time::Duration;
 
 use tokio::sync::mpsc;
 
 use super::transport::Transport;
 use crate::Client;
+use crate::HANG_LIMIT;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
@@ -19,9 +19,6 @@ use crate::protocol::{
     RequestId, Response,
 };
 use crate::session::Session;
-
-/// How long a test waits for an event. The test servers, which define it, exist only on Unix.
-const HANG_LIMIT: Duration = Duration::from_secs(60);
 
 /// A request that the engine sent to the backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -139,7 +139,7 @@ mod tests {
         let answers = tokio::net::TcpListener::bind(any).await.unwrap();
         let here = answers.local_addr().unwrap();
         let connecting = connect_to_first(vec![swallows, here]);
-        let connected = tokio::time::timeout(Duration::from_secs(30), connecting).await;
+        let connected = tokio::time::timeout(crate::HANG_LIMIT, connecting).await;
         assert_eq!(connected.unwrap().unwrap().0.peer_addr().unwrap(), here);
     }
 }

@@ -538,8 +538,9 @@ mod tests {
         let range = format!("*5\r\n:1\r\n:1\r\n{}", server.repeat(3));
         let text = format!("*16384\r\n{}+OK\r\n", range.repeat(16_384));
         let begun = std::time::Instant::now();
-        let found = decode(text.as_bytes(), 4096);
-        assert!(begun.elapsed() < std::time::Duration::from_secs(20), "{:?}", begun.elapsed());
+        // With reads this small, parsing from the start after each would take many minutes.
+        let found = decode(text.as_bytes(), 512);
+        assert!(begun.elapsed() < crate::HANG_LIMIT, "{:?}", begun.elapsed());
         let [Ok(Received::Reply(Reply::List(ranges))), Ok(Received::Reply(Reply::Text(ok)))] =
             &found[..]
         else {
