@@ -51,6 +51,8 @@ def test_max_hold_ends_a_lease(client: fencelock.Client, name: str) -> None:
     lease = lock.acquire()
     assert lost.get(timeout=HANG_LIMIT) is lease
     assert lease.lost_reason() is fencelock.LossReason.MAX_HOLD
+    with client.lock(name).acquire(HANG_LIMIT) as later:
+        assert later.fence > lease.fence
 
 
 def test_renew_gives_the_full_ttl(client: fencelock.Client, name: str, raw: redis.Redis) -> None:

@@ -3,6 +3,8 @@
 mod keeping;
 mod lapsing;
 mod resumption;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -91,13 +91,7 @@ impl Machine {
         self.leases.due = due.next;
         let is_asleep = planted_bug::is_active(PlantedBug::KeeperAsleep);
         for lease in due.lapsed.into_iter().filter(|_| !is_asleep) {
-            self.mark_lost(lease, LossReason::Expired);
-            let phase = self.leases.all.get(&lease).map(|lease| lease.state.phase);
-            if phase == Some(LeasePhase::Lost(LossReason::MaxHold)) {
-                // The holder may hang, so release the lock instead of letting others wait for its
-                // expiry.
-                self.release_unawaited(lease);
-            }
+            self.end_overdue_lease(lease, LossReason::Expired);
         }
         let long_held = due.long_held.iter().filter_map(|lease| self.leases.all.get(lease));
         for lease in long_held.filter(|lease| !lease.lock.options.is_outer) {
@@ -117,6 +111,17 @@ impl Machine {
             let claims = claims.map(|lease| lease.renewal_claim(now)).collect();
             self.send_renewal(claims, count);
             renewed = rest;
+        }
+    }
+
+    /// Ends a lease that has left the schedule, although the server may still have it.
+    fn end_overdue_lease(&mut self, id: u32, reason: LossReason) {
+        self.mark_lost(id, reason);
+        let phase = self.leases.all.get(&id).map(|lease| lease.state.phase);
+        if phase == Some(LeasePhase::Lost(LossReason::MaxHold)) {
+            // The holder may hang, so release the lock instead of letting others wait for its
+            // expiry.
+            self.release_unawaited(id);
         }
     }
 
@@ -221,7 +226,7 @@ impl Machine {
                 });
                 if let Some(reason) = over {
                     self.leases.schedule.remove(&claim.token);
-                    self.mark_lost(id, reason);
+                    self.end_overdue_lease(id, reason);
                 }
             }
             RenewalOutcome::Refused => {
