@@ -1,13 +1,16 @@
 # Each target is a line or two; the longer work is in scripts/.
 PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby test-kubernetes
-.PHONY: help check demo setup test test-rest $(PARTS) test-all model sim torture fuzz lint fmt bench docs install dist build-node gem clean
+.PHONY: help check demo setup test test-rest $(PARTS) test-all search release-check generated model sim torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:
 	@echo "make check       the core's format, clippy and unit tests, in less than a minute"
 	@echo "make demo        eight processes share one counter file, without a server; one is killed"
-	@echo "make test        the core, Python, Node, C and the command, on Redis and a file: SEED= KEEP_GOING=1"
+	@echo "make test        the core, Python, Node, C and the command, on Redis and a file"
 	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
-	@echo "make test-all    both, and the long checks before a release"
+	@echo "make test-all    both, and other versions, the last release and torture; resumes where it stopped"
+	@echo "make search      new seeds, the long model, fuzzing, the newest dependencies: SEED= SECONDS=600"
+	@echo "make release-check  builds and installs the packages, tests Windows under wine, audits dependencies"
+	@echo "make generated   writes the WebAssembly modules again after a change of the core or of a dependency"
 	@echo "make test-PART   one part alone: $(PARTS:test-%=%)"
 	@echo "make model       ten million states of the scripts and the client's logic, and random paths"
 	@echo "make sim         the client under simulated faults, for a minute: SECONDS=60 BACKEND=; SEED= repeats one run"
@@ -25,8 +28,9 @@ check:
 	@scripts/test/quick.sh
 
 demo:
+	@scripts/setup/require.sh rust cc python
 	@FENCELOCK_PROFILE=$${FENCELOCK_PROFILE:-quick} scripts/build/python.sh
-	@.venv/bin/python demo/demo.py
+	@"$${FENCELOCK_VENV:-.venv}/bin/python" demo/demo.py
 
 setup:
 	@scripts/build/all.sh
@@ -37,14 +41,23 @@ build-node:
 gem:
 	@TARGET="$(TARGET)" scripts/release/dist.sh gem
 
-# Incremental compilation only slows down a build in a fresh clone.
-test test-rest: export CARGO_INCREMENTAL ?= 0
-test test-rest $(PARTS):
-	@scripts/test/run.sh $(if $(SEED),--seed $(SEED)) $(if $(filter-out 0,$(KEEP_GOING)),--keep-going) $(if $(TALLY),--tally $(TALLY)) $@
+RUN = scripts/test/run.sh $(if $(SEED),--seed $(SEED))
+
+test:
+	@scripts/setup/require.sh linux rust cc python node redis
+	@$(RUN) $@
+
+test-rest release-check $(PARTS):
+	@$(RUN) $@
 
 test-all:
-	@.ci/run
-	@scripts/test/all.sh
+	@$(RUN) --resume $@
+
+search:
+	@SEARCH_SECONDS="$(SECONDS)" scripts/test/run.sh --seed $(or $(SEED),new) $@
+
+generated:
+	@scripts/build/wasm.sh
 
 model:
 	@cargo run --locked -p fencelock-model
@@ -56,7 +69,7 @@ sim:
 torture: setup
 	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/test/torture.sh
 
-fuzz: setup
+fuzz:
 	@scripts/test/fuzz.sh $(or $(SECONDS),60) $(TARGETS)
 
 lint:
@@ -69,7 +82,7 @@ bench:
 	@scripts/setup/setup.sh all rails
 	@FENCELOCK_PROFILE=release scripts/build/all.sh
 	@cargo build --locked --quiet -p fencelock-testserver
-	@.venv/bin/python bench/run.py
+	@.venv/bin/python bench/run.py $(OPTIONS)
 
 docs:
 	@scripts/build/site.sh

@@ -127,7 +127,12 @@ def pay(port: int) -> tuple[int, int, str | None]:
         return response.status, fence, response.getheader("Retry-After")
 
 
-@pytest.mark.parametrize("command", SERVICES, indirect=True)
+def cases(names: list[str]) -> list[object]:
+    """Marks the examples in Rust as long, as they need a build of their own. Lint compiles them."""
+    return [pytest.param(name, marks=[pytest.mark.long] * name.endswith(".rs")) for name in names]
+
+
+@pytest.mark.parametrize("command", cases(SERVICES), indirect=True)
 def test_service_pays_under_the_lock(command: list[str], tmp_path: Path) -> None:
     """The service responds with 409 while the lock is taken, and with 503 without a server."""
     port = free_port()
@@ -154,7 +159,7 @@ def test_service_pays_under_the_lock(command: list[str], tmp_path: Path) -> None
             assert pay(port) == (503, 0, "5")
 
 
-@pytest.mark.parametrize("command", WORKERS, indirect=True)
+@pytest.mark.parametrize("command", cases(WORKERS), indirect=True)
 def test_worker_finishes_and_releases_at_sigterm(
     command: list[str], redis_url: str, tmp_path: Path
 ) -> None:

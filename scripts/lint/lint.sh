@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Checks format, types and links. Prints only what fails, and then the number of checks.
-#   lint.sh [PART…]          checks these parts, or all, and installs only their tools
-#   lint.sh --fix [PART…]    formats, applies the linters' own fixes, and generates what is stale
+#   lint.sh [PART…]                  checks these parts, or all, and installs only their tools
+#   lint.sh --only format [PART…]    checks only the format and the generated files; `--only lint` checks the rest
+#   lint.sh --fix [PART…]            formats, applies the linters' own fixes, and writes stale headers and declarations
 # shellcheck disable=SC2317 # The part's name selects the function.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 # `generated` comes after the formatters, whose changes make generated files stale.
-all_parts=(docs shell workflows c python node go go-systems jvm ruby api rust macos generated)
+all_parts=(docs shell workflows c python node go jvm ruby api rust generated)
 bin="$VENV/bin"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 passed=0 failed=0
@@ -54,23 +55,25 @@ header=include/fencelock.h
 # A Go module must have all that it is built from in its own folder.
 go_header=bindings/go/internal/native/fencelock.h
 clang_format() { with_files clang-format "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!$header" ":!$go_header"; }
-lint_c() { check clang_format --dry-run -Werror; }
+format_c() { check clang_format --dry-run -Werror; }
 fix_c() { check clang_format -i; }
 
 # python/ has settings of its own. The files in docs/examples/postgres are only whole with their page's example.
 ruff_elsewhere() { with_files "$bin/ruff" "$@" --quiet --config scripts/lint/ruff.toml -- '*.py' ':!python' ':!docs/examples/postgres'; }
 # Programs import the package from its sources, so that it need not be built. With one cache, mypy reads each library once.
 mypy() { MYPYPATH="$ROOT/python/python:$ROOT/scripts:${IMPORTS:-}" "$bin/mypy" --cache-dir "$CARGO_TARGET_DIR/mypy" "$@"; }
-lint_python() {
-    local folder
+format_python() {
     check ruff_elsewhere check
     check ruff_elsewhere format --check
     check inside python "$bin/ruff" check --quiet .
     check inside python "$bin/ruff" format --check --quiet .
+}
+lint_python() {
+    local folder
     check inside python mypy
     # These folders are no packages, and some of their modules have the same names.
     for folder in $(with_files dirname -- 'scripts/*.py' 'demo/*.py' 'conformance/docs/*.py' | sort -u); do
-        check mypy --strict --exclude test_runner.py "$folder"
+        check mypy --strict --exclude 'test_(runner|plan|setup)\.py' "$folder"
     done
     check inside bench mypy --strict .
     check inside conformance mypy --strict drivers
@@ -93,9 +96,9 @@ biome() {
         docs/site.{css,js} node/{lib,scripts,test} bindings/cli/npm conformance/{drivers,suites/redlock4} bench/adapters/node \
         docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} scripts/test
 }
+format_node() { check biome; }
 lint_node() {
     attempt scripts/build/node.sh lib || return 0
-    check biome
     check inside node node_modules/.bin/tsc --noEmit -p tsconfig.build.json
     check inside node node_modules/.bin/tsc --noEmit -p tsconfig.json
 }
@@ -113,29 +116,25 @@ is_go_formatted() {
     echo "$differences"
     return 1
 }
+format_go() { check is_go_formatted; }
 lint_go() {
-    check is_go_formatted
+    check scripts/lint/go-systems.sh
     # The tests of Go vet what needs the C library.
     CGO_ENABLED=0 check inside bindings/go vet_go
 }
 fix_go() { check gofmt -w; }
-lint_go_systems() { check scripts/lint/go-systems.sh; }
 
 # Runs a tool from Maven Central: jvm_tool NAME CLASS ARGUMENT…. It ends before HotSpot's second compiler pays off.
 jvm_tool() { java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$(tool_folder "$1")/lib/*" "${@:2}"; }
 ktlint() { with_files jvm_tool ktlint com.pinterest.ktlint.Main --relative "$@" -- '*.kt' ':!*/generated/*'; }
 checkstyle() { with_files jvm_tool checkstyle com.puppycrawl.tools.checkstyle.Main -c scripts/lint/checkstyle.xml -- '*.java'; }
-lint_jvm() {
-    check ktlint
-    check checkstyle
-}
+format_jvm() { check ktlint; }
+lint_jvm() { check checkstyle; }
 fix_jvm() { check ktlint --format; }
 
 run_rubocop() { with_files rubocop --force-exclusion --format quiet "$@" -- '*.rb' '*.gemspec' '*/Gemfile' ':!docs/examples/postgres'; }
-lint_ruby() {
-    check run_rubocop
-    check scripts/lint/ruby-types.sh
-}
+format_ruby() { check run_rubocop; }
+lint_ruby() { check scripts/lint/ruby-types.sh; }
 fix_ruby() { check run_rubocop --autocorrect; }
 
 lint_api() {
@@ -150,53 +149,55 @@ cargo_fmt() {
     for manifest in "${manifests[@]}"; do check cargo fmt --all --manifest-path "$manifest" "$@"; done
 }
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
+format_rust() { cargo_fmt --check; }
 lint_rust() {
     check "$(find_python)" scripts/lint/layers.py
-    cargo_fmt --check
+    check "$(find_python)" scripts/build/workspace.py --check
     check clippy --workspace --all-targets
     check clippy -p fencelock --no-default-features --lib --test without_features
     check clippy -p fencelock-wasm --target wasm32-unknown-unknown
     check clippy -p fencelock-wasm --no-default-features --target wasm32-unknown-unknown
 }
 fix_rust() { cargo_fmt; }
-lint_macos() { check scripts/lint/macos.sh; }
 
-# With the workspace's features, this is the program that the tests build.
-write_header() { cargo build --quiet --locked --workspace --bin fencelock-header && "$CARGO_TARGET_DIR/debug/fencelock-header" "$@"; }
+write_header() { cargo run --quiet --locked -p fencelock-header -- "$@"; }
 are_node_declarations_current() {
     inside node is_current sources.sha256 || fail "node/lib/native.d.ts is older than node/src; run make fmt, or build the package"
 }
-lint_generated() {
+format_generated() {
     check write_header --check
     check cmp "$header" "$go_header"
     check are_node_declarations_current
     check scripts/build/uniffi.sh --check
     check scripts/build/wasm.sh --check
-    check "$bin/python" scripts/build/pictures.py --check
+    check "$(find_python)" scripts/build/pictures.py --check
 }
 fix_generated() {
     check write_header
     check cp "$header" "$go_header"
     inside node is_current sources.sha256 || check scripts/build/node.sh
     check scripts/build/uniffi.sh
-    check scripts/build/wasm.sh --fix
 }
 
-action=lint
-[[ "${1:-}" != --fix ]] || { action=fix && shift; }
+actions=(format lint)
+case "${1:-} ${2:-}" in
+"--fix "*) actions=(fix) && shift ;;
+"--only format" | "--only lint") actions=("$2") && shift 2 ;;
+esac
 [[ $# != 0 ]] || set -- "${all_parts[@]}"
 for part in "$@"; do
-    [[ " ${all_parts[*]} " == *" $part "* ]] || fail "usage: lint.sh [--fix] [PART…]; $part is none of the parts: ${all_parts[*]}"
+    [[ " ${all_parts[*]} " == *" $part "* ]] || fail "usage: lint.sh [--fix | --only format|lint] [PART…]; $part is none of the parts: ${all_parts[*]}"
 done
-for part in "$@"; do
-    name="${part//-/_}"
-    # Some parts have nothing to fix.
-    declare -F "${action}_$name" >/dev/null || continue
-    attempt scripts/setup/setup.sh "lint_$name" || continue
-    # The setup may have installed Go.
-    # shellcheck source=scripts/common.sh
-    source scripts/common.sh
-    "${action}_$name"
+for action in "${actions[@]}"; do
+    for part in "$@"; do
+        # Some parts have no format, or no other lint.
+        declare -F "${action}_$part" >/dev/null || continue
+        attempt scripts/setup/setup.sh "${action/fix/format}_$part" || continue
+        # The setup may have installed Go.
+        # shellcheck source=scripts/common.sh
+        source scripts/common.sh
+        "${action}_$part"
+    done
 done
 echo "$passed passed, $failed failed"
 [[ "$failed" == 0 ]]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks on Linux that the engine, the command and every binding compile for macOS. Nothing runs.
-# `make test-all` also links them: TARGET=aarch64-apple-darwin scripts/release/dist.sh
+# `make release-check` also links them: TARGET=aarch64-apple-darwin scripts/release/dist.sh
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"

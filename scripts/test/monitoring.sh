@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# Tests the shipped alerts and the dashboard's queries. `setup.sh cli` brings Prometheus.
+# Tests the shipped alerts. `setup.sh cli` brings Prometheus.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 
 promtool check rules --lint=all --lint-fatal docs/monitoring/rules.yml
 promtool test rules docs/monitoring/rules.test.yml
-FENCELOCK_LONG=1 exec "$VENV/bin/python" -m pytest conformance/docs/test_monitoring.py

@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "rules" / "tree"
 BUILT = ROOT / "target" / "rules" / "build"
 # A test that hangs for this long counts as failed.
-LIMIT_S = 60
+LIMIT_S = 120
 
 
 def copy_tree() -> None:

@@ -12,7 +12,7 @@ if ! command -v "${FENCELOCK_REDIS_SERVER:-redis-server}" >/dev/null; then
     without=(--skip redis::messages_tests --skip redis::cluster_tests)
 fi
 if [[ -z "${FENCELOCK_ZOOKEEPER:-}" && ! -e /usr/share/java/zookeeper.jar ]]; then
-    say "ZooKeeper is missing: a test that needs one is left to make test-rest"
-    without+=(--skip zookeeper::sessions_tests)
+    say "ZooKeeper is missing: two tests that need one are left to make test-rest"
+    without+=(--skip on_zookeeper)
 fi
 cargo test --quiet --locked -p fencelock --lib -- "${without[@]}"

@@ -4,7 +4,6 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 export FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver" FENCELOCK_LONG=1
-[[ -x "$FENCELOCK_TESTSERVER" ]] || cargo build --locked --quiet --workspace --bin fencelock-testserver
 newer="$(tool_folder newer-gems)/gems:$(gem env gempath)"
 
 # Each file has a process of its own, as it loads a library that changes the others.

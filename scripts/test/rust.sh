@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs Rust's test programs as scripts/build/workspace.py has built them, and goes on after one fails.
-#   rust.sh FOLDER/NAME… -- [ARGUMENT…]    such as: rust.sh core/engine 'bindings/*/unit' -- cluster::
+#   rust.sh FOLDER/NAME… -- [ARGUMENT…]    such as: rust.sh core/engine 'bindings/*/unit' -- waiters::
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"

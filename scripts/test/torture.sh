@@ -13,6 +13,6 @@ if [[ "${BACKEND:-}" == zookeeper && -z "${FENCELOCK_ZOOKEEPER:-}" ]]; then
     scripts/setup/setup.sh torture
     export FENCELOCK_ZOOKEEPER="$TOOLS/zookeeper-3.9/lib/*"
 fi
-cargo build --quiet --locked -p fencelock-torture --bins
+[[ -n "${FENCELOCK_PREBUILT:-}" ]] || "$(find_python)" scripts/build/workspace.py all
 exec "$CARGO_TARGET_DIR/debug/torture" --seconds "${SECONDS_:-60}" --backend "${BACKEND:-redis}" \
     ${SEED:+--seed "$SEED"} ${FAULTS:+--faults "$FAULTS"} ${REPORT:+--report "$REPORT"}

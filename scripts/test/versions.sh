@@ -15,11 +15,8 @@ status=0
 
 # Runs the scenarios in which a language's runtime matters: waits, callbacks, garbage collection, forks and the exit.
 run_scenarios() {
-    local scenarios
-    for scenarios in fences_grow a_cancelled_wait a_discarded_lease a_forced_release a_forked_child exit_of_a measured_acquires; do
-        FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$1" \
-            cargo test --quiet --locked --workspace --test scenarios -- "$scenarios" || status=1
-    done
+    FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$1" FENCELOCK_TIER=quick \
+        scripts/test/rust.sh conformance/scenarios || status=1
 }
 
 # Installs the package for this Python. The module in .venv serves every Python that has a GIL.
@@ -43,7 +40,7 @@ test_python() {
     # gevent has no build for free-threaded Python, and Celery's test needs gevent too.
     local chosen=
     [[ "$name" != *t ]] || chosen='not gevent and not libuv and not test_host_celery'
-    "$home/bin/python" -m pytest -q -p no:cacheprovider -k "$chosen" python || status=1
+    "$home/bin/python" -m pytest -q -n 4 -p no:cacheprovider -k "$chosen" python || status=1
     FENCELOCK_PYTHON="$home/bin/python" run_scenarios python-sync,python-aio
 }
 
@@ -91,8 +88,7 @@ test_jdk() {
 test_go() {
     GOTOOLCHAIN="$(head -1 "$home/VERSION")"
     export GOTOOLCHAIN
-    # Skip the race detector, which already runs on the default Go.
-    FENCELOCK_LONG=0 scripts/test/run.sh test-go || status=1
+    scripts/test/run.sh test-go || status=1
     # Rebuild the drivers with the default Go, for the other tests.
     env -u GOTOOLCHAIN scripts/build/go.sh
 }

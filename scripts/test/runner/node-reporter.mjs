@@ -38,8 +38,7 @@ export default async function* report(events) {
             // A name pattern would skip the parent of a nested test.
             test.selectable = data.nesting === 0;
             const cause = error.cause ?? error;
-            const marker = error.failureType === "testTimeoutFailure" ? "[timing] " : "";
-            test.message = marker + (cause.message ?? String(cause));
+            test.message = cause.message ?? String(cause);
             test.details = `${inspect(cause)}\n${printed.get(data.file) ?? printed.get(data.name) ?? ""}`;
         }
         yield line(test);

@@ -1,4 +1,4 @@
-"""Reads the results of each test framework, and selects one of its tests for a repeat."""
+"""Reads the results of each test framework, and knows how to select one of its tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ class Failure:
 
     name: str
     message: str
-    """What the failure says, without source listings: a marker in a listing means nothing."""
     selector: tuple[str, ...] | None = None
     """The arguments that make the suite's command run this test alone."""
     details: str = ""
@@ -50,9 +49,10 @@ def _read_cargo(output: str, _: Path) -> Report:
     sections = r"^---- (.+?)(?: stdout)? ----\n(.*?)(?=^---- .+? ----$|^failures:$)"
     for name, text in re.findall(sections, output, re.M | re.S):
         report.failures.append(Failure(name, text.strip(), ("--exact", name)))
-    # A test program that crashed or was killed prints no result, but cargo names it.
+    # A test program that crashed or was killed prints no result, but rust.sh and cargo name it.
     failed_programs = len(re.findall(r"^error: (?:doc)?test failed, to rerun", output, re.M))
     is_explained = failed_programs == sum(result == "FAILED" for result, _, _ in results)
+    is_explained &= len(results) >= len(re.findall(r"^== tests of ", output, re.M))
     if not is_explained or len(report.failures) != sum(int(failed) for _, _, failed in results):
         report.failures.append(Failure("a test program ended without a full report", output))
     return report

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -25,9 +26,12 @@ class Pool(enum.Enum):
     DOWNLOAD = enum.auto()
     CARGO = enum.auto()
     """Builds that hold cargo's lock."""
+    BUILD = enum.auto()
     COMPUTE = enum.auto()
-    """Other builds, and checks without time limits. They yield the processor to tests."""
+    """Checks that only compute. They yield the processor to builds and tests."""
     TESTS = enum.auto()
+    ALONE = enum.auto()
+    """Long steps that need the whole machine, or that change what other steps use."""
 
 
 @dataclass(frozen=True)
@@ -41,28 +45,26 @@ class Step:
     needs: Sequence[str] = ()
     framework: Framework | None = None
     selection: str = ""
-    """The command's last arguments, which select tests. A repeat replaces them."""
-    weight: int = 1
-    """How many places of its pool the step takes."""
-    may_repeat: bool = True
-    """False for a search for counterexamples, in which no failure is a matter of timing."""
+    """The command's last arguments, which select tests. The command line can replace them."""
+
+
+def _children_cpu_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 class Process:
     """A step that has been started. Its output goes to a log file."""
 
-    def __init__(
-        self, step: Step, log: Path, environment: Mapping[str, str], selection: str | None = None
-    ) -> None:
+    def __init__(self, step: Step, log: Path, environment: Mapping[str, str]) -> None:
         self.step, self.log, self.results = step, log, log.with_suffix(".results")
         shutil.rmtree(self.results, ignore_errors=True)
         self.results.mkdir(parents=True)
-        arguments = step.selection if selection is None else selection
         script = f'results="$1"; set -euo pipefail; source scripts/common.sh; {step.command} '
-        command = ["bash", "-c", script + arguments, step.name, str(self.results)]
-        if step.pool is not Pool.TESTS:
+        command = ["bash", "-c", script + step.selection, step.name, str(self.results)]
+        if step.pool in (Pool.CARGO, Pool.BUILD, Pool.COMPUTE):
             # Suites wait for builds, but nothing waits for a check.
-            command = ["nice", "-n", "19" if step.framework else "5", *command]
+            command = ["nice", "-n", "8" if step.framework else "2", *command]
         with log.open("wb") as output:
             self._child = subprocess.Popen(
                 command,
@@ -75,7 +77,7 @@ class Process:
                 process_group=None if step.pool is Pool.DOWNLOAD else 0,
             )
         self._started = time.monotonic()
-        self._searched = 0
+        self.cpu_seconds = 0.0
 
     @property
     def seconds(self) -> float:
@@ -84,19 +86,15 @@ class Process:
 
     def poll(self) -> int | None:
         """Returns the exit status, or None while the step runs."""
-        return self._child.poll()
+        # The system adds a child's processor time to ours when the poll reaps it.
+        before = _children_cpu_seconds()
+        status = self._child.poll()
+        self.cpu_seconds += _children_cpu_seconds() - before
+        return status
 
     def output(self) -> str:
         """Returns all output so far."""
         return self.log.read_text(errors="replace")
-
-    def has_printed(self, text: str) -> bool:
-        """Searches the output that is new since the last call."""
-        with self.log.open("rb") as log:
-            log.seek(max(0, self._searched - len(text)))
-            found = text.encode() in log.read()
-            self._searched = log.tell()
-        return found
 
     def stop(self) -> None:
         """Ends the step, with the servers and other processes that it has started."""

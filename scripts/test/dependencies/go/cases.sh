@@ -3,7 +3,7 @@
 
 scripts/setup/setup.sh rust redis go
 [[ ! -x "$TOOLS/go/bin/go" ]] || GO="$TOOLS/go/bin/go"
-cargo build --quiet --locked -p fencelock-testserver
+[[ -n "${FENCELOCK_PREBUILT:-}" ]] || cargo build --quiet --locked -p fencelock-testserver
 
 # use_modules oldest|newest [TOOL]: TOOL is another version of Go.
 use_modules() {

@@ -1,0 +1,215 @@
+"""The steps of `.ci/run`, in its three stages: `FORMAT`, `TEST` and `REST`."""
+
+from __future__ import annotations
+
+from reports import CARGO
+from steps import ROOT, Pool, Step
+from suites import (
+    DRIVERS,
+    PREBUILT,
+    go,
+    jvm,
+    node,
+    pytest,
+    ruby,
+    rust,
+    scenarios,
+    script,
+    with_variables,
+)
+
+_WORKSPACE = '"$(find_python)" scripts/build/workspace.py'
+_PARTS = "rust redis pytest node python go jvm postgres zookeeper kubernetes core c cli runtimes"
+_PARTS += " ruby torture orms rails"
+_TOOLS = "valkey redis-8 redis-6.2 postgres-18 kvrocks"
+
+
+def _package(name: str, needs: str) -> Step:
+    return Step(f"build-{name}", f"{PREBUILT} scripts/build/{name}.sh", Pool.BUILD, needs.split())
+
+
+BUILDS = [
+    *(Step(f"setup-{p}", f"scripts/setup/setup.sh {p}", Pool.DOWNLOAD) for p in _PARTS.split()),
+    *(Step(f"setup-{t}", f"scripts/setup/tool.sh {t}", Pool.DOWNLOAD) for t in _TOOLS.split()),
+    # Suites that load a WebAssembly module need this step, so that none passes on a stale one.
+    Step("modules", "scripts/build/wasm.sh --check", Pool.BUILD),
+    Step("build-rust", f"{_WORKSPACE} quick", Pool.CARGO, ["setup-rust"]),
+    Step("build-rust-all", f"{_WORKSPACE} all", Pool.CARGO, ["build-rust"]),
+    Step("build-examples", "cargo build --locked -p fencelock-docs", Pool.CARGO, ["setup-rust"]),
+    Step("build-loom", f"{_WORKSPACE} loom", Pool.CARGO, ["setup-rust"]),
+    _package("python", "setup-pytest build-rust"),
+    _package("node", "setup-node build-rust"),
+    _package("go", "setup-go modules build-rust"),
+    _package("ruby", "setup-ruby build-rust-all"),
+    Step("build-curator", "scripts/build/jvm.sh curator", Pool.BUILD, ["setup-jvm"]),
+    _package("jvm", "build-curator build-rust-all"),
+]
+PACKAGES = "build-python build-node build-go build-jvm build-ruby"
+SERVERS = "setup-postgres setup-zookeeper setup-core"
+
+FORMAT = [
+    script(f"format-{part}", f"scripts/lint/lint.sh --only format {part}", pool=Pool.BUILD)
+    for part in ("generated", "jvm", "rust", "python", "node", "c", "go", "ruby")
+]
+
+_CORE = "core/!(kubernetes|unit) conformance/!(scenarios) conformance/testserver/!(postgres)"
+# Tests in Rust with one of these in their name need more than `make test` has.
+_NOT_QUICK = "postgres zookeeper twemproxy:: ci::"
+_ONLY_QUICK = " ".join(f"--skip {word}" for word in [*_NOT_QUICK.split(), "kvrocks::"])
+
+NODE_FILES = sorted(file.name.split(".")[0] for file in ROOT.glob("node/test/*.test.mts"))
+_NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics distributed error"
+_NODE_QUICK += " following log options passing stack"
+NODE_WASM = "deadlock diagnostics distributed error lock log lost measurements options otel resume"
+NODE_WASM += " second-acquire steps credentials fenced following passing"
+
+PYTHON = pytest("python", "python", "tests", "build-python", workers=4)
+_CLI = pytest("cli", "bindings/cli", "tests", "build-rust", workers=3)
+_QUICK_DRIVERS = {"python": "python-sync,python-aio", "node": "node", "c": "c"}
+
+# With these variables, a test that needs another server also fails on a machine that has it.
+_ONLY_REDIS = "FENCELOCK_POSTGRES_BIN=/nonexistent FENCELOCK_ZOOKEEPER=/nonexistent"
+TEST = [
+    with_variables(step, _ONLY_REDIS)
+    for step in (
+        rust("core", _CORE, _ONLY_QUICK),
+        with_variables(PYTHON, "FENCELOCK_TIER=quick"),
+        scenarios("scenarios", "engine", "redis,file,memory"),
+        node("node", _NODE_QUICK.split()),
+        with_variables(_CLI, "FENCELOCK_TIER=quick"),
+        rust("core-units", "core/unit bindings/bridge/*", "--skip on_zookeeper"),
+        rust("cli-units", "bindings/cli/*"),
+        rust("c", "bindings/c/*", _ONLY_QUICK),
+        scenarios("scenarios-bindings", ",".join(_QUICK_DRIVERS.values()), "redis", "quick"),
+    )
+]
+
+
+def on_server(step: Step, server: str) -> Step:
+    """Returns the suite for a server from conda-forge, in place of Debian's."""
+    kind = server.partition("-")[0]
+    variable, path = {
+        "postgres": ("POSTGRES_BIN", "bin"),
+        "kvrocks": ("KVROCKS", "bin/kvrocks"),
+    }.get(kind, ("REDIS_SERVER", f"bin/{kind}-server"))
+    setting = f'FENCELOCK_{variable}="$(tool_folder {server})/{path}"'
+    return with_variables(step, setting, f"{step.name}-on-{server}", f"setup-{server}")
+
+
+def _lint(part: str, needs: str = "", pool: Pool = Pool.COMPUTE) -> Step:
+    return script(
+        f"lint-{part}", f"{PREBUILT} scripts/lint/lint.sh --only lint {part}", needs, pool
+    )
+
+
+_LINT = [
+    _lint("rust", "build-rust-all", Pool.CARGO),
+    *(_lint(part) for part in ("shell", "workflows", "jvm")),
+    *(_lint(part, "setup-python build-python") for part in ("python", "docs")),
+    _lint("node", "build-node"),
+    _lint("go", "build-go"),
+    _lint("ruby", "build-ruby"),
+    _lint("api", "setup-python build-node build-go"),
+]
+
+# These tests cover what later versions of Redis do differently from Debian's.
+_VERSIONS = rust("core", "core/engine", "bundles:: replicas:: one_address:: resp2:: scripts::")
+_BACKENDS = [
+    rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks::", SERVERS),
+    rust("core-units-rest", "core/unit", "on_zookeeper", "setup-zookeeper"),
+    rust("kubernetes", "core/kubernetes", "--skip slow::", "setup-kubernetes"),
+    *(
+        scenarios(f"scenarios-{backend}", "engine", backend)
+        for backend in ("kubernetes", "zookeeper", "postgres", "sentinel", "cluster")
+    ),
+    on_server(scenarios("scenarios", "engine", "redis"), "valkey"),
+    on_server(_VERSIONS, "valkey"),
+    on_server(_VERSIONS, "redis-8"),
+    rust("private-servers", "conformance/testserver/postgres", needs="setup-postgres"),
+]
+
+GO_MODULES = ["otelfencelock", "goredisfencelock", "redsync", "gocronfencelock"]
+GO_NATIVE = "-tags fencelock_native"
+_NODE_REST = [file for file in NODE_FILES if file not in _NODE_QUICK.split()]
+_CLI_NEEDS = f"{SERVERS} setup-kubernetes setup-cli setup-python"
+_LANGUAGES = [
+    with_variables(PYTHON, "FENCELOCK_TIER=rest", "python-rest", "setup-python setup-core"),
+    with_variables(_CLI, "FENCELOCK_TIER=rest", "cli-rest", _CLI_NEEDS),
+    node("node-rest", _NODE_REST, "modules setup-runtimes setup-core"),
+    with_variables(node("node-wasm", NODE_WASM.split(), "modules"), "FENCELOCK_MODULE=wasm"),
+    rust("c-rest", "bindings/c/*", _NOT_QUICK, "setup-c"),
+    *(scenarios(f"{name}-scenarios", on, "redis", "rest") for name, on in _QUICK_DRIVERS.items()),
+    scenarios("rust-scenarios", "rust-async,rust-blocking", "redis"),
+    scenarios("node-wasm-scenarios", "node-wasm", "redis,memory"),
+    scenarios("node-runtimes-scenarios", "bun,deno", "redis", "quick"),
+    scenarios("go-scenarios", "go,go-wasm", "redis"),
+    scenarios("jvm-scenarios", "jvm", "redis"),
+    scenarios("ruby-scenarios", "ruby", "redis"),
+    scenarios("all-languages", ",".join(DRIVERS), "redis", tests="all_languages_share_one_lock"),
+    go("go", ".", variables="CGO_ENABLED=0"),
+    go("go-native", ".", GO_NATIVE),
+    *(go(f"go-{module}", module, variables="CGO_ENABLED=0") for module in GO_MODULES),
+    # Lint vets what builds without the C library.
+    script(
+        "go-vet",
+        "for folder in bindings/go conformance/drivers/go;"
+        f" do (cd $folder; vet_go {GO_NATIVE}); done; for folder in {' '.join(GO_MODULES)};"
+        " do (cd bindings/go/$folder; CGO_ENABLED=0 vet_go); done",
+        "build-go",
+    ),
+    jvm("jvm", "fencelock"),
+    jvm("jvm-shedlock", "shedlock"),
+    script("jvm-api", "scripts/lint/api.sh jvm", "setup-pytest build-jvm"),
+    ruby("ruby", "fencelock", "setup-postgres"),
+    # These load libraries that would change the other tests.
+    *(
+        ruby(f"ruby-{file.replace('_', '-')}", file)
+        for file in [
+            "measurements",
+            "redis_clients",
+            "fenced",
+            "credentials",
+            "handover",
+            "job_lock",
+        ]
+    ),
+    script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
+]
+
+_ALL = "build-rust-all"
+MODEL = rust("model", "conformance/model/* fuzz/*", "", _ALL, Pool.COMPUTE)
+REFERENCE = rust("reference", "conformance/reference/*", needs=_ALL)
+LOOM = rust("interleavings", "conformance/interleavings/*", "", "build-loom", Pool.COMPUTE)
+DOCS = pytest("docs", "conformance/docs", ".", f"{SERVERS} {PACKAGES} setup-python setup-c", 3)
+_OTHERS = [
+    DOCS,
+    MODEL,
+    REFERENCE,
+    LOOM,
+    # The simulator's tests in modules compare its servers with real ones.
+    rust("sim", "conformance/sim/*", "--skip ::", _ALL, Pool.COMPUTE),
+    rust(
+        "sim-servers",
+        "conformance/sim/*",
+        ":: --skip zookeeper::",
+        f"{_ALL} setup-postgres setup-kubernetes",
+    ),
+    rust("torture-checker", "conformance/torture/unit", needs=_ALL),
+    # Only cargo can compile the examples in doc comments.
+    Step(
+        "rust-examples",
+        "PYO3_NO_PYTHON=1 cargo test --locked --no-fail-fast --doc"
+        f" $({_WORKSPACE} all --packages) --",
+        Pool.CARGO,
+        ["setup-redis", _ALL],
+        CARGO,
+    ),
+    # The other suites copy the Python package into place; the demo installs it by pip.
+    script(
+        "demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', "setup-rust", Pool.CARGO
+    ),
+    pytest("scripts", "scripts", "lint setup test/runner", f"setup-python {PACKAGES} build-loom"),
+    pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
+]
+
+REST = [*_LINT, *_BACKENDS, *_LANGUAGES, *_OTHERS]
