@@ -157,7 +157,12 @@ mod tests {
         let to_it = open.filter(|fd| fs::read_link(fd.path()).is_ok_and(|to| to == path)).count();
         assert_eq!(to_it == 0, lock.survives_closed_descriptors());
         drop(lock);
-        assert!(!locked());
+        // A child that another test starts has a copy of each descriptor until its `exec`.
+        let dropped = std::time::Instant::now();
+        while locked() {
+            assert!(dropped.elapsed() < crate::HANG_LIMIT, "the lock outlasts its drop");
+            std::thread::yield_now();
+        }
         fs::remove_file(path).unwrap();
     }
 }

@@ -120,7 +120,7 @@ fn a_contended_section_is_two_calls() {
             for client in &clients {
                 let lock = client.lock("a").ttl(LONG_TTL);
                 scope.spawn(move || {
-                    (0..10).for_each(|_| lock.acquire().unwrap().release().unwrap())
+                    (0..10).for_each(|_| lock.acquire().unwrap().release().unwrap());
                 });
             }
         });
