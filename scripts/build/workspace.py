@@ -17,8 +17,8 @@ ROOT = Path(__file__).resolve().parents[2]
 TESTS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "tests")
 
 _QUICK = "bridge c cli conformance features node python testserver"
-# The docs' examples stay out, as they turn on Tokio's `signal`. With it, the engine can't restart in
-# a daemon that has closed all descriptors, which the published packages can.
+# The docs' examples stay out, as they turn on Tokio's `signal`. With it, the engine can't restart
+# in a daemon that has closed all descriptors, which the published packages can.
 _REST = "fuzz model reference sim torture uniffi"
 
 

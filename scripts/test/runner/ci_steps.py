@@ -53,8 +53,9 @@ FORMAT = [
 ]
 
 _CORE = "core/!(kubernetes|unit) conformance/!(scenarios) conformance/testserver/!(postgres)"
-# Tests in Rust with one of these in their name need more than `make test` has.
-_NOT_QUICK = "postgres zookeeper twemproxy:: ci::"
+# Tests in Rust with one of these in their name need more than `make test` has. A Redis that was
+# built from source lacks TLS.
+_NOT_QUICK = "postgres zookeeper twemproxy:: tls ci::"
 _ONLY_QUICK = " ".join(f"--skip {word}" for word in [*_NOT_QUICK.split(), "kvrocks::"])
 
 NODE_FILES = sorted(file.name.split(".")[0] for file in ROOT.glob("node/test/*.test.mts"))
@@ -65,6 +66,7 @@ NODE_WASM += " second-acquire steps credentials fenced following passing"
 
 PYTHON = pytest("python", "python", "tests", "build-python", workers=4)
 _CLI = pytest("cli", "bindings/cli", "tests", "build-rust", workers=3)
+_ENGINE = scenarios("scenarios", "engine", "redis,file,memory")
 _QUICK_DRIVERS = {"python": "python-sync,python-aio", "node": "node", "c": "c"}
 
 # With these variables, a test that needs another server also fails on a machine that has it.
@@ -74,7 +76,7 @@ TEST = [
     for step in (
         rust("core", _CORE, _ONLY_QUICK),
         with_variables(PYTHON, "FENCELOCK_TIER=quick"),
-        scenarios("scenarios", "engine", "redis,file,memory"),
+        with_variables(_ENGINE, "FENCELOCK_CONFORMANCE_WITHOUT=tools"),
         node("node", _NODE_QUICK.split()),
         with_variables(_CLI, "FENCELOCK_TIER=quick"),
         rust("core-units", "core/unit bindings/bridge/*", "--skip on_zookeeper"),
@@ -117,6 +119,7 @@ _VERSIONS = rust("core", "core/engine", "bundles:: replicas:: one_address:: resp
 _BACKENDS = [
     rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks::", SERVERS),
     rust("core-units-rest", "core/unit", "on_zookeeper", "setup-zookeeper"),
+    with_variables(_ENGINE, "FENCELOCK_CONFORMANCE_ONLY=tools", "scenarios-rest"),
     rust("kubernetes", "core/kubernetes", "--skip slow::", "setup-kubernetes"),
     *(
         scenarios(f"scenarios-{backend}", "engine", backend)
@@ -139,7 +142,7 @@ _LANGUAGES = [
     with_variables(node("node-wasm", NODE_WASM.split(), "modules"), "FENCELOCK_MODULE=wasm"),
     rust("c-rest", "bindings/c/*", _NOT_QUICK, "setup-c"),
     *(scenarios(f"{name}-scenarios", on, "redis", "rest") for name, on in _QUICK_DRIVERS.items()),
-    scenarios("rust-scenarios", "rust-async,rust-blocking", "redis"),
+    scenarios("rust-scenarios", "rust-blocking", "redis"),
     scenarios("node-wasm-scenarios", "node-wasm", "redis,memory"),
     scenarios("node-runtimes-scenarios", "bun,deno", "redis", "quick"),
     scenarios("go-scenarios", "go,go-wasm", "redis"),
@@ -181,17 +184,18 @@ MODEL = rust("model", "conformance/model/* fuzz/*", "", _ALL, Pool.COMPUTE)
 REFERENCE = rust("reference", "conformance/reference/*", needs=_ALL)
 LOOM = rust("interleavings", "conformance/interleavings/*", "", "build-loom", Pool.COMPUTE)
 DOCS = pytest("docs", "conformance/docs", ".", f"{SERVERS} {PACKAGES} setup-python setup-c", 3)
+# These modules of the simulator's tests compare its servers with real ones.
+_NO_SERVER = "--skip redis:: --skip postgres:: --skip kubernetes:: --skip zookeeper::"
 _OTHERS = [
     DOCS,
     MODEL,
     REFERENCE,
     LOOM,
-    # The simulator's tests in modules compare its servers with real ones.
-    rust("sim", "conformance/sim/*", "--skip ::", _ALL, Pool.COMPUTE),
+    rust("sim", "conformance/sim/*", _NO_SERVER, _ALL, Pool.COMPUTE),
     rust(
         "sim-servers",
         "conformance/sim/*",
-        ":: --skip zookeeper::",
+        "redis:: postgres:: kubernetes::",
         f"{_ALL} setup-postgres setup-kubernetes",
     ),
     rust("torture-checker", "conformance/torture/unit", needs=_ALL),
@@ -208,7 +212,7 @@ _OTHERS = [
     script(
         "demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', "setup-rust", Pool.CARGO
     ),
-    pytest("scripts", "scripts", "lint setup test/runner", f"setup-python {PACKAGES} build-loom"),
+    pytest("scripts", "scripts", "lint test/runner", f"setup-python {PACKAGES} build-loom"),
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
 ]
 

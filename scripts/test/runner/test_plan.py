@@ -42,8 +42,8 @@ def test_ci_runs_the_engine_on_every_backend_and_every_binding_on_redis():
             cases |= {(one, on, tier) for one in drivers for on in backends for tier in tiers}
     backends = "redis file memory sentinel cluster postgres zookeeper kubernetes"
     wanted = [("engine", backend) for backend in backends.split()]
-    # Bun and Deno run the binding of node-wasm.
-    wanted += [(driver, "redis") for driver in DRIVERS if driver not in ("bun", "deno")]
+    # Bun and Deno run the binding of node-wasm, and `engine` is rust-async wherever that can lead.
+    wanted += [(driver, "redis") for driver in DRIVERS.keys() - {"bun", "deno", "rust-async"}]
     assert {(*pair, tier) for pair in wanted for tier in ("quick", "rest")} <= cases
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def write_program(path, code):
@@ -38,7 +38,7 @@ def test_all_missing_tools_are_listed_at_once(tmp_path, target, missing):
         (tmp_path / name).symlink_to(shutil.which(name))
     write_program(tmp_path / "node", "echo v18.19.0")
     write_program(tmp_path / "cargo", "echo cargo 1.87.0")
-    done = run(["make", target], cwd=ROOT, env={"PATH": tmp_path, "HOME": tmp_path})
+    done = run(["make", target], cwd=ROOT, env={"PATH": str(tmp_path), "HOME": tmp_path})
     listed = [line[4:] for line in done.stderr.splitlines() if line.startswith("  - ")]
     assert done.returncode != 0
     assert [line[: len(name)] for line, name in zip(listed, missing, strict=True)] == missing
