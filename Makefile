@@ -60,7 +60,7 @@ generated:
 	@scripts/build/wasm.sh
 
 model:
-	@cargo run --locked -p fencelock-model
+	@cargo run --locked --profile sim -p fencelock-model
 
 sim:
 	@cargo run --locked --profile sim -p fencelock-sim -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \

@@ -1,6 +1,6 @@
 """Compiles the Rust libraries, programs and tests of one tier, in one call of cargo.
 
-Libraries and programs land in target/debug. Each test program is linked as
+Libraries and programs land in cargo's folders. Each test program is linked as
 target/tests/FOLDER/NAME.test, so that scripts/test/rust.sh can run it without cargo.
 """
 
@@ -19,7 +19,7 @@ TESTS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "tests")
 _QUICK = "bridge c cli conformance features node python testserver"
 # The docs' examples stay out, as they turn on Tokio's `signal`. With it, the engine can't restart
 # in a daemon that has closed all descriptors, which the published packages can.
-_REST = "fuzz model reference sim torture uniffi"
+_REST = "fuzz torture uniffi"
 
 
 def _packages(names: str) -> list[str]:
@@ -29,6 +29,8 @@ def _packages(names: str) -> list[str]:
 TIERS = {
     "quick": ["--package=fencelock", *_packages(_QUICK)],
     "all": ["--package=fencelock", *_packages(f"{_QUICK} {_REST}")],
+    # These spend their time in the core, so an optimised build of it pays for itself.
+    "searches": ["--profile=sim", *_packages("model reference sim")],
     # loom would change the features of the core's dependencies, and does not need the core.
     "loom": _packages("interleavings"),
 }

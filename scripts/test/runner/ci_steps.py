@@ -35,6 +35,7 @@ BUILDS = [
     Step("modules", "scripts/build/wasm.sh --check", Pool.BUILD),
     Step("build-rust", f"{_WORKSPACE} quick", Pool.CARGO, ["setup-rust"]),
     Step("build-rust-all", f"{_WORKSPACE} all", Pool.CARGO, ["build-rust"]),
+    Step("build-searches", f"{_WORKSPACE} searches", Pool.CARGO, ["setup-rust"]),
     Step("build-examples", "cargo build --locked -p fencelock-docs", Pool.CARGO, ["setup-rust"]),
     Step("build-loom", f"{_WORKSPACE} loom", Pool.CARGO, ["setup-rust"]),
     _package("python", "setup-pytest build-rust"),
@@ -180,8 +181,8 @@ _LANGUAGES = [
 ]
 
 _ALL = "build-rust-all"
-MODEL = rust("model", "conformance/model/* fuzz/*", "", _ALL, Pool.COMPUTE)
-REFERENCE = rust("reference", "conformance/reference/*", needs=_ALL)
+MODEL = rust("model", "conformance/model/*", "", "build-searches", Pool.COMPUTE)
+REFERENCE = rust("reference", "conformance/reference/*", needs="build-searches")
 LOOM = rust("interleavings", "conformance/interleavings/*", "", "build-loom", Pool.COMPUTE)
 DOCS = pytest("docs", "conformance/docs", ".", f"{SERVERS} {PACKAGES} setup-python setup-c", 3)
 # These modules of the simulator's tests compare its servers with real ones.
@@ -191,13 +192,14 @@ _OTHERS = [
     MODEL,
     REFERENCE,
     LOOM,
-    rust("sim", "conformance/sim/*", _NO_SERVER, _ALL, Pool.COMPUTE),
+    rust("sim", "conformance/sim/*", _NO_SERVER, "build-searches", Pool.COMPUTE),
     rust(
         "sim-servers",
         "conformance/sim/*",
         "redis:: postgres:: kubernetes::",
-        f"{_ALL} setup-postgres setup-kubernetes",
+        "build-searches setup-postgres setup-kubernetes",
     ),
+    rust("fuzz-corpus", "fuzz/*", needs=_ALL),
     rust("torture-checker", "conformance/torture/unit", needs=_ALL),
     # Only cargo can compile the examples in doc comments.
     Step(
@@ -212,7 +214,12 @@ _OTHERS = [
     script(
         "demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', "setup-rust", Pool.CARGO
     ),
-    pytest("scripts", "scripts", "lint test/runner", f"setup-python {PACKAGES} build-loom"),
+    pytest(
+        "scripts",
+        "scripts",
+        "lint test/runner",
+        f"setup-python {PACKAGES} build-searches build-loom",
+    ),
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
 ]
 

@@ -72,7 +72,7 @@ _SERVERS = [
         "sim-zookeeper",
         "conformance/sim/*",
         "zookeeper::",
-        "build-rust-all setup-zookeeper",
+        "build-searches setup-zookeeper",
         Pool.ALONE,
     ),
 ]
@@ -145,8 +145,13 @@ LONG = [
 _SECONDS = "${SEARCH_SECONDS:-600}"
 SEARCH = [
     with_variables(ci.REFERENCE, "FENCELOCK_LONG=1", "search-reference"),
-    script("search-sim", f'make sim SECONDS="{_SECONDS}"', "setup-rust", Pool.ALONE),
-    script("search-model", '"$CARGO_TARGET_DIR/debug/model"', "build-rust-all", Pool.ALONE),
+    script(
+        "search-sim",
+        f'"$CARGO_TARGET_DIR/sim/sim" --seconds "{_SECONDS}"',
+        "build-searches",
+        Pool.ALONE,
+    ),
+    script("search-model", '"$CARGO_TARGET_DIR/sim/model"', "build-searches", Pool.ALONE),
     _alone("search-torture", "scripts/test/torture.sh"),
     script(
         "search-fuzz", f"scripts/test/fuzz.sh $((({_SECONDS} + 9) / 10))", "setup-c", Pool.ALONE

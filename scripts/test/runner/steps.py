@@ -62,9 +62,9 @@ class Process:
         self.results.mkdir(parents=True)
         script = f'results="$1"; set -euo pipefail; source scripts/common.sh; {step.command} '
         command = ["bash", "-c", script + step.selection, step.name, str(self.results)]
-        if step.pool in (Pool.CARGO, Pool.BUILD, Pool.COMPUTE):
+        if step.framework and step.pool in (Pool.CARGO, Pool.COMPUTE):
             # Suites wait for builds, but nothing waits for a check.
-            command = ["nice", "-n", "8" if step.framework else "2", *command]
+            command = ["nice", "-n", "5", *command]
         with log.open("wb") as output:
             self._child = subprocess.Popen(
                 command,
