@@ -112,9 +112,11 @@ for (const runtime of ALL) {
         assert.match(await runIn(runtime, calls.join("")), /^(ok\n){4}InvalidArgumentError .*key that belongs to it/);
     });
 
-    test(`${runtime} connects although its event loop is blocked beyond the timeout`, async () => {
+    test(`${runtime} connects although its event loop is blocked beyond the timeout`, async (t) => {
+        // The delay outlasts the time in which a late host reads, so the first handshake fails.
+        const url = await delayResponses(t, 150);
         // After the block, the connection has to fit into the same timeout, also on a busy machine.
-        const program = `const connecting = connect(undefined, { connectTimeout: 4000 });
+        const program = `const connecting = connect("${url}", { connectTimeout: 4000 });
             block(4300);
             await show(connecting);`;
         assert.equal(await runIn(runtime, program), "ok\n");

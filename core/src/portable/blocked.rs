@@ -73,7 +73,7 @@ impl Client {
         }
     }
 
-    /// Sends a request again if a block of the host may have made it fail; returns whether it did.
+    /// Queues a request again if a block of the host may have made it fail; returns whether it did.
     pub(super) fn retry(&mut self, requester: &Requester, response: &Result<Response>) -> bool {
         if !response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
             return false;
@@ -95,7 +95,7 @@ impl Client {
             return false;
         }
         *retries = Retries { used: retries.used + 1, was_blocked: false };
-        self.send_request(requester, request, timeout);
+        self.due_retries.push((requester, request, timeout));
         true
     }
 }

@@ -173,6 +173,9 @@ pub struct Client {
     logins: Logins,
     woken: Arc<Woken>,
     catch_up: CatchUp,
+    /// Requests to send again, with their timeouts. They wait until the protocol has no more events,
+    /// as the failure of the old connection may be among them, and would fail them, too.
+    due_retries: Vec<(Requester, Request, Duration)>,
     /// The receiver of each response; `None` if there is none.
     pending: Numbered<RequestId, Option<Requester>>,
     last_request: RequestId,
@@ -239,6 +242,7 @@ impl Client {
             logins: Logins::new(factory, host.platform, options.credential_cache)?,
             woken,
             catch_up: CatchUp::NONE,
+            due_retries: Vec::new(),
             pending: Numbered::default(),
             last_request: 0,
             opening: Vec::new(),
@@ -575,6 +579,8 @@ impl Client {
                 self.handle_action(action);
             } else if let Some(event) = self.protocol.poll_event(self.now) {
                 self.handle_protocol_event(event);
+            } else if let Some((requester, request, timeout)) = self.due_retries.pop() {
+                self.send_request(requester, request, timeout);
             } else if !self.take_output() {
                 break;
             }
