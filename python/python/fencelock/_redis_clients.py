@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from urllib.parse import quote
 
 from fencelock._options import TlsParts
+from fencelock._pickles import keep_setstate
 from fencelock.errors import InvalidArgumentError
 
 
@@ -93,6 +94,7 @@ class Provider:
         return Provider, (self._provider,)
 
 
+@keep_setstate
 @dataclass(frozen=True, slots=True, weakref_slot=True, repr=False)
 class Server:
     """A server's URL, TLS options and provider. It has no `repr`, as all may contain secrets."""
@@ -104,6 +106,8 @@ class Server:
     def __setstate__(self, state: list[Any]) -> None:
         """Restores a pickle of any release. Earlier ones lack `provider`."""
         Server.__init__(self, *state)
+
+    _setstate = __setstate__
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from fencelock._options import (
     tls_parts,
     to_seconds,
 )
+from fencelock._pickles import keep_setstate
 from fencelock._redis_clients import RedisClient
 from fencelock._scopes import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
@@ -30,6 +31,7 @@ from fencelock.lock import Lock
 from fencelock.recipes import Election, Job, Locks, once_lock, run_once
 
 
+@keep_setstate
 @dataclass(frozen=True, slots=True)
 class Holder:
     """A client that holds a lock.
@@ -56,7 +58,10 @@ class Holder:
         """Restores a pickle of any release. Those of the first release lack `slot`."""
         Holder.__init__(self, *state)
 
+    _setstate = __setstate__
 
+
+@keep_setstate
 @dataclass(frozen=True, slots=True, init=False)
 class Inspection:
     """The holders and waiters of a lock.
@@ -92,6 +97,8 @@ class Inspection:
     def __setstate__(self, state: list[Any]) -> None:
         """Restores a pickle of any release. The first release stored one holder, or None."""
         Inspection.__init__(self, *state[:3])
+
+    _setstate = __setstate__
 
 
 def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
