@@ -125,10 +125,12 @@ cannot_run() {
 # Succeeds if the files in a checksum list are unchanged. Slow generated files are committed with such a list of their
 # sources.
 is_current() { sha256 -c "$1" >/dev/null 2>&1; }
-sha256() { if has sha256sum; then sha256sum "$@"; else shasum -a 256 "$@"; fi; }
+sha256_command=(sha256sum)
+has sha256sum || sha256_command=(shasum -a 256)
+sha256() { "${sha256_command[@]}" "$@"; }
 
 # Prints a checksum of each file that `find` selects by these arguments, in a fixed order.
-checksums() { find "$@" -type f -exec cksum {} + | LC_ALL=C sort; }
+checksums() { find "$@" -type f -exec "${sha256_command[@]}" {} + | LC_ALL=C sort; }
 
 # Builds a native library for another language, with the profile FENCELOCK_PROFILE. All such builds name the target, so
 # that they share compiled dependencies. Test runs build all libraries at once, and name their folder in FENCELOCK_PREBUILT.

@@ -15,7 +15,7 @@ fingerprint() {
         node --version
         rustc --version
         checksums package-lock.json package.json tsconfig*.json scripts/build.mjs "$@"
-    } | cksum
+    } | sha256
 }
 
 # build TARGET OUTPUT SOURCE…: builds TARGET if OUTPUT is missing, or the sources' fingerprint has changed.

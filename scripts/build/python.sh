@@ -14,7 +14,7 @@ fingerprint() {
         checksums Cargo.toml Cargo.lock core/Cargo.toml core/src bindings/bridge python \
             \( -name target -o -name tests -o -name __pycache__ -o -name '.*' \) -prune -o \
             ! -name '*.so' ! -name '*.pyc'
-    } | cksum
+    } | sha256
 }
 
 scripts/setup/setup.sh rust venv

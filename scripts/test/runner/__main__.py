@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import dataclasses
 import os
+import resource
 import secrets
 import shlex
 import signal
@@ -103,6 +104,9 @@ def main() -> int:
     print(f"seed {environment['FENCELOCK_SEED']}, logs in {logs}", flush=True)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
+    # Some tests open more sockets than the usual soft limit of 1,024 allows.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 65_536), most))
     started = time.monotonic()
     try:
         run.perform(steps)
