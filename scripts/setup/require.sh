@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Checks for the system's tools that `make demo` and `make test` need. It installs the missing ones if apt-get can, and
+# Checks for the system's tools that a command needs. It installs the missing ones if apt-get can, and
 # otherwise lists them all.
-#   require.sh NAME…    any of: linux rust cc python node redis
+#   require.sh NAME…    any of: linux rust cc python node redis clone conda
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -21,6 +21,8 @@ check() {
     linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo does not" ;;
     rust) is_at_least 88 'cargo 1\.' cargo --version || lacks "Rust 1.88 or later, from https://rustup.rs" ;;
     cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
+    clone) git ls-files --error-unmatch Makefile >/dev/null 2>&1 || lacks "git, and a clone of the repository" ;;
+    conda) conda_installer >/dev/null || lacks "micromamba, from https://mamba.readthedocs.io" ;;
     redis)
         if [[ -n "${FENCELOCK_REDIS_SERVER:-}" ]]; then
             has "$FENCELOCK_REDIS_SERVER" || lacks "$FENCELOCK_REDIS_SERVER, which FENCELOCK_REDIS_SERVER names"
@@ -38,7 +40,7 @@ check() {
         is_at_least 20 v node --version || lacks "Node 20 or later, from https://nodejs.org" "$(debian_node)"
         has npm || lacks "npm, which comes with Node" npm
         ;;
-    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node redis" ;;
+    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node redis clone conda" ;;
     esac
 }
 

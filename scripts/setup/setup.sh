@@ -53,7 +53,7 @@ set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
 set_up_torture() { install default-jdk-headless maven zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
-set_up_core() { install nutcracker openssl procps strace; }
+set_up_core() { install nutcracker openssl procps redis-tools strace; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
 set_up_runtimes() { scripts/setup/require.sh node && install runtimes; }

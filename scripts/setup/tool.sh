@@ -5,6 +5,7 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
+[[ "${BASH_VERSINFO[0]}" -ge 4 ]] || fail "this needs bash 4 or later; make demo and make test do not"
 declare -A recipes=() folders=() probes=()
 
 # tool NAME COMMAND…: declares a tool. COMMAND installs it into the empty folder $into, and runs again when its words change.

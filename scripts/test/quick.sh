@@ -3,6 +3,7 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
+scripts/setup/require.sh rust cc
 cargo fmt --all --check
 cargo clippy --quiet --locked -p fencelock --all-targets -- -D warnings
 

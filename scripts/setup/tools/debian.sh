@@ -21,6 +21,7 @@ debian_package pkg-config command -v pkg-config
 debian_package procps command -v pgrep
 debian_package puma command -v puma
 debian_package python3-venv "${PYTHON:-python3}" -c 'import ensurepip, venv'
+debian_package redis-tools command -v redis-cli
 debian_package rubocop command -v rubocop
 debian_package ruby command -v ruby
 debian_package ruby-activejob ruby -ractive_job/version -e ''

@@ -54,8 +54,8 @@ def seed(text: str) -> int:
     """Parses a seed, which the tests read as an unsigned 64-bit number."""
     if text == "new":
         return secrets.randbelow(2**32)
-    if not 0 <= int(text) < 2**64:
-        raise ValueError(text)
+    if not text.isdecimal() or int(text) >= 2**64:
+        raise argparse.ArgumentTypeError(f"{text} is neither new nor a number below 2**64")
     return int(text)
 
 

@@ -141,7 +141,9 @@ _LANGUAGES = [
     with_variables(PYTHON, "FENCELOCK_TIER=rest", "python-rest", "setup-python setup-core"),
     with_variables(_CLI, "FENCELOCK_TIER=rest", "cli-rest", _CLI_NEEDS),
     node("node-rest", _NODE_REST, "modules setup-runtimes setup-core"),
-    with_variables(node("node-wasm", NODE_WASM.split(), "modules"), "FENCELOCK_MODULE=wasm"),
+    with_variables(
+        node("node-wasm", NODE_WASM.split(), "modules setup-core"), "FENCELOCK_MODULE=wasm"
+    ),
     rust("c-rest", "bindings/c/*", _NOT_QUICK, "setup-c"),
     *(scenarios(f"{name}-scenarios", on, "redis", "rest") for name, on in _QUICK_DRIVERS.items()),
     scenarios("rust-scenarios", "rust-blocking", "redis"),

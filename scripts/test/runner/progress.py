@@ -12,9 +12,10 @@ from pathlib import Path
 def tree_hash(root: Path, environment: Mapping[str, str]) -> str:
     """Hashes what decides a verdict: the tests' settings, and all files that git doesn't ignore."""
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    listed = subprocess.run(command, cwd=root, capture_output=True, check=False)
-    if listed.returncode != 0:
-        raise SystemExit("error: a run that can resume needs a clone of the repository")
+    try:
+        listed = subprocess.run(command, cwd=root, capture_output=True, check=True)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        raise SystemExit("error: a run that can resume needs git, and a clone") from None
     settings = [item for item in environment.items() if item[0].startswith("FENCELOCK_")]
     digest = hashlib.sha256(repr(sorted(settings)).encode())
     for name in sorted(listed.stdout.split(b"\0")):

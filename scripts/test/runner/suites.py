@@ -64,7 +64,10 @@ def rust(
     """Test programs in Rust, named by patterns such as `core/*`."""
     patterns = " ".join(f"'{program}'" for program in programs.split())
     required = ["setup-redis", "build-rust", *needs.split()]
-    return Step(name, f"scripts/test/rust.sh {patterns} --", pool, required, CARGO, tests)
+    # A selection on the command line replaces only the names, so the suite's skips still hold.
+    names, *skips = tests.partition("--skip")
+    command = f"scripts/test/rust.sh {patterns} -- {''.join(skips)}"
+    return Step(name, command, pool, required, CARGO, names)
 
 
 def scenarios(name: str, drivers: str, backends: str, tier: str = "", tests: str = "") -> Step:

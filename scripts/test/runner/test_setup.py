@@ -48,6 +48,7 @@ def test_ci_runs_every_stage_and_ends_with_all_failures(tmp_path):
     copy_into(tmp_path, ".ci/run")
     failure = "echo == failures; echo FAILED badly formatted; echo 3 passed, 2 failed; exit 1"
     write_program(tmp_path / "scripts/test/run.sh", f"echo seed 1; {failure}")
+    write_program(tmp_path / "scripts/setup/require.sh", "")
     write_program(tmp_path / "rustc", "")
     stages = "test:\n\t@echo no server; false\ntest-rest:\n\t@echo last; echo 4 passed, 0 failed\n"
     (tmp_path / "Makefile").write_text(stages)
