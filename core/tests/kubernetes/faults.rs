@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testserver::Interception::{self, LoseResponse, Pass, Respond};
 use fencelock_testserver::TestNamespace;
+use serde_json::json;
 
 use crate::{HANG_LIMIT, connect, enqueue, eventually, lock, namespace};
 
@@ -66,6 +67,22 @@ fn a_waiter_survives_ended_watches_and_410() {
     assert_eq!(namespace.waiters("a"), place);
     lease.release().unwrap();
     assert!(waiting.join().unwrap().fence() > lease.fence());
+}
+
+#[test]
+fn a_client_whose_watch_lags_joins_at_the_end_of_the_queue() {
+    let namespace = namespace();
+    let (url, _) = scripted(&namespace, "watch=1", vec![status(403, ""); 100]);
+    let lagging = connect(&url);
+    let _lease = lock(&connect(&namespace.url()), "a").acquire().unwrap();
+    let _first = enqueue(&namespace, lock(&lagging, "a"), 1);
+    // The second waiter's ticket is ahead of the lagging client's estimate of the server's time.
+    let ticket = 4_000_000_000_000_000_u64;
+    let second = json!({"waiter.fencelock/second": ticket.to_string()});
+    namespace.patch("a", &json!({"metadata": {"annotations": second}}));
+    let _third = enqueue(&namespace, lock(&lagging, "a").label("third"), 3);
+    let queue = namespace.lease("a")["metadata"]["annotations"].to_string();
+    assert!(queue.contains(&format!("{} third", ticket + 1)), "{queue}");
 }
 
 #[test]

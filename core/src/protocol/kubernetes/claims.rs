@@ -94,6 +94,8 @@ impl Leases {
             // with it, as the server's clock may have been set back since the last response.
             Step::Take => known.record.as_ref().is_none_or(|record| record.holder().is_none()),
             Step::GiveUp => false,
+            // A new ticket must follow all others, also those that the watch has yet to report.
+            Step::Enter(_) if entry == Entry::Join && claim.ticket == 0 => false,
             _ => is_current && entry != Entry::Try,
         };
         if known.is_trusted && is_enough {
