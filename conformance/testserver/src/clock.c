@@ -1,9 +1,13 @@
 /* Preloaded into a test server to control its wall clock. A shared file holds two numbers in us: an
    offset, and a time at which the clock is frozen unless that number is 0. */
 #define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stddef.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -21,6 +25,19 @@ __attribute__((constructor)) static void open_offset(void) {
   offset = page;
   frozen_at = offset + 1;
 }
+
+/* If /proc/cpuinfo shows a constant cycle counter, Valkey reads the wall clock only once in a ms,
+   and adds the cycles since. A frozen clock would then jump back and forth, so that file looks
+   empty. */
+static FILE *open_by(const char *function, const char *path, const char *mode) {
+  FILE *(*real)(const char *, const char *) = dlsym(RTLD_NEXT, function);
+  int is_hidden = !strcmp(path, "/proc/cpuinfo") && strstr(program_invocation_name, "valkey");
+  return real(is_hidden ? "/dev/null" : path, mode);
+}
+
+FILE *fopen(const char *path, const char *mode) { return open_by("fopen", path, mode); }
+
+FILE *fopen64(const char *path, const char *mode) { return open_by("fopen64", path, mode); }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
   long failed = syscall(SYS_clock_gettime, clock, time);

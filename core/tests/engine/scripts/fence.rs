@@ -20,6 +20,8 @@ fn fences_grow_even_when_every_key_is_lost() {
 #[test]
 fn a_fence_is_the_clock_or_one_more_than_the_last() {
     let stage = Stage::new();
+    let times: Vec<(i64, i64)> = (0..100).map(|_| stage.send("TIME")).collect();
+    assert!(times.iter().all(|time| time.1 % 100 == 0), "the clock runs by itself: {times:?}");
     let before = stage.now_ms() * 1000;
     let fence = stage.acquire(&non_waiting("a")).fence();
     assert!((before..=(stage.now_ms() + 1) * 1000).contains(&fence));
