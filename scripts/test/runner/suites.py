@@ -74,8 +74,10 @@ def scenarios(name: str, drivers: str, backends: str, tier: str = "", tests: str
     """The scenarios, by each of these drivers on each of these backends, separated by commas."""
     needs = [DRIVERS[driver] for driver in drivers.split(",") if driver != "engine"]
     needs += [_BACKEND_NEEDS.get(backend, "") for backend in backends.split(",")]
+    # On Kubernetes, a waiter that stalls for a second is passed, so nothing may slow its server.
+    pool = Pool.ALONE if backends == "kubernetes" else Pool.TESTS
     # The drivers of other libraries are in Python.
-    step = rust(name, "conformance/scenarios", tests, " ".join(["build-python", *needs]))
+    step = rust(name, "conformance/scenarios", tests, " ".join(["build-python", *needs]), pool)
     variables = f"FENCELOCK_CONFORMANCE_WITH={drivers} FENCELOCK_CONFORMANCE_ON={backends}"
     return with_variables(step, variables + (f" FENCELOCK_TIER={tier}" if tier else ""))
 

@@ -18,11 +18,10 @@ fn a_drop_in_takes_all_of_its_permits_or_none(kind: Kind) {
 
     let outage = Some(Duration::ZERO);
     let renewed = LockSettings { ttl: Some(LONG_TTL), ..LockSettings::default() };
-    // Permits with a fixed expiry are few, as all have to be granted within one offer of 10 s.
-    for (name, settings, count) in [("b", fixed(HOUR), 5_u8), ("c", renewed, 150)] {
-        let permit = LockSettings { slots: Some(count.into()), outage, ..settings };
+    for (name, settings) in [("b", fixed(HOUR)), ("c", renewed.clone())] {
+        let permit = LockSettings { slots: Some(5), outage, ..settings };
         let holder = client.acquire(name, &permit).unwrap();
-        let all = vec![name; count.into()];
+        let all = [name; 5];
         assert!(client.begin(&all, &permit, None).unwrap().finish().unwrap().is_none());
         eventually("the other slots are free", || client.inspect(name).holders.len() == 1);
         let waiter = client.begin(&all, &permit, WAIT).unwrap();
@@ -36,4 +35,10 @@ fn a_drop_in_takes_all_of_its_permits_or_none(kind: Kind) {
             "[broken promise] too many holders"
         );
     }
+
+    // Many permits are taken without a wait, which would have to get all within one offer of 10 s.
+    let permit = LockSettings { slots: Some(150), outage, ..renewed };
+    let first = finish(client.begin(&["d"; 150], &permit, None).unwrap());
+    assert!(client.try_acquire("d", &permit).unwrap().is_none());
+    assert_eq!(std::iter::from_fn(|| first.take_other()).count(), 149);
 }

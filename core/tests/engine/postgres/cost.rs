@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fencelock_testserver::Session;
 
-use super::{Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually, repeat};
 use crate::common::HANG_LIMIT;
 
 /// Short forms of the calls, for the lock `a`. A token is a number, and a suffix for its kind.
@@ -38,11 +38,7 @@ fn buffers(session: &mut Session, calls: &[&str], from: u32, count: u32) -> i64 
         )
     };
     let (before, calls) = (touched(session), calls.join("; COMMIT; PERFORM "));
-    session.run(&format!(
-        "DO $$ BEGIN FOR i IN {from} .. {from} + {count} - 1 LOOP
-             PERFORM fencelock.use(30000); COMMIT; PERFORM {calls}; COMMIT;
-         END LOOP; END $$"
-    ));
+    repeat(session, from..from + count, &format!("fencelock.use(30000); COMMIT; PERFORM {calls}"));
     touched(session) - before
 }
 

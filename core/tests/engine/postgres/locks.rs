@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 
-use super::{Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, eventually, repeat};
 use crate::common::{
     FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_before_heartbeat, assert_holds_for,
 };
@@ -195,9 +195,14 @@ fn every_short_lived_client_deletes_old_locks() {
 
 /// Makes `count` calls of each kind, and returns how many rows and index entries the server read.
 fn reads_for(count: u32) -> i64 {
-    let stage = Stage::new();
-    drop(stage.client().lock("a").acquire().unwrap());
+    let stage = Stage::with(&["autovacuum=off"]);
+    stage.client().lock("a").acquire().unwrap().release().unwrap();
     let mut session = stage.session();
+    // The clock advances only when it is read, so nothing expires on a slow machine.
+    session.run(
+        "CREATE SEQUENCE public.time; SELECT setval('public.time', fencelock.clock());
+         CREATE OR REPLACE FUNCTION fencelock.clock() RETURNS bigint RETURN nextval('public.time')",
+    );
     // Statistics of empty tables make the planner prefer sequential scans.
     session.run("VACUUM ANALYZE");
     let token = |kind: char| format!("'fl1-{kind}' || lpad(i::text, 21, '0')");
@@ -212,9 +217,7 @@ fn reads_for(count: u32) -> i64 {
         format!("cancel('a', {waiter})"),
         format!("release('n' || i, {holder}, 0)"),
     ] {
-        session.run(&format!(
-            "DO $$ BEGIN FOR i IN 1 .. {count} LOOP PERFORM fencelock.{call}; COMMIT; END LOOP; END $$"
-        ));
+        repeat(&mut session, 0..count, &format!("fencelock.{call}"));
     }
     session.run("SELECT pg_stat_force_next_flush()");
     session.number("SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_user_tables")

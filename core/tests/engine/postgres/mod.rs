@@ -18,6 +18,8 @@ mod repair;
 mod schema;
 mod unfit;
 
+use std::ops::Range;
+
 use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 use fencelock_testserver::{Session, TestPostgres};
@@ -47,6 +49,17 @@ impl Stage {
     /// A new session of the superuser.
     fn session(&self) -> Session {
         self.server.session("postgres")
+    }
+}
+
+/// Performs a call for each `i`, in a transaction of its own. A statement has only 100 of them, as
+/// the limit for hangs applies to it.
+fn repeat(session: &mut Session, range: Range<u32>, call: &str) {
+    for first in range.clone().step_by(100) {
+        let last = range.end.min(first + 100) - 1;
+        session.run(&format!(
+            "DO $$ BEGIN FOR i IN {first} .. {last} LOOP PERFORM {call}; COMMIT; END LOOP; END $$"
+        ));
     }
 }
 
