@@ -188,13 +188,17 @@ pub(crate) fn assert_holds_for(time: Duration, mut is: impl FnMut() -> bool) {
     }
 }
 
-/// Asserts that a wait with a TTL of 30 s or more has ended before its first heartbeat was due.
+/// Runs seven rounds of a wait with a TTL of 30 s or more, under one [`HANG_LIMIT`].
 ///
-/// A heartbeat makes up for a missed notification, and no option delays it beyond [`HANG_LIMIT`].
-/// Where the server shows the waiter's polls, count those instead.
+/// A waiter that misses a notification still finds its grant at its next heartbeat, after 9 s or
+/// more. One such round would pass, but not all together.
 #[track_caller]
-pub(crate) fn assert_before_heartbeat(wait_began: Instant) {
-    assert!(wait_began.elapsed() < Duration::from_secs(9), "the wait lasted until its heartbeat");
+pub(crate) fn assert_needs_no_heartbeat(mut round: impl FnMut()) {
+    let begun = Instant::now();
+    for _ in 0..7 {
+        round();
+        assert!(begun.elapsed() < HANG_LIMIT, "waiters get the lock only at their heartbeats");
+    }
 }
 
 /// Waits until a replica has confirmed a write. Without one, WAIT also counts a replica to which

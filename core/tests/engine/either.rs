@@ -206,6 +206,13 @@ pub(crate) enum Pending {
 }
 
 impl Pending {
+    pub(crate) fn cancel(self) {
+        match self {
+            Self::Native { .. } => drop(self),
+            Self::Portable(host, call) => with(&host, |client, now| client.give_up(call, now)),
+        }
+    }
+
     /// Waits for the outcome, and does not accept its lease.
     pub(crate) fn grant(self) -> Result<Option<Lease>> {
         match self {

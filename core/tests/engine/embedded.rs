@@ -6,13 +6,14 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LossReason};
 
 use crate::common::{
-    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, assert_before_heartbeat, eventually, is_alone,
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, assert_needs_no_heartbeat, eventually,
+    is_alone,
 };
 
 /// A temporary directory, removed with its contents on drop.
@@ -98,13 +99,14 @@ fn a_waiter_with_a_prefix_is_notified_of_its_grant() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:notified".to_owned()] {
         let [a, b] = [(); 2].map(|()| Client::connect(&format!("{url}?prefix=app:")).unwrap());
-        let (ttl, began) = (LONG_TTL, Instant::now());
-        let lease = a.lock("x").ttl(ttl).acquire().unwrap();
-        let waiting = std::thread::spawn(move || b.lock("x").ttl(ttl).acquire().unwrap().release());
-        eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
-        lease.release().unwrap();
-        waiting.join().unwrap().unwrap();
-        assert_before_heartbeat(began);
+        assert_needs_no_heartbeat(|| {
+            let lease = a.lock("x").ttl(LONG_TTL).acquire().unwrap();
+            let lock = b.lock("x").ttl(LONG_TTL);
+            let waiting = std::thread::spawn(move || lock.acquire().unwrap().release());
+            eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
+            lease.release().unwrap();
+            waiting.join().unwrap().unwrap();
+        });
     }
 }
 

@@ -6,13 +6,13 @@
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fs, thread};
 
 use fencelock::blocking::Client;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 
-use crate::common::{HANG_LIMIT, assert_before_heartbeat, eventually, is_alone};
+use crate::common::{HANG_LIMIT, assert_needs_no_heartbeat, eventually, is_alone};
 
 const TEST: &str = "without_pidfd::a_killed_holder_is_noticed_long_before_its_ttl";
 const HOLD: &str = "FENCELOCK_TEST_HOLD";
@@ -54,20 +54,20 @@ fn a_killed_holder_is_noticed_long_before_its_ttl() {
     let client = Client::connect(&url).unwrap();
     let mut program = Command::new(env::current_exe().unwrap());
     program.args([TEST, "--exact"]).env(HOLD, &url).stdin(Stdio::piped()).stdout(Stdio::null());
-    let mut holder = program.spawn().unwrap();
-    eventually("a holder", || !client.inspect("x").unwrap().holders.is_empty());
+    assert_needs_no_heartbeat(|| {
+        let mut holder = program.spawn().unwrap();
+        eventually("a holder", || !client.inspect("x").unwrap().holders.is_empty());
 
-    let (lock, (granted, grant)) = (client.lock("x").ttl(TTL), mpsc::channel());
-    let began = Instant::now();
-    thread::spawn(move || granted.send(lock.acquire().map(drop)));
-    eventually("a waiter", || client.inspect("x").unwrap().waiters == 1);
-    assert!(grant.recv_timeout(Duration::from_millis(150)).is_err(), "the holder lives");
-    holder.kill().unwrap();
-    // The holder isn't reaped yet, so its pid still exists.
-    let granted = grant.recv_timeout(HANG_LIMIT);
-    assert_before_heartbeat(began);
-    holder.wait().unwrap();
+        let (lock, (granted, grant)) = (client.lock("x").ttl(TTL), mpsc::channel());
+        thread::spawn(move || granted.send(lock.acquire().and_then(|lease| lease.release())));
+        eventually("a waiter", || client.inspect("x").unwrap().waiters == 1);
+        assert!(grant.recv_timeout(Duration::from_millis(150)).is_err(), "the holder lives");
+        holder.kill().unwrap();
+        // The holder isn't reaped yet, so its pid still exists.
+        let granted = grant.recv_timeout(HANG_LIMIT);
+        holder.wait().unwrap();
+        granted.unwrap().unwrap();
+    });
     client.close();
     fs::remove_dir_all(folder).unwrap();
-    granted.unwrap().unwrap();
 }

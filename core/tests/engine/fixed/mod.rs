@@ -10,12 +10,12 @@ mod retries;
 
 use std::sync::Mutex;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::TokenAction::{Add, AtLeast, Check, Release, ReleaseHolder, Replace, Set};
 use fencelock::{ErrorKind, Expiry, LockSettings};
 
-use crate::common::{FAILING_WAIT, HANG_LIMIT, Stage, assert_before_heartbeat, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, Stage, assert_needs_no_heartbeat, eventually};
 use crate::either::{Client, Kind, Lease, Pending, on_both_clients};
 use crate::proxy::{self, Action};
 
@@ -250,30 +250,33 @@ fn a_waiter_notices_a_deleted_key(kind: Kind) {
     let client = kind.connect(&stage.url()).unwrap();
     // With this TTL, a waiter's heartbeats are at least 9 s apart.
     let slow = LockSettings { ttl: Some(MINUTE), ..LockSettings::default() };
-    let follows_deletion = |began: Instant, waiter: Pending| {
+    let follows_deletion = |waiter: Pending| {
         stage.query::<()>("DEL a");
-        let lease = finish(waiter);
-        assert_before_heartbeat(began);
-        lease
+        finish(waiter).release().unwrap();
     };
-    take(&client, "a", &fixed(HOUR));
-    let lease = follows_deletion(Instant::now(), queue(&client, "a", &slow, 1));
+    assert_needs_no_heartbeat(|| {
+        take(&client, "a", &fixed(HOUR));
+        follows_deletion(queue(&client, "a", &slow, 1));
+    });
 
     // This waiter comes to the head when the one before it claims the lock.
-    let began = Instant::now();
-    let (claims, behind) = (queue(&client, "a", &fixed(HOUR), 1), queue(&client, "a", &slow, 2));
-    lease.release().unwrap();
-    finish(claims).abandon();
-    follows_deletion(began, behind).release().unwrap();
+    assert_needs_no_heartbeat(|| {
+        let lease = client.acquire("a", &slow).unwrap();
+        let claims = queue(&client, "a", &fixed(HOUR), 1);
+        let behind = queue(&client, "a", &slow, 2);
+        lease.release().unwrap();
+        finish(claims).abandon();
+        follows_deletion(behind);
+    });
 
-    // This waiter comes to the head when the one before it times out.
-    take(&client, "a", &fixed(HOUR));
-    let began = Instant::now();
-    let gives_up = client.begin(&["a"], &slow, Some(FAILING_WAIT)).unwrap();
-    eventually("a waiter is queued", || stage.waiters("a") == 1);
-    let behind = queue(&client, "a", &slow, 2);
-    assert!(gives_up.finish().is_err());
-    follows_deletion(began, behind).release().unwrap();
+    // This waiter comes to the head when the one before it gives up.
+    assert_needs_no_heartbeat(|| {
+        take(&client, "a", &fixed(HOUR));
+        let (gives_up, behind) = (queue(&client, "a", &slow, 1), queue(&client, "a", &slow, 2));
+        gives_up.cancel();
+        eventually("the first waiter has left", || stage.waiters("a") == 1);
+        follows_deletion(behind);
+    });
 }
 
 /// Checks `replaces` and `ReleaseHolder`, on any backend that has a queue and releases by token.

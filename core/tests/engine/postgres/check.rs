@@ -2,13 +2,13 @@
 
 use std::sync::Barrier;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::{Lease, Lock};
 use fencelock_testserver::Session;
 
 use super::{Stage, await_waiters, eventually};
-use crate::common::{HANG_LIMIT, RENEWED_TTL, assert_before_heartbeat};
+use crate::common::{HANG_LIMIT, RENEWED_TTL, assert_needs_no_heartbeat};
 
 /// No lease of this TTL is renewed or ends while a test runs.
 const TTL: Duration = Duration::from_secs(300);
@@ -113,23 +113,24 @@ fn a_lapsed_lease_passes_if_nobody_has_had_the_lock_and_keeps_others_out() {
 #[test]
 fn after_a_release_before_the_commit_the_next_holder_reads_what_was_written() {
     let stage = stock_database();
-    for (round, shared) in [(1, false), (2, true)] {
-        let lease = lock(&stage).shared(shared).acquire().unwrap();
-        let mut session = writer(&stage, &lease);
-        let (next, observer) = (lock(&stage), stage.client());
-        thread::scope(|scope| {
-            let reading = scope.spawn(|| {
-                let began = Instant::now();
-                let _lease = next.acquire_timeout(HANG_LIMIT).unwrap();
-                assert_before_heartbeat(began);
-                count(&stage)
+    let (next, observer, mut writes) = (lock(&stage), stage.client(), 0);
+    for first in [lock(&stage), lock(&stage).shared(true)] {
+        assert_needs_no_heartbeat(|| {
+            let lease = first.acquire().unwrap();
+            let mut session = writer(&stage, &lease);
+            writes += 1;
+            thread::scope(|scope| {
+                let reading = scope.spawn(|| {
+                    let _lease = next.acquire_timeout(HANG_LIMIT).unwrap();
+                    count(&stage)
+                });
+                await_waiters(&observer, "a", 1);
+                lease.release().unwrap();
+                let seen = observer.inspect("a").unwrap();
+                assert_eq!((seen.holders.len(), seen.waiters), (0, 1));
+                session.run("COMMIT");
+                assert_eq!(reading.join().unwrap(), writes);
             });
-            await_waiters(&observer, "a", 1);
-            lease.release().unwrap();
-            let seen = observer.inspect("a").unwrap();
-            assert_eq!((seen.holders.len(), seen.waiters), (0, 1));
-            session.run("COMMIT");
-            assert_eq!(reading.join().unwrap(), round);
         });
     }
 }

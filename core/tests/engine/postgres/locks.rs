@@ -1,14 +1,14 @@
 //! Locks on a healthy PostgreSQL server.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 
 use super::{Stage, await_waiters, eventually, repeat};
 use crate::common::{
-    FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_before_heartbeat, assert_holds_for,
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_holds_for, assert_needs_no_heartbeat,
 };
 
 const CONNECTIONS: &str =
@@ -18,17 +18,16 @@ const CONNECTIONS: &str =
 fn a_waiter_is_notified_long_before_it_would_poll() {
     let stage = Stage::new();
     let (first, second) = (stage.client(), stage.client());
-    let (ttl, began) = (LONG_TTL, Instant::now());
-    let held = first.lock("a").ttl(ttl).acquire().unwrap();
-    assert!(second.lock("a").try_acquire().unwrap().is_none());
-    let waiter = thread::spawn(move || {
-        second.lock("a").ttl(ttl).acquire_timeout(HANG_LIMIT).unwrap().fence()
+    assert_needs_no_heartbeat(|| {
+        let held = first.lock("a").ttl(LONG_TTL).acquire().unwrap();
+        let lock = second.lock("a").ttl(LONG_TTL);
+        assert!(lock.try_acquire().unwrap().is_none());
+        let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap().fence());
+        await_waiters(&first, "a", 1);
+        let fence = held.fence();
+        held.release().unwrap();
+        assert!(waiter.join().unwrap() > fence);
     });
-    await_waiters(&first, "a", 1);
-    let fence = held.fence();
-    held.release().unwrap();
-    assert!(waiter.join().unwrap() > fence);
-    assert_before_heartbeat(began);
 }
 
 #[test]
