@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import ci_steps as ci
 from reports import CARGO
 from steps import Pool, Step
@@ -12,6 +14,8 @@ _EVERYTHING = f"{ci.PACKAGES} {ci.SERVERS} setup-redis setup-python setup-runtim
 
 def _long(step: Step, needs: str = "") -> Step:
     """Returns the suite with the long variant of each test that has one."""
+    # Beside other suites, valgrind misses a connect timeout, and long loops outlast a step's limit.
+    step = dataclasses.replace(step, pool=Pool.ALONE)
     return with_variables(step, "FENCELOCK_LONG=1", f"{step.name}-long", needs)
 
 
@@ -96,7 +100,7 @@ _LANGUAGES = [
     _long(go("go-native-race", ".", _RACE)),
     *(_long(go(f"go-{module}-race", module, _RACE)) for module in ci.GO_MODULES),
     *(
-        _alone(name, f"FENCELOCK_LONG= scripts/test/versions.sh {name}")
+        _alone(name, f"env -u FENCELOCK_LONG scripts/test/versions.sh {name}")
         for name in VERSIONS.split()
     ),
     _long(ci.DOCS, "build-examples setup-orms setup-rails setup-cli"),
@@ -144,7 +148,7 @@ LONG = [
 # SEARCH_SECONDS is the time for the simulator. Each target of the fuzzer gets a tenth.
 _SECONDS = "${SEARCH_SECONDS:-600}"
 SEARCH = [
-    with_variables(ci.REFERENCE, "FENCELOCK_LONG=1", "search-reference"),
+    dataclasses.replace(_long(ci.REFERENCE), name="search-reference"),
     script(
         "search-sim",
         f'"$CARGO_TARGET_DIR/sim/sim" --seconds "{_SECONDS}"',
@@ -159,7 +163,7 @@ SEARCH = [
     _alone("search-dependencies", "scripts/test/dependencies.sh"),
     _alone(
         "search-rules",
-        'FENCELOCK_LONG= "$VENV/bin/python" scripts/test/protocol_rules.py',
+        'env -u FENCELOCK_LONG "$VENV/bin/python" scripts/test/protocol_rules.py',
         "setup-kubernetes",
     ),
 ]
