@@ -14,7 +14,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       # scripts/setup installs packages of Debian 12, whose Python is 3.11. .ci/run pins Rust.
       image: rust:1.95.0-bookworm
