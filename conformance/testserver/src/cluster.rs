@@ -1,5 +1,7 @@
 //! A cluster whose slots can be moved, and whose primaries can be replaced.
 
+use std::time::{Duration, Instant};
+
 use crate::TestServer;
 use crate::commands::{eventually, execute, query, wait_until};
 
@@ -229,8 +231,16 @@ impl TestCluster {
     pub fn fail_over(&self, slot: usize) {
         let old = self.owner_of(slot).port();
         let replica = self.replica_of(slot);
-        execute(replica, &["CLUSTER", "FAILOVER"]);
-        wait_until("the replica has taken over", || self.owner_of(slot).port() != old);
+        let mut retry_at = Instant::now();
+        wait_until("the replica has taken over", || {
+            // A replica that has not won its election after 5 s gives up. One that has just won it
+            // refuses the command.
+            if Instant::now() >= retry_at {
+                let _ = query::<()>(replica, &["CLUSTER", "FAILOVER"]);
+                retry_at = Instant::now() + Duration::from_secs(6);
+            }
+            self.owner_of(slot).port() != old
+        });
     }
 
     /// Starts to migrate a slot to another primary, without moving its keys yet.
