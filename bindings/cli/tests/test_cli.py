@@ -24,6 +24,7 @@ from shell import (
     holds,
     is_alive,
     pid_in,
+    state,
     stays_taken,
     stop,
 )
@@ -228,15 +229,19 @@ def test_an_unreachable_server_is_retried_for_the_wait_time(workdir: Path) -> No
 def test_terminal_input_and_job_control_reach_the_command(
     workdir: Path, terminal: Terminal
 ) -> None:
-    ask = 'read -p "na""me? " name; echo "hello $name"; cat'
+    ask = 'read -p "na""me? " name; echo "hello $name $$."; exec cat'
     terminal.type(f"{PROGRAM} run x -- bash -c '{ask}'\n")
     terminal.wait_for("name? ")
     terminal.type("Ann\n")
-    terminal.wait_for("hello Ann")
+    terminal.wait_for("hello Ann ")
+    terminal.wait_for(".")
+    command = int(terminal.before)
     group = os.tcgetpgrp(terminal.terminal)
     terminal.type("\x1a")
     terminal.wait_for("Stopped")
     terminal.wait_for("$ ")
+    # The shell waits only for its own child. A command that still reads would take the next line.
+    eventually(lambda: state(command) == "T", "the command has stopped")
     terminal.type("fg\n")
     # Input that is typed earlier would go to the shell.
     eventually(lambda: os.tcgetpgrp(terminal.terminal) == group, "it has the terminal again")
