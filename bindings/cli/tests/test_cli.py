@@ -229,13 +229,12 @@ def test_an_unreachable_server_is_retried_for_the_wait_time(workdir: Path) -> No
 def test_terminal_input_and_job_control_reach_the_command(
     workdir: Path, terminal: Terminal
 ) -> None:
-    ask = 'read -p "na""me? " name; echo "hello $name $$."; exec cat'
+    ask = 'echo $$ > pid; read -p "na""me? " name; echo "hello $name"; exec cat'
     terminal.type(f"{PROGRAM} run x -- bash -c '{ask}'\n")
     terminal.wait_for("name? ")
     terminal.type("Ann\n")
-    terminal.wait_for("hello Ann ")
-    terminal.wait_for(".")
-    command = int(terminal.before)
+    terminal.wait_for("hello Ann")
+    command = pid_in(workdir / "pid")
     group = os.tcgetpgrp(terminal.terminal)
     terminal.type("\x1a")
     terminal.wait_for("Stopped")
