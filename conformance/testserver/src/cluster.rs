@@ -231,13 +231,14 @@ impl TestCluster {
     pub fn fail_over(&self, slot: usize) {
         let old = self.owner_of(slot).port();
         let replica = self.replica_of(slot);
-        let mut retry_at = Instant::now();
+        execute(replica, &["CLUSTER", "FAILOVER"]);
+        let mut sent_at = Instant::now();
         wait_until("the replica has taken over", || {
             // A replica that has not won its election after 5 s gives up. One that has just won it
             // refuses the command.
-            if Instant::now() >= retry_at {
+            if sent_at.elapsed() >= Duration::from_secs(6) {
                 let _ = query::<()>(replica, &["CLUSTER", "FAILOVER"]);
-                retry_at = Instant::now() + Duration::from_secs(6);
+                sent_at = Instant::now();
             }
             self.owner_of(slot).port() != old
         });
