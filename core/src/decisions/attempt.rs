@@ -26,7 +26,7 @@ pub enum WaitLimit {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub enum Decision {
-    /// The lock was granted. Create a lease, unless a grant message has already ended the wait.
+    /// The lock was granted. Create a lease.
     Granted {
         /// The lease's fence and slot.
         grant: Granted,

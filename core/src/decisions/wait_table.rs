@@ -180,21 +180,6 @@ impl<C> WaitTable<C> {
         id
     }
 
-    /// Removes a waiter whose own attempt was granted, and returns the lease that `keep` creates.
-    /// Returns `None` if a grant message arrived first, and has already ended the wait with a
-    /// lease.
-    ///
-    /// `keep` runs before the token leaves the table. A late grant message must find the token
-    /// either here or among the leases, or the client would cancel the grant.
-    pub(crate) fn end_with_lease<L>(&mut self, id: u64, keep: impl FnOnce() -> L) -> Option<L> {
-        if !self.waiters.contains_key(&id) {
-            return None;
-        }
-        let lease = keep();
-        self.remove(id);
-        Some(lease)
-    }
-
     /// The caller of the waiter with this id, if it still waits.
     pub(crate) fn caller(&self, id: u64) -> Option<&C> {
         self.waiters.get(&id).map(|waiter| &waiter.caller)
@@ -216,7 +201,7 @@ impl<C> WaitTable<C> {
     }
 
     /// Hands a waiter to its lock's wait loop, after the caller's own attempt ended without a
-    /// grant.
+    /// grant. If a grant message has overtaken that response, it takes effect now.
     pub(crate) fn hand_to_engine(
         &mut self,
         id: u64,
@@ -224,14 +209,17 @@ impl<C> WaitTable<C> {
         now: Moment,
         new_token: impl FnOnce() -> Result<Token>,
     ) -> Vec<WaitEffect<C>> {
-        // A grant message may have ended the wait already.
         let Some(waiter) = self.waiters.get_mut(&id) else {
             return Vec::new();
         };
         waiter.in_loop = true;
         let name = waiter.claim.name.clone();
+        // After a failure the message is dropped: the retry finds out whether the grant still holds.
+        let is_queued = matches!(response, Ok(Answer::Queued { .. }));
+        let early_grant = waiter.early_grant.take().filter(|_| is_queued);
         let mut effects = Vec::new();
         self.handle_response(id, response, now, new_token, &mut effects);
+        effects.extend(early_grant.and_then(|grant| self.accept_grant(id, grant, now)));
         self.join_loop(id, name, &mut effects);
         effects
     }
@@ -267,6 +255,9 @@ impl<C> WaitTable<C> {
 
     /// Handles a grant message by ending the claim's wait. `is_leased` returns whether a token
     /// belongs to a lease that the client already has.
+    ///
+    /// A message that overtakes the response to the caller's own attempt waits for that response.
+    /// Until then the attempt's connection may withdraw it, which would free the lock under a holder.
     pub(crate) fn handle_grant(
         &mut self,
         name: &str,
@@ -279,13 +270,23 @@ impl<C> WaitTable<C> {
             return self.withdraw_if_orphaned(name, token, is_leased);
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
+        if !waiter.in_loop {
+            waiter.early_grant = Some(grant);
+            return None;
+        }
+        let name = waiter.claim.name.clone();
+        Some(self.accept_grant(id, grant, now).unwrap_or(WaitEffect::WakeLoop(name)))
+    }
+
+    /// Ends a wait by a grant message. `None` if the waiter has to poll first.
+    fn accept_grant(&mut self, id: u64, grant: Granted, now: Moment) -> Option<WaitEffect<C>> {
+        let waiter = self.waiters.get_mut(&id)?;
         let valid_until = waiter.granted_until(now);
         if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
             // full TTL.
             waiter.poll_soon(now);
-            let name = waiter.claim.name.clone();
-            return self.loops.contains_key(&name).then_some(WaitEffect::WakeLoop(name));
+            return None;
         }
         let waiter = self.remove(id)?;
         // The message may have overtaken a request that the wait loop has retried.
@@ -553,7 +554,8 @@ impl<C> WaitTable<C> {
         Some(WaitTask::Poll { ids, claims })
     }
 
-    fn remove(&mut self, id: u64) -> Option<Waiter<C>> {
+    /// Removes a waiter without withdrawing its claim.
+    pub(crate) fn remove(&mut self, id: u64) -> Option<Waiter<C>> {
         let waiter = self.waiters.remove(&id)?;
         self.tokens.remove(&waiter.claim.token);
         if let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name) {

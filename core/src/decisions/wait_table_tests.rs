@@ -321,11 +321,17 @@ fn waiters_of_different_listeners_are_polled_separately() {
 }
 
 #[test]
-fn a_granted_attempt_creates_its_lease_only_once() {
+fn a_grant_message_that_overtakes_a_failed_attempt_gives_no_lease() {
     let mut table = WaitTable::default();
-    let (id, _) = enter(&mut table, Moment::NEVER);
-    assert_eq!(table.end_with_lease(id, || "kept"), Some("kept"));
-    assert_eq!(table.end_with_lease(id, || panic!("kept twice")), None);
+    let (id, claim) = enter(&mut table, Moment::NEVER);
+    assert!(table.handle_grant("a", claim.token, Granted::alone(5), START, |_| false).is_none());
+    let effects = table.hand_to_engine(id, &broken(), START, Token::generate);
+    assert!(matches!(effects[..], [WaitEffect::StartLoop(_)]), "{effects:?}");
+    // The retry has the same token, so the server confirms the grant if it still holds.
+    let Some(WaitTask::Join { claim: retried, .. }) = plan(&mut table, START).task else {
+        panic!("it retries at once")
+    };
+    assert_eq!(retried.token, claim.token);
 }
 
 #[test]
@@ -361,7 +367,8 @@ mod with_bug {
     #[test]
     fn deadline_from_message_counts_the_lease_from_the_message() {
         let mut table = WaitTable::default();
-        let (_, claim) = enter(&mut table, Moment::NEVER);
+        let (id, claim) = enter(&mut table, Moment::NEVER);
+        table.hand_to_engine(id, &Ok(queued(START, Moment::NEVER)), START, Token::generate);
         let now = START + SECOND;
         let granted = with_planted_bug(Some(PlantedBug::DeadlineFromMessage), || {
             table.handle_grant("a", claim.token, Granted::alone(5), now, |_| false)

@@ -60,6 +60,8 @@ pub(crate) struct Waiter<C> {
     pub warn_at: Moment,
     /// Whether the lock's wait loop has taken over, which happens after the caller's own attempt.
     pub in_loop: bool,
+    /// The grant of a message that has overtaken the response to the caller's own attempt.
+    pub early_grant: Option<Granted>,
 }
 
 /// The progress of a wait.
@@ -120,6 +122,7 @@ impl<C> Waiter<C> {
             last_error: None,
             warn_at: now + LONG_WAIT,
             in_loop: false,
+            early_grant: None,
         }
     }
 

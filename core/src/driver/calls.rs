@@ -141,13 +141,18 @@ impl Driver {
             }
             _ => None,
         };
+        let is_attempt = matches!(request, Request::Attempt { .. });
         let (send, receive) = oneshot::channel();
         // The caller may have dropped the receiver.
         let done = Box::new(move |reply| drop(send.send(reply)));
         let mut cancel = CancelOnDrop::submit(&self.shared, lane, request, deadline, done);
         let reply = receive.await;
         cancel.claim = None;
-        reply.unwrap_or_else(|_| Err(dropped_callback_error()).into())
+        reply.unwrap_or_else(|_| {
+            // A lane withdraws its attempts when its runtime ends, so their tokens can't be retried.
+            let error = dropped_callback_error();
+            Err(if is_attempt { error.permanent() } else { error }).into()
+        })
     }
 
     /// Sends an attempt or a release, and blocks the calling thread until the response. `waits_for_grant` is

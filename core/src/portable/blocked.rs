@@ -64,7 +64,7 @@ impl Client {
     }
 
     fn note_block(&mut self) {
-        for requester in self.pending.values_mut().flatten() {
+        for requester in self.pending.values_mut() {
             if let Requester::Connect { retries, .. } | Requester::Inspect { retries, .. } =
                 requester
             {

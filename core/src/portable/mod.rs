@@ -176,8 +176,8 @@ pub struct Client {
     /// Requests to send again, with their timeouts. They wait until the protocol has no more events,
     /// as the failure of the old connection may be among them, and would fail them, too.
     due_retries: Vec<(Requester, Request, Duration)>,
-    /// The receiver of each response; `None` if there is none.
-    pending: Numbered<RequestId, Option<Requester>>,
+    /// The receiver of each response.
+    pending: Numbered<RequestId, Requester>,
     last_request: RequestId,
     /// The connections that the host is opening.
     opening: Vec<(u32, Opening)>,
@@ -407,7 +407,7 @@ impl Client {
 
     fn submit(&mut self, id: RequestId, requester: Requester, request: Request, deadline: Moment) {
         self.last_request = self.last_request.max(id);
-        self.pending.insert(id, Some(requester));
+        self.pending.insert(id, requester);
         self.protocol.submit(id, request, deadline, self.now);
     }
 
@@ -614,12 +614,9 @@ impl Client {
                 let measured = self.machine.request_begun(&reply_to, &request);
                 self.submit(request_id, Requester::Machine(reply_to, measured), request, deadline);
             }
-            Action::IgnoreResponse(request_id) => {
-                drop(self.pending.get_mut(&request_id).map(Option::take));
-            }
             Action::Cancel { request_id, reply_to } => {
                 if let Some(requester) = self.pending.get_mut(&request_id) {
-                    *requester = Some(Requester::Machine(reply_to, None));
+                    *requester = Requester::Machine(reply_to, None);
                     self.protocol.cancel(request_id, self.now);
                 }
             }
@@ -651,7 +648,7 @@ impl Client {
             protocol::Event::Response { id, response, is_last } => {
                 let requester =
                     if is_last { self.pending.remove(&id) } else { self.pending.get(&id).cloned() };
-                match requester.flatten() {
+                match requester {
                     Some(Requester::Machine(reply_to, timed)) => {
                         if let Some(timed) = timed {
                             self.machine.request_ended(timed, &response, now);

@@ -155,17 +155,7 @@ impl Call {
         while let Some(caller_request) = progress.caller_request.take() {
             let mut attempted = caller_request.call(stays, reborrow(interrupt));
             waits_on = attempted.waits_on.take();
-            let is_withdrawn = attempted
-                .response
-                .as_ref()
-                .is_err_and(|error| error.kind() == ErrorKind::Cancelled);
             progress = self.handle_attempt_response(caller_request, attempted);
-            // A grant message may have ended the wait before the interrupt. The withdrawal frees
-            // that lock, so its lease must not reach the caller.
-            if is_withdrawn && progress.outcome.is_none() {
-                self.give_up();
-                return Ok(Err(interrupted()));
-            }
         }
         progress.outcome.ok_or(waits_on)
     }
@@ -369,7 +359,7 @@ fn block_until_granted(
     );
     outcome.map_err(|error| match description.sole_name() {
         // An interrupt does not know for which of several locks the caller waited.
-        None if error.kind() == ErrorKind::Cancelled => error,
+        None if error.kind() == ErrorKind::Cancelled => interrupted(),
         _ => error.at(&description.lock.name),
     })
 }

@@ -400,8 +400,6 @@ impl Session {
             Action::Request { request_id, reply_to, request, deadline } => {
                 (request_id, reply_to, request, deadline)
             }
-            // The machine ignores the response when it arrives.
-            Action::IgnoreResponse(_) => return,
             Action::Cancel { request_id, reply_to } => {
                 state.cancelled_attempts.push(request_id);
                 match (state.attempts.remove(&request_id), reply_to) {

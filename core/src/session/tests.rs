@@ -134,6 +134,16 @@ async fn a_grant_message_may_arrive_before_the_response() {
 }
 
 #[tokio::test]
+async fn a_grant_message_gives_no_lease_while_its_attempt_may_be_withdrawn() {
+    let mut backend = FakeBackend::new();
+    let (token, acquiring) = start_acquire(&mut backend).await;
+    backend.signal(granted(token, 5));
+    // A connection reports this after it has sent the withdrawal.
+    backend.push_attempt_response(Err(crate::process::interrupt::interrupted()));
+    assert_eq!(acquiring.await.unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
+}
+
+#[tokio::test]
 async fn a_grant_by_both_message_and_response_makes_one_lease() {
     let mut backend = FakeBackend::new();
     let (token, acquiring) = start_acquire(&mut backend).await;

@@ -25,8 +25,6 @@ pub(crate) enum Action {
         request: Request,
         deadline: Moment,
     },
-    /// The response to this attempt is no longer needed.
-    IgnoreResponse(u64),
     /// Cancel this attempt, on its own connection. The result of the cancel goes to `reply_to`.
     Cancel { request_id: u64, reply_to: ReplyTo },
     /// Close every connection, then call

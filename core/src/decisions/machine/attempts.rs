@@ -162,8 +162,7 @@ impl Machine {
         claim: &Arc<Claim>,
         response: Result<Response>,
     ) {
-        // Ignore a stale response: a grant message has ended the attempt, or the caller has given
-        // up.
+        // Ignore a stale response, whose caller has given up.
         let is_current =
             |attempt: &Attempt| attempt.request_id.is_some() && attempt.claim.token == claim.token;
         if !self.attempts.get(&caller).is_some_and(is_current) {
@@ -189,10 +188,8 @@ impl Machine {
                 if !attempt.reports_losses {
                     self.confirm_soon(&claim.token);
                 }
-                // The lease exists before the token leaves the wait table, so a late grant message
-                // finds it.
                 if let Some(waiter) = attempt.waiter {
-                    self.waits.table.end_with_lease(waiter, || ());
+                    self.waits.table.remove(waiter);
                 }
                 self.handle_lock_outcome(caller, Ok(Some(lease)));
             }
@@ -245,14 +242,6 @@ impl Machine {
         }
     }
 
-    /// Records the wait of a caller whose grant message has overtaken the response that would have
-    /// shown it queued.
-    pub(super) fn note_early_grant(&mut self, caller: Caller) {
-        if let Some(attempt) = self.attempts.get(&caller).filter(|it| it.request_id.is_some()) {
-            self.note_wait(caller, attempt.sent.0);
-        }
-    }
-
     /// Hands an attempt that was not granted to the wait loop.
     fn start_waiting(&mut self, caller: Caller, mut attempt: Attempt, response: &Result<Answer>) {
         self.note_queued(caller, response, attempt.sent.0);
@@ -281,15 +270,6 @@ impl Machine {
         self.handle_lock_outcome(caller, Err(error));
     }
 
-    /// Removes the attempt of a caller whose wait was ended by a grant message or by the wait loop.
-    pub(super) fn end_wait(&mut self, caller: Caller) -> Option<Attempt> {
-        let attempt = self.attempts.remove(&caller)?;
-        if let Some(request_id) = attempt.request_id {
-            self.actions.push_back(Action::IgnoreResponse(request_id));
-        }
-        Some(attempt)
-    }
-
     /// Handles a call's own attempt that was dropped before its response. Its connection has
     /// already sent the cancel.
     #[cfg(not(target_family = "wasm"))]
@@ -312,10 +292,7 @@ impl Machine {
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
         let Attempt { claim, waiter, request_id, is_retry, .. } = attempt;
         self.stop_holding_back(caller);
-        if planted_bug::is_active(PlantedBug::CancelElsewhere)
-            && let Some(request_id) = request_id
-        {
-            self.actions.push_back(Action::IgnoreResponse(request_id));
+        if planted_bug::is_active(PlantedBug::CancelElsewhere) && request_id.is_some() {
             self.withdraw(claim, false, self.now);
         } else if let Some(request_id) = request_id {
             let reply_to = ReplyTo::Cancel { claim: claim.clone() };

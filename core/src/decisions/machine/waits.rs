@@ -97,9 +97,6 @@ impl Machine {
     pub(super) fn handle_grant(&mut self, name: &str, token: Token, grant: Granted) {
         let is_kept = self.leases.has_token(&token);
         let effect = self.waits.table.handle_grant(name, token, grant, self.now, |_| is_kept);
-        if let Some(WaitEffect::Lease { waiter, .. }) = &effect {
-            self.note_early_grant(waiter.caller);
-        }
         self.apply_wait_effects(effect);
     }
 
@@ -130,7 +127,7 @@ impl Machine {
         for effect in effects {
             match effect {
                 WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight } => {
-                    let Some(attempt) = self.end_wait(waiter.caller) else { continue };
+                    let Some(attempt) = self.attempts.remove(&waiter.caller) else { continue };
                     let (ticket, claim) = (waiter.ticket(), waiter.claim);
                     let lease = self.create_lease(
                         &attempt.lock,
@@ -143,7 +140,7 @@ impl Machine {
                     self.handle_lock_outcome(waiter.caller, Ok(Some(lease)));
                 }
                 WaitEffect::Fail { waiter, error } => {
-                    if self.end_wait(waiter.caller).is_some() {
+                    if self.attempts.remove(&waiter.caller).is_some() {
                         self.handle_lock_outcome(waiter.caller, Err(error));
                     }
                 }
@@ -274,7 +271,7 @@ impl Machine {
         if let Some(withdrawal) = withdrawal {
             self.schedule_withdrawal(waiter.claim.clone(), withdrawal);
         }
-        if self.end_wait(waiter.caller).is_some() {
+        if self.attempts.remove(&waiter.caller).is_some() {
             self.handle_lock_outcome(waiter.caller, Err(error));
         }
     }
