@@ -220,7 +220,8 @@ impl Lease {
 
     /// Whether the lock is held at this moment. This reads the clock, and sends no request.
     pub fn is_held(&self) -> bool {
-        self.check().is_ok()
+        // A child of a raw `clone` must not allocate an error: the allocator may have been locked.
+        self.session.get().is_some() && self.check().is_ok()
     }
 
     /// The time until the lease ends if it is not renewed; zero if it is not held.
