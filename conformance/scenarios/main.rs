@@ -21,6 +21,7 @@ mod kubernetes;
 mod leases;
 mod lingering;
 mod listing;
+mod logs;
 mod loss;
 mod measured;
 mod networks;
@@ -88,6 +89,7 @@ fn main() -> ExitCode {
         measured::ALL,
         credentials::ALL,
         following::ALL,
+        logs::ALL,
     ];
     let mut scenarios: Vec<_> =
         in_pooled_processes.concat().into_iter().map(Scenario::with_pooled_drivers).collect();

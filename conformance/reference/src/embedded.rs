@@ -148,7 +148,7 @@ impl Embedded {
     fn release(&mut self, of: &model::Token) -> Result<(Response, Vec<Notification>)> {
         let (released, grants) = self.store.release(NAME, of)?;
         let response = match released {
-            model::Released::NotHeld => Response::NotHeld,
+            model::Released::NotHeld | model::Released::Unknown => Response::NotHeld,
             model::Released::Freed => Response::Freed,
             model::Released::HandedOn => Response::HandedOn,
         };

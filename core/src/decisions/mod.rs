@@ -10,6 +10,7 @@ pub(crate) mod lease_state;
 pub(crate) mod linger_table;
 pub(crate) mod machine;
 pub(crate) mod order;
+pub(crate) mod outages;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
 pub(crate) mod urgency;

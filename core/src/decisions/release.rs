@@ -22,7 +22,7 @@ impl ReleaseOutcome {
     /// Interprets the response to a release.
     pub(crate) fn from_response(response: Result<Released>, is_job_recorded: bool) -> Self {
         match response {
-            Ok(Released::Freed | Released::HandedOn) => Self::Done(Ok(())),
+            Ok(Released::Freed | Released::HandedOn | Released::Unknown) => Self::Done(Ok(())),
             Ok(Released::NotHeld) => Self::Done(Self::result_after_end(
                 Error::lost(LossReason::Refused),
                 is_job_recorded,

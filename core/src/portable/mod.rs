@@ -234,6 +234,7 @@ impl Client {
             Machine::new(options.response_timeout, backend.lingers, backend.expiries, tokens, now);
         machine.set_backend(backend.name);
         machine.set_prefix(&settings.prefix);
+        machine.set_url(&settings.server);
         Ok(Self {
             settings: Arc::new(settings),
             now,
@@ -676,6 +677,10 @@ impl Client {
 
     /// Handles the response to a request that bypassed the machine.
     fn handle_response(&mut self, requester: Requester, response: Result<Response>) {
+        if let Requester::Inspect { name, .. } | Requester::ForceRelease { name, .. } = &requester {
+            let servers = |lock: &str| self.protocol.status(lock);
+            self.machine.note_host_response(name, &response, &servers, self.now);
+        }
         let event = match requester {
             Requester::Machine(..) => return,
             Requester::Connect { call, .. } => match response {

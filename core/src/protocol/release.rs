@@ -38,7 +38,7 @@ impl Tries {
         again
     }
 
-    /// Interprets the final response. After a retry, "not held" means that an earlier try
+    /// Interprets the final response. After a retry, "not held" may mean that an earlier try
     /// succeeded.
     ///
     /// # Errors
@@ -47,7 +47,7 @@ impl Tries {
     pub(crate) fn read(self, response: Result<Released>) -> Result<Released> {
         let repeated = self.repeated > 0;
         match response {
-            Ok(Released::NotHeld) if repeated => Ok(Released::Freed),
+            Ok(Released::NotHeld) if repeated => Ok(Released::Unknown),
             Err(error) if repeated => Err(error.maybe_done()),
             released => released,
         }
@@ -80,16 +80,16 @@ mod tests {
         assert!(tries.again(&lost()) && tries.again(&down()));
         let mut tries = Tries::new(true);
         assert!(tries.again(&down()));
-        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Freed);
+        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Unknown);
         assert!(!Tries::new(true).again::<Released>(&Err(Error::closed())));
     }
 
     #[test]
-    fn not_held_means_freed_only_after_a_retry() {
+    fn not_held_is_inconclusive_after_a_retry() {
         let mut tries = Tries::default();
         assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::NotHeld);
         tries.again(&lost());
-        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Freed);
+        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Unknown);
         assert!(tries.read(Err(Error::unavailable("down"))).unwrap_err().is_ambiguous());
     }
 }

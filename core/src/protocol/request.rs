@@ -27,7 +27,7 @@ pub(crate) enum Request {
     Withdraw { claim: Arc<Claim> },
     /// Releases the lock, and grants it to the first live waiter.
     Release { claim: Arc<Claim> },
-    /// Repeats a release whose response was lost: a lock that is not held counts as released.
+    /// Repeats a release whose response was lost: a lock that is not held gives [`Released::Unknown`].
     RetryRelease { claim: Arc<Claim> },
     /// Renews leases. The response may come in parts.
     Extend { claims: Vec<Arc<Claim>> },

@@ -253,6 +253,9 @@ pub enum Released {
     HandedOn,
     /// The lock was not held with this token.
     NotHeld,
+    /// A retry found the lock not held with this token. Either an earlier try has released it, or
+    /// the lease was lost.
+    Unknown,
 }
 
 /// A notification from a backend, which is not the response to a request.

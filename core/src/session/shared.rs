@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use super::Session;
 use super::target::Target;
+use super::{CallerKind, Session};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, check_name};
@@ -38,6 +38,7 @@ impl Session {
             target.transport(options, &client_id, sink)
         });
         session.state().machine.set_prefix(options.prefix.as_deref().unwrap_or(""));
+        session.state().machine.set_url(&target.to_string());
         Ok(session)
     }
 }
@@ -90,8 +91,22 @@ impl Shared {
     /// Sends a request that bypasses the machine. `within` is its response timeout.
     pub(crate) async fn request(&self, request: Request, within: Duration) -> Result<Response> {
         let (session, deadline) = (self.session()?, Moment::now() + within);
-        engine::run(async move { session.transport.request(request, deadline).await.response })
-            .await?
+        let lock = request.lock().map(str::to_owned);
+        engine::run(async move {
+            let response = session.transport.request(request, deadline).await.response;
+            if let Some(lock) = lock {
+                let mut state = session.state();
+                state.machine.note_host_response(
+                    &lock,
+                    &response,
+                    &session.servers(),
+                    Moment::now(),
+                );
+                session.process_output(state, CallerKind::Engine);
+            }
+            response
+        })
+        .await?
     }
 
     /// Returns a lock's holders and its number of waiters.

@@ -72,6 +72,9 @@ pub(crate) trait Servers {
     /// Whether a lock is within a signal's scope.
     fn is_in(&self, lock: &str, scope: &Scope) -> bool;
 
+    /// The number of a lock's server.
+    fn number_of(&self, lock: &str) -> u32;
+
     /// Why the server now refuses a lease that it last confirmed at `confirmed`.
     fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason;
 }
@@ -83,6 +86,10 @@ impl<F: Fn(&str) -> ServerStatus> Servers for F {
             Scope::Server(server) => self(lock).number == *server,
             Scope::All => true,
         }
+    }
+
+    fn number_of(&self, lock: &str) -> u32 {
+        self(lock).number
     }
 
     fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason {

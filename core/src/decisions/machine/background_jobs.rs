@@ -76,6 +76,14 @@ impl BackgroundJobs {
         self.all.get(&id)
     }
 
+    /// The name of the lock that this job releases, if it is a release.
+    pub(super) fn released_lock(&self, id: u32) -> Option<&Arc<str>> {
+        match self.get(id)? {
+            BackgroundJob::Release { claim, .. } => Some(&claim.name),
+            _ => None,
+        }
+    }
+
     pub(super) fn remove(&mut self, id: u32) -> Option<BackgroundJob> {
         self.all.remove(&id)
     }
@@ -247,11 +255,15 @@ impl Machine {
                 let (lease, response) = (*lease, release_outcome(response));
                 // "Not held" proves a loss only if no earlier try may have released the lock, and
                 // the lease has not expired meanwhile.
-                let is_conclusive = !backoff.maybe_done() && now < *until;
+                let is_valid = now < *until;
+                let is_conclusive = is_valid && !backoff.maybe_done();
                 let (is_first, pause) = (backoff.is_first(), backoff.next_retry(&response));
                 match &response {
                     Ok(Released::NotHeld) if is_conclusive => {
                         self.warn_of_unconfirmed(lease, servers);
+                    }
+                    Ok(Released::NotHeld | Released::Unknown) if is_valid => {
+                        self.warn_of_possible_loss(lease);
                     }
                     Err(error) if error.is_retryable() || error.kind() == ErrorKind::Closed => {}
                     Err(error) if is_first || pause.is_none() => {

@@ -14,6 +14,7 @@
 
 mod actions;
 mod attempts;
+mod availability;
 mod background_jobs;
 mod closing;
 mod leases;
@@ -70,6 +71,7 @@ use crate::base::log_record::LogRecord;
 pub(crate) use crate::base::numbered;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::decisions::attempt::WaitLimit;
+use crate::decisions::outages::Outages;
 use crate::decisions::urgency::Urgency;
 use crate::protocol::{Granted, Inspection, Signal};
 
@@ -126,6 +128,7 @@ pub(crate) struct Machine {
     unconfirmed: Unconfirmed,
     lingering: Lingering,
     warnings: Warnings,
+    outages: Unhashed<Outages>,
     meter: Unhashed<Meter>,
     /// Covers each renewed lease and each waiter, and those that have ended since the last refresh.
     urgency: Unhashed<Urgency>,
@@ -161,6 +164,7 @@ impl Machine {
             unconfirmed: Unconfirmed::default(),
             lingering: Lingering::new(lets_linger),
             warnings: Warnings::default(),
+            outages: Unhashed::default(),
             meter: Unhashed::default(),
             urgency: Unhashed(Urgency::NONE),
             background_jobs: BackgroundJobs::default(),
@@ -259,6 +263,7 @@ impl Machine {
         now: Moment,
     ) {
         self.now = now;
+        self.note_response(&reply_to, &response, servers);
         match reply_to {
             ReplyTo::Attempt { caller, claim } => {
                 self.handle_attempt_response(caller, &claim, response);

@@ -45,7 +45,7 @@ impl<'a> TokenRequest<'a> {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct TokenCall {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     action: TokenAction,
     /// The owner token of a lease; `None` if the server acts on any token.
     lease: Option<Token>,
@@ -119,6 +119,18 @@ impl TokenCall {
             Request::ReleaseHolder { .. } => false,
             _ => true,
         }
+    }
+
+    /// Whether this is the response to a retried release that has found the lock gone.
+    fn may_hide_loss(&self, response: &Response) -> bool {
+        self.action == TokenAction::Release
+            && match response {
+                Response::Released(Released::Unknown) => true,
+                Response::Released(Released::NotHeld) | Response::Expiry(None) => {
+                    self.backoff.maybe_done()
+                }
+                _ => false,
+            }
     }
 
     /// Translates the action into a renewal, for a lock that is a lease with `left` remaining.
@@ -303,6 +315,9 @@ impl Machine {
 
     pub(super) fn handle_token_response(&mut self, call: u32, response: Result<Response>) {
         let Some(pending) = self.token_calls.get_mut(&call) else { return };
+        if response.as_ref().is_ok_and(|response| pending.may_hide_loss(response)) {
+            self.log_records.extend(self.warnings.possibly_lost(&pending.name, self.now));
+        }
         let next = response.and_then(|response| pending.handle_response(response));
         // A missing permission is no outage, so the caller gets that error at once. An expired
         // login is replaced, and its error is retryable.

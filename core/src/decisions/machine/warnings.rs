@@ -15,13 +15,14 @@ use crate::decisions::warnings::{SUMMARY_INTERVAL, Summary};
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Warnings {
     lost: (Summary, Moment),
+    possibly_lost: (Summary, Moment),
     not_renewed: (Summary, Moment),
 }
 
 impl Default for Warnings {
     fn default() -> Self {
         let none = || (Summary::default(), Moment::NEVER);
-        Self { lost: none(), not_renewed: none() }
+        Self { lost: none(), possibly_lost: none(), not_renewed: none() }
     }
 }
 
@@ -45,6 +46,16 @@ impl Warnings {
             .then(|| LogRecord::warning("lease lost").of(lock).because(reason))
     }
 
+    /// Returns the warning about a release that can't tell a loss from its own earlier try, or `None`
+    /// if it goes into the next summary.
+    pub(super) fn possibly_lost(&mut self, lock: &Arc<str>, now: Moment) -> Option<LogRecord> {
+        let text = "a lease may have been lost before its release: the release was retried after a \
+                    failure, and found the lease gone. If the server has restarted or failed over, \
+                    another client may have held the lock meanwhile";
+        should_log_now(&mut self.possibly_lost, lock, now)
+            .then(|| LogRecord::warning(text).of(lock))
+    }
+
     /// Returns the warning about a failed renewal, or `None` if it goes into the next summary.
     pub(super) fn not_renewed(
         &mut self,
@@ -60,12 +71,16 @@ impl Warnings {
 
     /// When a summary is due.
     pub(super) fn next_deadline(&self) -> Moment {
-        self.lost.1.min(self.not_renewed.1)
+        self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1)
     }
 
     /// Logs the summaries that are due.
     pub(super) fn log_summaries(&mut self, now: Moment, log_records: &mut VecDeque<LogRecord>) {
-        let all = [(&mut self.lost, "leases lost"), (&mut self.not_renewed, "leases not renewed")];
+        let all = [
+            (&mut self.lost, "leases lost"),
+            (&mut self.possibly_lost, "leases possibly lost before their release"),
+            (&mut self.not_renewed, "leases not renewed"),
+        ];
         for ((summary, due), what) in all {
             if *due > now {
                 continue;

@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Watch {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     /// The id of the holder that the caller knows; empty for a free lock.
     known: Option<Arc<str>>,
     /// The background job that sends the next inspection, unless one is in flight.

@@ -128,7 +128,8 @@ impl EnsembleClient {
                 Ok(Response::Released(if was_held { Released::Freed } else { Released::NotHeld }))
             }
             Request::RetryRelease { claim } => {
-                self.delete_node(&claim.token).await.map(|_| Response::Released(Released::Freed))
+                let was_held = self.delete_node(&claim.token).await?;
+                Ok(Response::Released(if was_held { Released::Freed } else { Released::Unknown }))
             }
             Request::Extend { claims } => {
                 let extended = self.extend(claims, deadline).await;

@@ -360,6 +360,13 @@ impl Machine {
         self.log_lease_warning(id, warning);
     }
 
+    /// Logs that the retry of a release has found the lease gone.
+    pub(in crate::decisions::machine) fn warn_of_possible_loss(&mut self, id: u32) {
+        let Some(name) = self.leases.name(id) else { return };
+        let warning = self.warnings.possibly_lost(&name, self.now);
+        self.log_lease_warning(id, warning);
+    }
+
     fn log_lease_warning(&mut self, id: u32, warning: Option<LogRecord>) {
         if let (Some(lease), Some(warning)) = (self.leases.all.get(&id), warning) {
             self.log_records.push_back(lease.describe(warning, self.now));
@@ -384,6 +391,9 @@ impl Machine {
         response: Result<Released>,
         servers: &dyn Servers,
     ) {
+        if matches!(response, Ok(Released::Unknown)) {
+            self.warn_of_possible_loss(id);
+        }
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         let (name, waiting) = (lease.claim.name.clone(), lease.release_call.take());
         let result = match ReleaseOutcome::from_response(response, lease.job.is_recorded()) {
