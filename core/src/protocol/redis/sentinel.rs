@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::resp::Reply;
 
@@ -15,13 +14,17 @@ pub(crate) const STRAGGLER_WAIT: Duration = Duration::from_millis(250);
 /// The timeout of a query if a primary is already known, which may be up while its Sentinels are
 /// not.
 pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Every Sentinel knows of a fail-over after this time, so a lower epoch is then trusted again.
-const EPOCH_SETTLE_TIME: Duration = Duration::from_secs(60);
+/// How long after a fail-over a majority of the Sentinels may still name the old primary. They tell
+/// each other every 2 s. A lower epoch after this time means that they were configured anew.
+const MAJORITY_LAG: Duration = Duration::from_secs(5);
+/// As [`MAJORITY_LAG`], for fewer Sentinels, which may be cut off from the others.
+const MINORITY_LAG: Duration = Duration::from_secs(60);
 /// The pause before we connect again to a Sentinel that can't be reached.
 pub(crate) const RESUBSCRIBE_PAUSE: Duration = Duration::from_secs(1);
 /// The channels on which Sentinels announce a fail-over. The Sentinel that leads the fail-over
-/// announces it first.
-pub(crate) const FAIL_OVER_CHANNELS: [&str; 2] = ["+switch-master", "+promoted-slave"];
+/// announces it first. The last channel announces `SENTINEL MONITOR`, and the user may lack it.
+pub(crate) const FAIL_OVER_CHANNELS: [&str; 3] = ["+switch-master", "+promoted-slave", "+monitor"];
+const GROUP_ADVICE: &str = "give the primary's name at the Sentinels as master=NAME in the URL";
 
 /// The server that has the locks now, as Sentinels say.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,7 +39,7 @@ pub(crate) struct Primary {
 impl fmt::Display for Primary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (host, port) = &self.host;
-        write!(f, "{host}:{port}, the primary of {} according to its Sentinels,", self.group)
+        write!(f, "{host}:{port} (the primary of {} according to its Sentinels)", self.group)
     }
 }
 
@@ -59,15 +62,20 @@ pub(crate) struct KnownPrimary {
 }
 
 impl KnownPrimary {
-    /// Accepts the primary that a Sentinel names, unless its epoch is outdated. Returns whether the
-    /// primary has changed.
+    /// When a primary that Sentinels name may be trusted. An epoch below the known one may be
+    /// outdated, or come from Sentinels that were configured anew, which resets it.
+    pub(crate) fn trusts_from(&self, reported: &Primary, is_majority: bool) -> Moment {
+        match (&self.primary, self.since) {
+            (Some(known), Some(since)) if known.epoch > reported.epoch => {
+                since + if is_majority { MAJORITY_LAG } else { MINORITY_LAG }
+            }
+            _ => Moment::PAST,
+        }
+    }
+
+    /// Accepts the primary that Sentinels name. Returns whether the primary has changed.
     pub(crate) fn learn(&mut self, reported: Primary, now: Moment) -> bool {
         let known = self.primary.as_ref();
-        let is_old = known.is_some_and(|known| known.epoch > reported.epoch)
-            && self.since.is_some_and(|since| now.since(since) < EPOCH_SETTLE_TIME);
-        if is_old {
-            return false;
-        }
         self.is_suspect = false;
         let moved = known.is_some_and(|known| known.host != reported.host);
         if moved || known.is_none_or(|known| known.epoch != reported.epoch) {
@@ -77,39 +85,14 @@ impl KnownPrimary {
         moved
     }
 
-    /// Handles the primary that one Sentinel names after an announcement, and returns whether it
-    /// has changed. Another host without a newer epoch only makes the known primary suspect.
-    pub(crate) fn handle_announcement(&mut self, reported: Primary, now: Moment) -> bool {
-        let is_later =
-            |known: &Primary| known.host == reported.host || known.epoch < reported.epoch;
-        if self.primary.as_ref().is_none_or(is_later) {
-            return self.learn(reported, now);
-        }
-        self.is_suspect = true;
-        false
+    /// Chooses among the primaries that the Sentinels name, and returns how many name the chosen
+    /// one. The highest epoch wins, then the majority, and then the known primary.
+    pub(crate) fn choose<'a>(&self, reported: &'a [Primary]) -> Option<(&'a Primary, usize)> {
+        let agree = |primary: &Primary| reported.iter().filter(|other| *other == primary).count();
+        let is_known = |host: &Host| self.primary.as_ref().is_some_and(|known| known.host == *host);
+        let all = reported.iter().map(|primary| (primary, agree(primary)));
+        all.max_by_key(|(of, agree)| (of.epoch, *agree, is_known(&of.host), &of.host))
     }
-}
-
-/// Returns the primary with the highest epoch, and how many Sentinels name it. Within one epoch,
-/// the majority wins.
-pub(crate) fn latest(reported: &[Primary]) -> Option<(&Primary, usize)> {
-    let agree = |primary: &Primary| reported.iter().filter(|other| *other == primary).count();
-    let all = reported.iter().map(|primary| (primary, agree(primary)));
-    all.max_by_key(|(primary, agree)| (primary.epoch, *agree, &primary.host))
-}
-
-/// Chooses among the primaries that the Sentinels named, and warns if they conflict.
-pub(crate) fn choose_primary(reported: &[Primary]) -> Option<Primary> {
-    let (latest, _) = latest(reported)?;
-    let contradicts = |other: &&Primary| other.epoch == latest.epoch && other != &latest;
-    if let Some(other) = reported.iter().find(contradicts) {
-        log!(
-            warn,
-            "the Sentinels name different primaries, {latest} and {other}; name only Sentinels \
-             of one group in the URL"
-        );
-    }
-    Some(latest.clone())
 }
 
 /// Parses the reply to `SENTINEL MASTERS`, which has a list of fields and values for each group.
@@ -129,30 +112,39 @@ pub(crate) fn read_groups(groups: &Reply) -> Vec<Primary> {
     groups.iter().filter_map(read).collect()
 }
 
-pub(crate) fn choose_group(mut groups: Vec<Primary>, wanted: Option<&str>) -> Result<Primary> {
-    const ADVICE: &str = "give the primary's name at the Sentinels as master=NAME in the URL";
-    let mut names: Vec<Arc<str>> = groups.iter().map(|primary| (*primary.group).into()).collect();
+/// The error for Sentinels that watch these groups, if the URL names none.
+pub(crate) fn several_groups(names: &str) -> Error {
+    Error::invalid(format!("the Sentinels watch several primaries: {names}"), GROUP_ADVICE)
+}
+
+/// Lists the names of the primaries' groups, each once.
+pub(crate) fn group_names(primaries: &[Primary]) -> String {
+    let mut names: Vec<Arc<str>> = primaries.iter().map(|of| (*of.group).into()).collect();
     names.sort_unstable();
-    let names = names.join(", ");
-    match wanted {
-        Some(wanted) => {
-            let found = groups.into_iter().find(|primary| primary.group == wanted);
-            found.ok_or_else(|| {
-                let what = format!("the Sentinels don't watch {wanted:?}, but {names:?}");
-                Error::invalid(what, ADVICE)
-            })
-        }
-        None if groups.len() > 1 => {
-            Err(Error::invalid(format!("the Sentinels watch several primaries: {names}"), ADVICE))
-        }
-        None => groups.pop().ok_or_else(|| {
-            Error::new(
-                ErrorKind::Unavailable,
-                "the Sentinel watches no primary",
-                "configure one on the Sentinel (sentinel monitor), or name other Sentinels",
-            )
-        }),
+    names.dedup();
+    names.join(", ")
+}
+
+/// Picks the wanted group, or the only one, from those that a Sentinel watches. A missing group is
+/// an outage, as an operator removes it for a moment to configure it anew.
+pub(crate) fn choose_group(groups: Vec<Primary>, wanted: Option<&str>) -> Result<Primary> {
+    let names = group_names(&groups);
+    if wanted.is_none() && groups.len() > 1 {
+        return Err(several_groups(&names));
     }
+    let found = groups.into_iter().find(|primary| wanted.is_none_or(|name| primary.group == name));
+    found.ok_or_else(|| match wanted {
+        Some(wanted) if !names.is_empty() => Error::new(
+            ErrorKind::Unavailable,
+            format!("the Sentinels don't watch {wanted:?}, but {names:?}"),
+            GROUP_ADVICE,
+        ),
+        _ => Error::new(
+            ErrorKind::Unavailable,
+            "the Sentinel watches no primary",
+            "configure one on the Sentinel (sentinel monitor), or name other Sentinels",
+        ),
+    })
 }
 
 #[cfg(test)]
@@ -163,30 +155,16 @@ mod tests {
         Primary { host: ("h".to_owned(), port), group: "m".to_owned(), epoch }
     }
 
-    fn at(seconds: u64) -> Moment {
-        Moment::from_nanos(0) + Duration::from_secs(seconds)
-    }
-
     #[test]
-    fn an_older_epoch_is_ignored_for_a_minute_after_a_fail_over() {
+    fn the_highest_epoch_wins_then_the_majority_and_then_the_known_primary() {
         let mut known = KnownPrimary::default();
-        assert!(!known.learn(primary(1, 0), at(0)), "nothing was known before");
-        assert!(known.learn(primary(2, 1), at(100)));
-        known.is_suspect = true;
-        assert!(!known.learn(primary(1, 0), at(159)));
-        assert!(known.is_suspect && known.primary == Some(primary(2, 1)));
-        // Reinstalled Sentinels start again at epoch 0.
-        assert!(known.learn(primary(3, 0), at(160)));
-        assert!(!known.is_suspect);
-    }
-
-    #[test]
-    fn the_majority_within_the_highest_epoch_wins() {
+        known.learn(primary(1, 0), Moment::PAST);
         let reported = [primary(1, 0), primary(2, 0), primary(2, 0)];
-        assert_eq!(latest(&reported), Some((&primary(2, 0), 2)));
-        let reported = [primary(2, 0), primary(1, 1), primary(2, 0)];
-        assert_eq!(latest(&reported), Some((&primary(1, 1), 1)));
-        assert_eq!(latest(&[]), None);
+        assert_eq!(known.choose(&reported), Some((&primary(2, 0), 2)));
+        assert_eq!(known.choose(&reported[..2]), Some((&primary(1, 0), 1)));
+        let reported = [primary(2, 0), primary(3, 1), primary(2, 0)];
+        assert_eq!(known.choose(&reported), Some((&primary(3, 1), 1)));
+        assert_eq!(known.choose(&[]), None);
     }
 
     #[test]
@@ -198,10 +176,15 @@ mod tests {
         assert_eq!(choose_group(groups(&["a"]), None).unwrap().group, "a");
         assert_eq!(choose_group(groups(&["a", "b"]), Some("b")).unwrap().group, "b");
         let refused = |names: &[&str], wanted| choose_group(groups(names), wanted).unwrap_err();
-        for error in [refused(&["a", "b"], None), refused(&["a", "b"], Some("c"))] {
-            assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+        for (wanted, kind) in
+            [(None, ErrorKind::InvalidArgument), (Some("c"), ErrorKind::Unavailable)]
+        {
+            let error = refused(&["a", "b"], wanted);
+            assert_eq!(error.kind(), kind);
             assert!(error.to_string().contains("a, b"), "{error}");
         }
-        assert_eq!(refused(&[], None).kind(), ErrorKind::Unavailable);
+        for wanted in [None, Some("c")] {
+            assert_eq!(refused(&[], wanted).kind(), ErrorKind::Unavailable);
+        }
     }
 }

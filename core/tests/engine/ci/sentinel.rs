@@ -147,7 +147,7 @@ fn errors_explain_a_misconfigured_sentinel() {
     let url = group.url();
     assert_error(
         &refused(&format!("{url}?master=jobs")),
-        ErrorKind::InvalidArgument,
+        ErrorKind::Unavailable,
         &["jobs", "locks"],
     );
     let port = group.servers()[0].port();
@@ -237,4 +237,53 @@ fn a_lock_can_require_replicas() {
     let error =
         Client::connect("memory:").unwrap().lock("a").min_replicas(1).acquire().unwrap_err();
     assert_error(&error, ErrorKind::Unsupported, &["min_replicas"]);
+}
+
+/// Points every Sentinel at this server, as an operator on Kubernetes does. That resets their epoch.
+fn reconfigure(group: &TestGroup, port: u16, meanwhile: impl FnOnce()) {
+    let send = |words: &[&str]| {
+        for sentinel in group.sentinels() {
+            redis::cmd("SENTINEL").arg(words).exec(&mut sentinel.connection()).unwrap();
+        }
+    };
+    send(&["REMOVE", "locks"]);
+    meanwhile();
+    send(&["MONITOR", "locks", "127.0.0.1", &port.to_string(), "2"]);
+}
+
+#[test]
+fn a_client_follows_sentinels_that_are_reconfigured_after_a_fail_over() {
+    let group = steady_group(1);
+    let client = connect(&group.url());
+    group.fail_over();
+    let lease = take(&client, "a");
+    // The old primary stays up, so only the Sentinels can make the client leave it.
+    let next = TestServer::start();
+    reconfigure(&group, next.port(), || {
+        let error = refused(&format!("{}?master=locks", group.url()));
+        assert_error(&error, ErrorKind::Unavailable, &["watches no primary"]);
+        lease.renew().unwrap();
+    });
+    eventually("the client checks its lease on the next primary", || !lease.is_held());
+    let _lease = take(&client, "b");
+    assert!(redis::Cmd::exists("b").query::<bool>(&mut next.connection()).unwrap());
+}
+
+#[test]
+fn a_client_stays_with_its_group_when_the_sentinels_watch_another() {
+    let (group, other) = (steady_group(0), TestServer::start());
+    let client = connect(&group.url());
+    let (primary, lease) = (group.primary(), take(&client, "a"));
+    reconfigure(&group, primary.port(), || {
+        for sentinel in group.sentinels() {
+            let mut monitor = redis::cmd("SENTINEL");
+            monitor.arg(("MONITOR", "jobs", "127.0.0.1", other.port(), 2));
+            monitor.exec(&mut sentinel.connection()).unwrap();
+        }
+        // The reconnect asks the Sentinels.
+        primary.restart_empty();
+        eventually("the client checks its lease", || !lease.is_held());
+        let _lease = take(&client, "b");
+        assert!(redis::Cmd::exists("b").query::<bool>(&mut primary.connection()).unwrap());
+    });
 }

@@ -83,6 +83,11 @@ impl Config {
         }
     }
 
+    /// The name of the primary's group at the Sentinels, if the URL gives one.
+    pub(super) fn sentinel_group(&self) -> Option<&str> {
+        self.url.sentinel.as_ref()?.group.as_deref()
+    }
+
     /// The command that logs a connection in, if one is needed.
     pub(super) fn login(&self) -> Result<Option<Command>> {
         let Some(cache) = &self.credentials else {

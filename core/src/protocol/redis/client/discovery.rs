@@ -119,6 +119,8 @@ pub(super) struct Discovery {
     /// The last connection id. Discovery uses odd ids, and `Servers` uses even ones.
     last: u32,
     pub(super) events: VecDeque<DiscoveryEvent>,
+    /// The group to ask Sentinels for: the URL's, or else the one that the client has found.
+    pub(super) group: Option<String>,
 }
 
 /// What a query does next after a reply.
@@ -130,7 +132,8 @@ enum NextStep {
 
 impl Discovery {
     pub(super) fn new(config: Arc<Config>) -> Self {
-        Self { config, all: Numbered::default(), last: u32::MAX, events: VecDeque::new() }
+        let group = config.sentinel_group().map(str::to_owned);
+        Self { config, all: Numbered::default(), last: u32::MAX, events: VecDeque::new(), group }
     }
 
     pub(super) fn owns(connection: u32) -> bool {
@@ -194,7 +197,9 @@ impl Discovery {
                 && let Some(received) = running.decoder.next_received()
             {
                 let next = match received {
-                    Ok(Received::Reply(reply)) => running.handle_reply(reply, &self.config),
+                    Ok(Received::Reply(reply)) => {
+                        running.handle_reply(reply, &self.config, self.group.as_deref())
+                    }
                     Ok(Received::Push(_)) => continue,
                     Err(_) => Err(broken("an answer could not be parsed")),
                 };
@@ -325,7 +330,12 @@ impl RunningQuery {
         send_words(awaiting, words)
     }
 
-    fn handle_reply(&mut self, reply: Reply, config: &Config) -> Result<NextStep> {
+    fn handle_reply(
+        &mut self,
+        reply: Reply,
+        config: &Config,
+        group: Option<&str>,
+    ) -> Result<NextStep> {
         match self.awaiting {
             Awaiting::Ping => {
                 let name = sentinel::Name(&self.host);
@@ -359,7 +369,6 @@ impl RunningQuery {
                 if let Reply::Error(error) = &reply {
                     return Err(errors::from_sentinel(&sentinel::Name(&self.host), error));
                 }
-                let group = config.url.sentinel.as_ref().and_then(|of| of.group.as_deref());
                 let primary = sentinel::choose_group(sentinel::read_groups(&reply), group)?;
                 // During a fail-over, only this command returns the new primary.
                 let mut which = Command::new("SENTINEL");
@@ -369,8 +378,8 @@ impl RunningQuery {
             }
             Awaiting::Address => self.handle_address(&reply, config),
             Awaiting::Subscription(at) => {
-                reply.into_result()?;
                 if let Some(channel) = FAIL_OVER_CHANNELS.get(at + 1) {
+                    reply.into_result()?;
                     Ok(send_words(Awaiting::Subscription(at + 1), &["SUBSCRIBE", channel]))
                 } else {
                     self.awaiting = Awaiting::Messages;

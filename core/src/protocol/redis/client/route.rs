@@ -85,7 +85,7 @@ pub(super) enum Topology {
 impl Topology {
     pub(super) fn new(config: &Arc<Config>) -> Self {
         if config.url.sentinel.is_some() {
-            Self::Sentinels(Sentinels::new(config.hosts().to_vec()))
+            Self::Sentinels(Sentinels::new(config))
         } else if config.url.cluster {
             Self::Cluster(Box::new(Cluster::new(config.clone())))
         } else if config.hosts().len() > 1 {
@@ -254,8 +254,7 @@ impl RedisProtocol {
     }
 
     fn note_sentinels(&mut self) {
-        let hosts = self.servers.config.hosts().to_vec();
-        self.topology = Topology::Sentinels(Sentinels::new(hosts));
+        self.topology = Topology::Sentinels(Sentinels::new(&self.servers.config));
         self.servers.has_sentinels = true;
     }
 
@@ -406,17 +405,16 @@ impl RedisProtocol {
     }
 
     fn handle_sentinel_outcome(&mut self, outcome: SentinelOutcome, now: Moment) {
+        // The client stays with its group, whatever others the Sentinels watch later.
+        if let (Topology::Sentinels(sentinels), None) = (&self.topology, &self.discovery.group) {
+            self.discovery.group = sentinels.group().map(str::to_owned);
+        }
         match outcome {
             SentinelOutcome::Nothing => {}
             SentinelOutcome::Primary => self.send_waiting(now),
             SentinelOutcome::Moved => {
                 self.fail_over(now);
                 self.send_waiting(now);
-            }
-            SentinelOutcome::Conflict => {
-                if let Topology::Sentinels(sentinels) = &mut self.topology {
-                    sentinels.refresh(&mut self.discovery, now + Duration::from_secs(5), now);
-                }
             }
             SentinelOutcome::Failed(error) => self.fail_waiting(Some(0), &error, now),
         }

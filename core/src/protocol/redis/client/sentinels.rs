@@ -1,27 +1,35 @@
 //! Tracks the primary through its Sentinels. The client queries them before it connects, and
 //! subscribes to their fail-over announcements.
 
+use super::config::Config;
 use super::discovery::{Discovery, Query, QueryResult};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::sentinel::{
-    KnownPrimary, Name, Primary, REFRESH_TIMEOUT, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT,
-    choose_primary, latest,
+    KnownPrimary, Name, Primary, REFRESH_TIMEOUT, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT, group_names,
+    several_groups,
 };
+use crate::protocol::redis::server_info;
 
 /// A client's Sentinels, and the primary that they have named.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Sentinels {
     hosts: Vec<Host>,
+    /// Whether the URL names the group.
+    is_group_named: bool,
     known: KnownPrimary,
     /// The round of queries to all Sentinels, if one is in progress.
     pending_refresh: Option<Refresh>,
     /// The Sentinels without a subscription, and when to subscribe to each.
     unsubscribed: Vec<(Host, Moment)>,
     is_watching: bool,
+    /// When to query all Sentinels again, as their last replies may be outdated.
+    refresh_at: Moment,
+    /// Whether the Sentinels contradicted each other in the last round.
+    has_conflict: bool,
 }
 
 #[derive(Debug)]
@@ -40,15 +48,23 @@ pub(super) enum SentinelOutcome {
     Primary,
     /// Another server has become the primary.
     Moved,
-    /// A Sentinel contradicts the known primary, so all of them have to be queried.
-    Conflict,
     Failed(Error),
 }
 
 impl Sentinels {
-    pub(super) fn new(hosts: Vec<Host>) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
+        let (hosts, is_group_named) = (config.hosts().to_vec(), config.sentinel_group().is_some());
         let (known, unsubscribed) = (KnownPrimary::default(), Vec::new());
-        Self { hosts, known, pending_refresh: None, unsubscribed, is_watching: false }
+        Self {
+            hosts,
+            is_group_named,
+            known,
+            pending_refresh: None,
+            unsubscribed,
+            is_watching: false,
+            refresh_at: Moment::NEVER,
+            has_conflict: false,
+        }
     }
 
     /// Marks the primary as suspect, so that the Sentinels are queried before the next connection.
@@ -62,6 +78,11 @@ impl Sentinels {
         known.map(|primary| &primary.host)
     }
 
+    /// Returns the name of the group that the client uses, once it has found a primary.
+    pub(super) fn group(&self) -> Option<&str> {
+        self.known.primary.as_ref().map(|primary| &*primary.group)
+    }
+
     /// Returns the primary's name for error messages.
     pub(super) fn name(&self) -> Option<String> {
         self.known.primary.as_ref().map(ToString::to_string)
@@ -72,6 +93,7 @@ impl Sentinels {
         if self.pending_refresh.is_some() {
             return;
         }
+        self.refresh_at = Moment::NEVER;
         let is_known = self.known.primary.is_some();
         let until = if is_known { deadline.min(now + REFRESH_TIMEOUT) } else { deadline };
         let left = self.hosts.len();
@@ -100,18 +122,28 @@ impl Sentinels {
                 SentinelOutcome::Nothing
             }
             (Query::NewPrimary, Ok(QueryResult::Primary(primary))) => {
-                if self.known.handle_announcement(primary, now) {
-                    return SentinelOutcome::Moved;
-                }
-                if self.known.is_suspect {
-                    SentinelOutcome::Conflict
-                } else {
-                    SentinelOutcome::Nothing
-                }
+                self.handle_announcement(primary, now)
             }
             (Query::Primary, result) => self.handle_reply(result, now),
             _ => SentinelOutcome::Nothing,
         }
+    }
+
+    /// Handles the primary that one Sentinel names after an announcement. Only a newer epoch counts
+    /// by itself. If the Sentinel contradicts the known primary otherwise, all are asked.
+    fn handle_announcement(&mut self, reported: Primary, now: Moment) -> SentinelOutcome {
+        match &self.known.primary {
+            Some(known) if known.group != reported.group => {}
+            Some(known) if known.epoch < reported.epoch => {
+                let moved = self.known.learn(reported, now);
+                return if moved { SentinelOutcome::Moved } else { SentinelOutcome::Nothing };
+            }
+            Some(known) if *known == reported => {}
+            Some(_) => self.refresh_at = now,
+            // The first round decides, as another Sentinel may know more groups.
+            None => {}
+        }
+        SentinelOutcome::Nothing
     }
 
     fn handle_reply(&mut self, result: Result<QueryResult>, now: Moment) -> SentinelOutcome {
@@ -130,9 +162,11 @@ impl Sentinels {
             }
             _ => {}
         }
-        let has_majority = latest(&pending_refresh.reported)
-            .is_some_and(|(_, agree)| agree > self.hosts.len() / 2);
-        if has_majority || pending_refresh.left == 0 {
+        let chosen = self.known.choose(&pending_refresh.reported);
+        let has_majority = chosen.is_some_and(|(_, agree)| agree > self.hosts.len() / 2);
+        // Until the group is certain, each Sentinel may report that there are several.
+        let is_group_certain = self.is_group_named || self.known.primary.is_some();
+        if has_majority && is_group_certain || pending_refresh.left == 0 {
             self.finish_refresh(now)
         } else {
             SentinelOutcome::Nothing
@@ -144,10 +178,26 @@ impl Sentinels {
             return SentinelOutcome::Nothing;
         };
         let silent = || Error::unavailable("no Sentinel answered in time");
-        let moved = match (choose_primary(&reported), &self.known.primary) {
-            (Some(result), _) => self.known.learn(result, now),
+        // A Sentinel that has lost one of two groups must not lead a new client to the other one.
+        if let Some(several) =
+            failure.clone().filter(|error| error.kind() == ErrorKind::InvalidArgument)
+        {
+            return SentinelOutcome::Failed(several);
+        }
+        if reported.iter().any(|other| other.group != reported[0].group) {
+            return SentinelOutcome::Failed(several_groups(&group_names(&reported)));
+        }
+        let moved = match (self.known.choose(&reported), &self.known.primary) {
+            (Some((chosen, agree)), _) => {
+                self.warn_of_conflict(chosen, &reported);
+                let trusted_from = self.known.trusts_from(chosen, agree > self.hosts.len() / 2);
+                if now < trusted_from {
+                    self.refresh_at = self.refresh_at.min(trusted_from);
+                }
+                now >= trusted_from && self.known.learn(chosen.clone(), now)
+            }
             (None, Some(_)) if failure.as_ref().is_none_or(Error::is_retryable) => {
-                log!(debug, "no Sentinel answers, so the last known primary is used");
+                log!(debug, "no Sentinel names a primary, so the last known one is used");
                 false
             }
             (None, _) => return SentinelOutcome::Failed(failure.unwrap_or_else(silent)),
@@ -157,7 +207,23 @@ impl Sentinels {
         if moved { SentinelOutcome::Moved } else { SentinelOutcome::Primary }
     }
 
-    /// Restores missing subscriptions, and finishes a refresh whose deadline has passed.
+    /// Warns when Sentinels of the same epoch begin to name different primaries.
+    fn warn_of_conflict(&mut self, chosen: &Primary, reported: &[Primary]) {
+        let other = reported.iter().find(|other| other.epoch == chosen.epoch && *other != chosen);
+        if let (Some(other), false) = (other, self.has_conflict) {
+            log!(
+                warn,
+                "the Sentinels name different primaries of {}: {} and {}; unless they are being \
+                 reconfigured, name only Sentinels of one deployment in the URL",
+                chosen.group,
+                server_info::Name(&chosen.host),
+                server_info::Name(&other.host)
+            );
+        }
+        self.has_conflict = other.is_some();
+    }
+
+    /// Restores missing subscriptions, and begins or finishes a refresh that is due.
     pub(super) fn wake(&mut self, discovery: &mut Discovery, now: Moment) -> SentinelOutcome {
         let (due, rest) =
             std::mem::take(&mut self.unsubscribed).into_iter().partition(|(_, at)| *at <= now);
@@ -165,6 +231,9 @@ impl Sentinels {
         let due: Vec<(Host, Moment)> = due;
         for (host, _) in due {
             discovery.start(Query::Switches, host, now + std::time::Duration::from_secs(5), now);
+        }
+        if self.refresh_at <= now {
+            self.refresh(discovery, now + REFRESH_TIMEOUT, now);
         }
         match &self.pending_refresh {
             Some(pending_refresh) if pending_refresh.until <= now => self.finish_refresh(now),
@@ -176,7 +245,11 @@ impl Sentinels {
         let pending_refresh = self
             .pending_refresh
             .as_ref()
-            .map_or(Moment::NEVER, |pending_refresh| pending_refresh.until);
+            .map_or(self.refresh_at, |pending_refresh| pending_refresh.until);
         self.unsubscribed.iter().map(|(_, at)| *at).fold(pending_refresh, Moment::min)
     }
 }
+
+#[cfg(test)]
+#[path = "sentinels_tests.rs"]
+mod tests;
