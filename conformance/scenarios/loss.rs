@@ -21,6 +21,8 @@ pub(crate) const ALL: &[Scenario] = &[
         .not_on(Backend::Kubernetes),
     Scenario::pair("a_lease_is_lost_at_max_hold", a_lease_is_lost_at_max_hold),
     Scenario::solo("a_deleted_key_loses_the_lease", a_deleted_key_loses_the_lease),
+    Scenario::solo("a_flush_loses_the_lease_at_once", a_flush_loses_the_lease_at_once)
+        .on(Backend::Redis),
     Scenario::pair("a_forced_release", a_forced_release).quick(),
     Scenario::solo(
         "a_key_taken_by_another_loses_the_lease",
@@ -54,6 +56,14 @@ fn assert_lost(lease: &Lease, reason: &str) {
     assert_eq!(kind_and_reason(lease.renew()), expected);
     assert_eq!(lease.lost().reason, reason);
     assert_eq!(kind_and_reason(lease.release()), expected);
+}
+
+/// The lease's first renewal would come only after the hang limit.
+fn a_flush_loses_the_lease_at_once(stage: &Stage) {
+    // This URL allows RESP3, which the report of a flush needs.
+    let lease = stage.party_at(0, &stage.server.url()).acquire("x").lease();
+    stage.redis::<()>(&["FLUSHDB"]);
+    assert_eq!(lease.lost().reason, "refused");
 }
 
 fn an_unrenewed_lease_expires(stage: &Stage) {

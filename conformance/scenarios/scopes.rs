@@ -57,8 +57,6 @@ fn an_unconfirmed_release_is_not_waited_for(stage: &Stage) {
 
     // The release is written when the scope ends, so it outlives its process.
     let killed = stage.party(0);
-    // A confirmed release opens the caller's own connection. Until then, the engine writes for it.
-    killed.acquire("warm").lease().leave().unwrap();
     killed.acquire("x").unconfirmed().lease().leave().unwrap();
     killed.kill();
     stage.await_free("x");

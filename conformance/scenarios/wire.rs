@@ -36,8 +36,19 @@ pub(crate) const ALL: &[Scenario] = &[
 pub(crate) fn connect_through_proxy(stage: &Stage) -> (Proxy, Party) {
     let proxy = Proxy::start(stage.server.port());
     let party = stage.party_at(0, &proxy.url());
-    party.acquire("warm").lease().release().unwrap();
+    warm_up(stage, &party);
     (proxy, party)
+}
+
+/// Takes locks until the callers of the first role have their own connection, if they can have one.
+/// No other client may have acquired a lock yet.
+pub(crate) fn warm_up(stage: &Stage, party: &Party) {
+    eventually("a caller has its own connection", || {
+        party.acquire("warm").lease().release().unwrap();
+        let connections: String = stage.redis(&["CLIENT", "LIST"]);
+        let is_callers = |line: &str| line.contains(" sub=0 ") && line.contains(" cmd=evalsha ");
+        (!stage.has_capability(0, "apart") || connections.lines().any(is_callers)).then_some(())
+    });
 }
 
 fn last_fence(stage: &Stage, lock: &str) -> u64 {

@@ -7,10 +7,7 @@ use std::time::Duration;
 use crate::base::error::Result;
 use crate::base::options::ClientOptions;
 use crate::base::url;
-use crate::driver::Driver;
 use crate::lock::Lock;
-use crate::process::event_loop::EventLoop;
-use crate::process::{engine, runtimes};
 use crate::protocol::Inspection;
 use crate::protocol::Request;
 #[cfg(test)]
@@ -91,11 +88,6 @@ impl Client {
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
         let client = Self::new(url, options)?;
         client.open().await?;
-        if client.shared.session()?.transport.driver().is_some_and(Driver::has_lanes)
-            && let Some(event_loop) = runtimes::here().filter(|here| !here.is_engine_loop)
-        {
-            engine::run(client.open_lane(&event_loop)?).await?;
-        }
         Ok(client)
     }
 
@@ -113,20 +105,6 @@ impl Client {
     /// Connects, unless the client is already connected.
     pub(crate) async fn open(&self) -> Result<()> {
         self.shared.request(Request::Connect, self.shared.options.connect_timeout).await.map(drop)
-    }
-
-    /// Opens an event loop's own connection, if the backend supports that.
-    pub(crate) fn open_lane(
-        &self,
-        event_loop: &EventLoop,
-    ) -> Result<impl Future<Output = ()> + Send + use<>> {
-        let opening =
-            self.shared.session()?.transport.driver().map(|driver| driver.open_lane(event_loop));
-        Ok(async move {
-            if let Some(opening) = opening {
-                opening.await;
-            }
-        })
     }
 
     /// Creates a client that connects on first use. The URL and the options are validated at once.

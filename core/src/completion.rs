@@ -158,17 +158,11 @@ impl Client {
     #[doc(hidden)]
     pub fn begin_connect(
         &self,
-        event_loop: &EventLoop,
+        _event_loop: &EventLoop,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<Operation> {
         let client = self.0.clone();
-        let lane = client.open_lane(event_loop)?;
-        let connect = async move {
-            client.open().await?;
-            lane.await;
-            Ok(())
-        };
-        begin(connect, done)
+        begin(async move { client.open().await }, done)
     }
 
     /// As [`inspect`](Self::inspect).

@@ -95,31 +95,27 @@ impl Driver {
         self.shared.lanes.are_supported
     }
 
-    /// The open lane of an event loop to the server of this lock. If there is none, one is opened
-    /// in the background.
+    /// The open lane of an event loop to the server of this lock. If there is none, a busy
+    /// client opens one in the background.
     pub(crate) fn lane_of(&self, event_loop: &EventLoop, lock: &str) -> Option<Arc<LoopLane>> {
         let lane = self.shared.loop_lane(event_loop, lock)?;
         self.shared.lanes.can_preserve_order().then_some(lane)
     }
 
     /// Like [`lane_of`](Self::lane_of), for the current Tokio runtime.
-    pub(crate) fn current_runtime_lane(&self, lock: &str) -> Option<Arc<LoopLane>> {
+    fn current_runtime_lane(&self, lock: &str) -> Option<Arc<LoopLane>> {
         let event_loop = self.has_lanes().then(runtimes::here)??;
         if event_loop.is_engine_loop { None } else { self.lane_of(&event_loop, lock) }
     }
 
-    /// Opens the lane of an event loop, if all locks are on one server. If that fails, callers use
-    /// the shared connection.
-    pub(crate) fn open_lane(
-        &self,
-        event_loop: &EventLoop,
-    ) -> impl Future<Output = ()> + Send + use<> {
-        let (shared, event_loop) = (self.shared.clone(), event_loop.shared.clone());
-        async move {
-            if let Some(group) = shared.lane_group(None) {
-                shared.open_for_loop(group, event_loop).await;
-            }
-        }
+    /// The listener that a claim may name if its caller is a task of the current Tokio runtime.
+    pub(crate) fn current_runtime_listener(&self, lock: &str) -> u32 {
+        let lanes = &self.shared.lanes;
+        let lane = self
+            .shared
+            .lane_group(lock)
+            .and_then(|group| lanes.of_loop(group, &*runtimes::current_if_exists()?));
+        lane.filter(|_| lanes.can_preserve_order()).map_or(ENGINE, |lane| lane.listener())
     }
 
     /// Whether this listener is notified of grants.
@@ -170,10 +166,9 @@ impl Driver {
         let shared = &self.shared;
         let waits_for_grant =
             waits_for_grant && matches!(request, Request::Attempt { queue: true, .. });
-        let mut lane = match shared.thread_lane(&request, deadline, interrupt) {
-            Ok(Some(lane)) => lane,
-            Ok(None) => return self.call_shared(request, deadline, interrupt).into(),
-            Err(error) => return Err(error).into(),
+        let lane = shared.lanes.can_preserve_order().then(|| shared.idle_lane(&request));
+        let Some(mut lane) = lane.flatten() else {
+            return self.call_shared(request, deadline, interrupt).into();
         };
         let listener = if waits_for_grant { lane.listener() } else { ENGINE };
         let request = match request {
@@ -248,7 +243,7 @@ impl Driver {
             if let Some(lane) = event_loop.and_then(|of| shared.loop_lane(of, &name)) {
                 return lane.submit_unawaited(request, deadline, done);
             }
-        } else if let Some(lane) = shared.idle_lane(&name) {
+        } else if let Some(lane) = shared.idle_lane(&request) {
             return lane.submit_unawaited(shared, request, deadline, done);
         }
         let in_flight = shared.lanes.shared_releases.clone();
@@ -257,5 +252,9 @@ impl Driver {
             done(reply);
         };
         shared.submit(request, deadline, Box::new(done));
+        // The process may end before the engine's thread runs again.
+        if self.has_lanes() {
+            self.flush();
+        }
     }
 }

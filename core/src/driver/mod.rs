@@ -280,7 +280,7 @@ impl Driver {
 
     /// Writes the submitted requests now, for a process that exits before the task runs again.
     pub(crate) fn flush(&self) {
-        task::flush(&self.shared);
+        deferred(|| task::flush(&self.shared));
     }
 
     /// Closes every connection, once the in-flight withdrawals have completed, or at `until`.

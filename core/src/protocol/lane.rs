@@ -14,7 +14,7 @@ use super::{Claim, Dial, Failure, Request, RequestId, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 
-/// Identifies the lanes to one server. The group ends when the protocol distrusts that server.
+/// Identifies the lanes to one server. The group ends with the shared connection to that server.
 pub(crate) type LaneGroup = u32;
 
 /// The part of a [`Protocol`](super::Protocol) that makes lanes.
@@ -114,8 +114,8 @@ pub(crate) enum LaneReport {
     Waiting(Arc<str>),
     /// This lock was granted, and further waiters may share it.
     Shared(Arc<str>),
-    /// The lane has begun to subscribe.
-    Subscribing,
+    /// The lane's login has reached another server than the shared connection.
+    OtherServer,
     /// Locks have moved to another server.
     Moved,
     /// A request has failed, and may succeed later.

@@ -60,8 +60,7 @@ impl Transport {
 
     /// The listener that a claim may name if its caller is a task of this thread's runtime.
     pub(super) fn listener_here(&self, lock: &str) -> u32 {
-        let lane = self.driver().and_then(|driver| driver.current_runtime_lane(lock));
-        lane.map_or(ENGINE, |lane| lane.listener())
+        self.driver().map_or(ENGINE, |driver| driver.current_runtime_listener(lock))
     }
 
     /// Makes a request on any executor. Dropping the future cancels an attempt.

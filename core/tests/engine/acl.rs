@@ -12,7 +12,7 @@ use crate::common::{
 };
 
 /// Documented permissions that `run_lifecycle` doesn't need. It fails without any of the others.
-const OPTIONAL_RULES: [&str; 11] = [
+const OPTIONAL_RULES: [&str; 12] = [
     // These are always allowed, or serve other setups, such as TLS without a password.
     "+ping",
     "+hello",
@@ -27,6 +27,8 @@ const OPTIONAL_RULES: [&str; 11] = [
     // Only for bundles, which a client can do without.
     "+client|info",
     "+mget",
+    // Only to learn of a flush before the next renewal.
+    "+client|tracking",
 ];
 
 pub(crate) fn rules(stage: &Stage) -> Vec<String> {

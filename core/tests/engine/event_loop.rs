@@ -29,13 +29,14 @@ impl Loop {
         Self { event_loop, poll }
     }
 
-    /// Returns a new loop, and a client that is connected on it.
+    /// Returns a new loop, and a client that has a connection for it.
     fn with_client(url: &str, options: ClientOptions) -> (Self, Client) {
         let (mut this, client) = (Self::new(), Client::lazy(url, options).unwrap());
         let (send, connected) = channel();
         let done = move |outcome| send.send(outcome).unwrap();
         let _operation = client.begin_connect(&this.event_loop, done).unwrap();
         this.next(&connected).unwrap();
+        this.await_own_connection(&client);
         (this, client)
     }
 
@@ -101,6 +102,21 @@ impl Loop {
         let outcome = self.begin_release(lease, None);
         self.next(&outcome)
     }
+
+    /// Uses a client until this loop has a connection of its own. Only then does the loop's thread
+    /// get the outcome of an acquire.
+    fn await_own_connection(&mut self, client: &Client) {
+        let here = std::thread::current().id();
+        eventually("the loop has its own connection", || {
+            let (send, outcomes) = channel();
+            let done = move |lease| drop(send.send((lease, std::thread::current().id())));
+            let _operation =
+                client.lock("warm").begin_acquire(&self.event_loop, None, done).unwrap();
+            let (lease, thread) = self.next(&outcomes);
+            self.release(&lease.unwrap()).unwrap();
+            thread == here
+        });
+    }
 }
 
 fn default_loop(stage: &Stage) -> (Loop, Client) {
@@ -111,9 +127,10 @@ fn connections(stage: &Stage) -> usize {
     stage.connections().len()
 }
 
-/// Returns the id of the only connection whose last command was `command`.
+/// Returns the id of the only connection without a subscription whose last command was `command`.
 fn connection_that_ran(stage: &Stage, command: &str) -> String {
-    let ran = stage.connections_that_ran(command);
+    let mut ran = stage.connections_that_ran(command);
+    ran.retain(|line| line.contains(" sub=0 "));
     let [one] = &ran[..] else { panic!("not one: {ran:?}") };
     connection_id(one).to_owned()
 }
@@ -544,13 +561,38 @@ mod ci {
         let client = Client::connect(&stage.url()).unwrap();
         let open = || std::fs::read_dir("/proc/self/fd").unwrap().count();
         let before = open();
-        for _ in 0..200 {
-            let mut driver = Loop::new();
-            let (send, connected) = channel();
-            let done = move |outcome| send.send(outcome).unwrap();
-            let _operation = client.begin_connect(&driver.event_loop, done).unwrap();
-            driver.next(&connected).unwrap();
+        for _ in 0..3 {
+            Loop::new().await_own_connection(&client);
         }
-        eventually("they are closed", || open() < before + 40);
+        eventually("they are closed", || open() <= before);
+    }
+
+    #[test]
+    fn a_waiter_keeps_its_place_when_the_idle_connection_of_its_loop_closes() {
+        let stage = Stage::new();
+        let (mut driver, client) = default_loop(&stage);
+        let other = Client::connect(&stage.url()).unwrap();
+        let held = other.lock("a").ttl(LONG_TTL).acquire().unwrap();
+        let (send, outcomes) = channel();
+        // The first wait subscribes the loop's connection, and a later one relies on it.
+        let mut first = None;
+        eventually("a waiter relies on the loop's connection", || {
+            drop(first.take());
+            driver.turn_until("the queue is empty", || stage.waiters("a") == 0);
+            first = Some(driver.begin(&client, "a", None, &send));
+            driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+            stage.is_waiter_subscribed_directly()
+        });
+        let second = other.lock("a").ttl(LONG_TTL);
+        let second = std::thread::spawn(move || second.acquire());
+        driver.turn_until("both wait by their engines", || {
+            let listeners = stage.listeners();
+            listeners.len() == 2 && !listeners.iter().any(|id| is_caller_id(id))
+        });
+        held.release().unwrap();
+        let lease = driver.next(&outcomes).unwrap();
+        assert!(!second.is_finished());
+        driver.release(&lease).unwrap();
+        second.join().unwrap().unwrap().release().unwrap();
     }
 }

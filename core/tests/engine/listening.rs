@@ -2,8 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -165,8 +164,8 @@ fn only_a_few_waiting_threads_subscribe_and_all_are_served_in_order() {
             })
             .collect();
         let own = stage.listeners().iter().filter(|client| is_caller_id(client)).count();
-        assert!(own <= 8, "{own} in round {round}");
-        assert!(round == 0 || own > 1, "{own} in round {round}");
+        assert!(own <= 4, "{own} in round {round}");
+        assert!(round > 0 || own > 0, "the subscribed connection is not used");
         held.release().unwrap();
         for thread in threads {
             thread.join().unwrap();
@@ -230,47 +229,4 @@ fn after_its_first_wait_a_runtime_receives_grants_on_its_connection() {
     });
     drop(runtime);
     eventually("nothing is left", || stage.is_clean("a") && stage.caller_channels() == 0);
-}
-
-/// Imitates a DNS name: returns a URL whose new connections go to the current value of `port`.
-fn start_switchable_relay(port: &Arc<AtomicU16>) -> String {
-    let (listener, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), port.clone());
-    let url = format!("redis://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        for client in listener.incoming() {
-            let client = client.unwrap();
-            let server = TcpStream::connect(("127.0.0.1", port.load(Ordering::Relaxed))).unwrap();
-            let ways = [(client.try_clone(), server.try_clone()), (Ok(server), Ok(client))];
-            for (from, to) in ways.map(|(from, to)| (from.unwrap(), to.unwrap())) {
-                std::thread::spawn(move || {
-                    let _ = std::io::copy(&mut &from, &mut &to);
-                    let _ = to.shutdown(Shutdown::Both);
-                });
-            }
-        }
-    });
-    url
-}
-
-#[test]
-fn the_first_waiter_after_a_manual_failover_is_notified() {
-    let (old, new) = (Stage::new(), Stage::new());
-    let port = Arc::new(AtomicU16::new(old.server.port()));
-    let waiter = Client::connect(&start_switchable_relay(&port)).unwrap();
-    // The old server does not close the connection on which the engine listens.
-    port.store(new.server.port(), Ordering::Relaxed);
-    let () = old.query(&format!("REPLICAOF 127.0.0.1 {}", new.server.port()));
-    let holder = Client::connect(&new.url()).unwrap();
-    let held = holder.lock("a").acquire().unwrap();
-    let lock = waiter.lock("a").ttl(LONG_TTL);
-    let waiting = std::thread::spawn(move || lock.acquire());
-    eventually("a waiter is queued", || new.waiters("a") == 1);
-    eventually("both engines listen there", || {
-        let channels: Vec<String> = new.query("PUBSUB CHANNELS fl:c:*");
-        // Both engines also subscribe to the shared channel for forced releases.
-        channels.iter().filter(|one| !is_caller_id(one) && *one != "fl:c:forced").count() == 2
-    });
-    held.release().unwrap();
-    assert!(new.query::<bool>("EXISTS a"), "the release has passed the waiter over");
-    waiting.join().unwrap().unwrap().release().unwrap();
 }

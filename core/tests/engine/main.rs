@@ -27,6 +27,7 @@ mod lanes;
 mod listening;
 mod lock;
 mod measured;
+mod moved_address;
 mod old_stores;
 mod one_address;
 mod other_servers;

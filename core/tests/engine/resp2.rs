@@ -190,3 +190,19 @@ fn notified_and_polling_waiters_share_one_queue() {
     }
     assert_eq!(order.try_iter().collect::<Vec<_>>(), (0..8).collect::<Vec<_>>());
 }
+
+/// Kvrocks answers so with `resp3-enabled no`.
+#[test]
+fn a_server_that_answers_hello_3_with_protocol_2_gets_a_second_connection() {
+    let stage = Stage::new();
+    let port = crate::proxy::start(vec![stage.server.port()], |words| {
+        if words[0] == b"HELLO" && words.len() == 2 {
+            words[1] = b"2".to_vec();
+        }
+        crate::proxy::Action::Pass(0)
+    });
+    let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    client.lock("a").try_acquire().unwrap().unwrap().release().unwrap();
+    let connections = stage.connections();
+    assert!(connections.iter().any(|line| line.contains(" sub=2 ")), "{connections:#?}");
+}

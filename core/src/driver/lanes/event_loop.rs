@@ -55,6 +55,8 @@ struct State {
     awaited: usize,
     /// Whether an engine task is watching for late responses to unawaited requests.
     is_watched: bool,
+    /// When the last request was submitted.
+    used_at: Moment,
     /// A self-reference that keeps a closing lane alive until its last response.
     keep_alive: Option<Arc<LoopLane>>,
 }
@@ -125,9 +127,11 @@ impl LoopLane {
             self.deliver(vec![Delivery::Redirect(pending.done, request, deadline)]);
             return 0;
         };
-        let id = open.lane.submit(request, deadline, Moment::now());
+        let now = Moment::now();
+        let id = open.lane.submit(request, deadline, now);
         let next = deadline.min(open.lane.silence_limit());
         open.pending.insert(id, pending);
+        state.used_at = now;
         // If no caller is waiting for a response, there is nothing to batch this request with.
         if kind != RequestKind::Unawaited && state.awaited > 0 {
             self.event_loop.request_flush();
@@ -174,6 +178,7 @@ impl LoopLane {
             timer_at: Moment::NEVER,
             awaited,
             is_watched: false,
+            used_at: Moment::now(),
             keep_alive: None,
         };
         let watched = event_loop.watch(descriptor, |token| {
@@ -215,6 +220,12 @@ impl LoopLane {
 
     pub(super) fn is_busy(&self) -> bool {
         self.state.lock().open.as_ref().is_some_and(|open| open.lane.is_busy())
+    }
+
+    /// Whether the lane has had no request since this moment, and awaits no response.
+    pub(super) fn is_unused_since(&self, moment: Moment) -> bool {
+        let used_at = self.state.lock().used_at;
+        used_at <= moment && !self.is_busy()
     }
 
     /// Closes the lane, at once or after its last response.
@@ -357,7 +368,8 @@ impl LoopLane {
     }
 
     fn close_socket(&self, state: &mut State, deliveries: &mut Vec<Delivery>) {
-        let Some(OpenLane { socket, lane, subscription, should_retire, .. }) = state.open.take()
+        let Some(OpenLane { socket, permit, lane, subscription, should_retire, .. }) =
+            state.open.take()
         else {
             return;
         };
@@ -367,7 +379,7 @@ impl LoopLane {
             && !lane.has_ended()
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.lanes.retire(socket);
+            shared.lanes.retire(socket, permit);
         }
         deliveries.push(Delivery::Drop(Box::new((subscription, state.keep_alive.take()))));
     }
@@ -389,8 +401,8 @@ impl LoopLane {
         let (mut state, mut deliveries) = (self.state.lock(), Vec::new());
         if let (Some(shared), Some(open)) = (&shared, &mut state.open)
             && open.subscription.is_none()
-            && open.subscribe(shared)
         {
+            open.subscribe(shared);
             self.write(&mut state);
             self.watch_deadlines(&mut state);
             self.take_events(&mut state, &mut deliveries);

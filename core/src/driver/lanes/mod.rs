@@ -1,22 +1,23 @@
 //! Performs the I/O of [`Lane`](crate::protocol::lane::Lane)s, the connections that callers use
 //! directly: a thread's in `thread.rs`, and an event loop's in `event_loop.rs`. This file pools
-//! lanes between uses. The engine opens them (`open.rs`), and a caller without a lane uses the
-//! shared connection.
+//! lanes between uses. No caller waits for one: it uses the shared connection, and the engine opens
+//! a lane (`open.rs`) if that happens often (`budget.rs`).
 
+mod budget;
 mod event_loop;
 mod open;
 mod subscription;
 mod thread;
 mod waiting;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, SendError, sync_channel};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use self::budget::{Budget, LaneUser, Permit};
 pub(crate) use self::event_loop::LoopLane;
 use self::subscription::Subscriptions;
 use self::thread::ThreadLane;
@@ -25,21 +26,15 @@ pub(crate) use self::waiting::{ListenResult, WaitingThread};
 use super::net::socket::Socket;
 use super::{Shared, Sink};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::error::{Error, ErrorKind};
 use crate::base::sync::Mutex;
 use crate::process::engine;
-use crate::process::event_loop::{Connection, EventLoop, Ready, SharedLoop};
-use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
-use crate::protocol::Request;
+use crate::process::event_loop::{Connection, EventLoop, Ready};
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
+use crate::protocol::{Address, Request};
 
-/// The maximum number of idle thread lanes that are kept for one server.
-const MAX_IDLE: usize = 64;
-/// After a lane has failed to open, the next one is opened this much later at the earliest, so that
-/// a server that refuses connections is not flooded.
-const REOPEN_DELAY: Duration = Duration::from_secs(1);
-/// How long a thread waits for a new lane before it uses the shared connection.
-const OPEN_TIMEOUT: Duration = Duration::from_millis(250);
+/// A lane without a request for this long is closed, after twice the time at the latest.
+const IDLE_TIME: Duration = Duration::from_secs(10);
 /// The pause before the engine reads responses on idle lanes that no thread has read.
 const UNREAD_RESPONSE_DELAY: Duration = Duration::from_millis(5);
 /// How often the engine polls the lanes of event loops while a client closes with requests in flight.
@@ -54,6 +49,8 @@ pub(super) struct Lanes {
     /// Whether the protocol supports lanes.
     pub(super) are_supported: bool,
     pools: Mutex<FxHashMap<LaneGroup, Pool>>,
+    /// The budget of each server. It outlasts the server's groups, whose sockets may stay open.
+    budgets: Mutex<Vec<(Address, Arc<Mutex<Budget>>)>>,
     subscriptions: Arc<Subscriptions>,
     /// Counts the unawaited releases in flight on the shared connection: each holds a clone.
     pub(super) shared_releases: Arc<()>,
@@ -70,7 +67,6 @@ struct Group {
     id: LaneGroup,
     /// Set when the group is aborted: the reason why responses on its lanes are no longer valid.
     aborted: OnceLock<Error>,
-    subscribers: AtomicU32,
 }
 
 /// The lanes of a group that has not ended.
@@ -78,9 +74,9 @@ struct Pool {
     group: Arc<Group>,
     /// The idle lanes of threads, with the most recently used one last.
     idle: Vec<ThreadLane>,
-    /// No thread lane is opened before this moment.
-    paused_until: Moment,
-    loops: FxHashMap<u64, LoopEntry>,
+    /// The lanes of event loops, by the loop's id.
+    loops: FxHashMap<u64, Arc<LoopLane>>,
+    budget: Arc<Mutex<Budget>>,
 }
 
 struct EndingGroup {
@@ -89,23 +85,12 @@ struct EndingGroup {
     loops: Vec<Weak<LoopLane>>,
 }
 
-struct LoopEntry {
-    /// `None` while the lane is being opened, or if that failed.
-    lane: Option<Arc<LoopLane>>,
-    paused_until: Moment,
-}
-
-impl LoopEntry {
-    fn usable_lane(&self) -> Option<&Arc<LoopLane>> {
-        self.lane.as_ref().filter(|lane| lane.is_usable())
-    }
-}
-
 impl Lanes {
     pub(super) fn new(are_supported: bool, sink: Arc<dyn Sink>) -> Self {
         Self {
             are_supported,
             pools: Mutex::default(),
+            budgets: Mutex::default(),
             subscriptions: Arc::new(Subscriptions::new(sink)),
             shared_releases: Arc::default(),
             ending: Mutex::default(),
@@ -129,6 +114,16 @@ impl Lanes {
         self.pools.lock().get_mut(&group).map(change)
     }
 
+    /// The lane of an event loop, if it is open.
+    pub(super) fn of_loop(
+        &self,
+        group: LaneGroup,
+        event_loop: &EventLoop,
+    ) -> Option<Arc<LoopLane>> {
+        let id = event_loop.shared.id;
+        self.with_pool(group, |pool| pool.loops.get(&id).filter(|lane| lane.is_usable()).cloned())?
+    }
+
     /// Closes the lanes of a group. A lane that a thread is using closes when it is put back.
     pub(super) fn end(&self, group: LaneGroup, end: &LaneEnd) {
         let pool = self.pools.lock().remove(&group);
@@ -137,8 +132,7 @@ impl Lanes {
         ending.extend(pool.as_ref().map(|pool| EndingGroup {
             id: group,
             group: Arc::downgrade(&pool.group),
-            loops:
-                pool.loops.values().filter_map(|of| of.lane.as_ref().map(Arc::downgrade)).collect(),
+            loops: pool.loops.values().map(Arc::downgrade).collect(),
         }));
         let found = ending.iter().find(|ending| ending.id == group);
         let (state, loops) =
@@ -155,13 +149,13 @@ impl Lanes {
     }
 
     /// Keeps a subscribed socket open until the client has reconnected.
-    fn retire(&self, socket: Socket) {
+    fn retire(&self, socket: Socket, permit: Permit) {
         let reconnected = self.reconnected.clone().notified_owned();
         engine::spawn(async move {
             if tokio::time::timeout(MAX_RETIRED_TIME, reconnected).await.is_ok() {
                 tokio::time::sleep(WAITER_MOVE_TIME).await;
             }
-            drop(socket);
+            drop((socket, permit));
         });
     }
 
@@ -169,13 +163,34 @@ impl Lanes {
         self.reconnected.notify_waiters();
     }
 
+    /// Closes the lanes that have had no request for [`IDLE_TIME`].
+    fn close_idle(&self) {
+        let (used_before, mut threads, mut loops) =
+            (Moment::now() - IDLE_TIME, Vec::new(), Vec::new());
+        for pool in self.pools.lock().values_mut() {
+            threads.extend(pool.idle.extract_if(.., |lane| lane.is_unused_since(used_before)));
+            loops.extend(pool.loops.values().cloned());
+        }
+        // A waiter may rely on the subscription of a loop's lane, and has to move first.
+        let end =
+            LaneEnd { why: Error::unavailable("it was idle"), how: Closing::KeepSubscription };
+        for lane in loops.iter().filter(|lane| lane.is_unused_since(used_before)) {
+            lane.close(&end);
+        }
+        // `loops` keeps these lanes alive until the mutex is released.
+        for pool in self.pools.lock().values_mut() {
+            let is_closed = |lane: &Arc<LoopLane>| {
+                !lane.is_usable() && loops.iter().any(|of| Arc::ptr_eq(of, lane))
+            };
+            pool.loops.retain(|_, lane| !is_closed(lane));
+        }
+    }
+
     /// Polls the lanes of event loops on their behalf. A loop may take a turn at the same time: each
     /// side reads what the other has not.
     pub(super) async fn poll_loop_lanes(&self) {
         loop {
-            let lanes = |pool: &Pool| {
-                pool.loops.values().filter_map(|of| of.lane.clone()).collect::<Vec<_>>()
-            };
+            let lanes = |pool: &Pool| pool.loops.values().cloned().collect::<Vec<_>>();
             let all: Vec<_> = self.pools.lock().values().flat_map(lanes).collect();
             for lane in &all {
                 lane.turn(Ready { readable: true, writable: true, ended: false });
@@ -188,114 +203,46 @@ impl Lanes {
 
 /// Methods that manage the lanes of event loops.
 impl Shared {
-    pub(super) fn lane_group(&self, lock: Option<&str>) -> Option<LaneGroup> {
+    pub(super) fn lane_group(&self, lock: &str) -> Option<LaneGroup> {
         if !self.lanes.are_supported {
             return None;
         }
-        self.protocol.lock().lanes()?.group(lock)
+        self.protocol.lock().lanes()?.group(Some(lock))
     }
 
-    /// The lane of an event loop, if it is open. If not, one is opened in the background.
+    /// The lane of an event loop, if it is open. If not, a busy client opens one in the background.
     pub(super) fn loop_lane(
         self: &Arc<Self>,
         event_loop: &EventLoop,
         lock: &str,
     ) -> Option<Arc<LoopLane>> {
-        let group = self.lane_group(Some(lock))?;
-        if let Some(entry) = self
-            .lanes
-            .pools
-            .lock()
-            .get(&group)
-            .and_then(|pool| pool.loops.get(&event_loop.shared.id))
-        {
-            if let Some(lane) = entry.usable_lane() {
-                return Some(lane.clone());
-            }
-            if Moment::now() < entry.paused_until {
-                return None;
-            }
-        }
-        engine::spawn(self.open_for_loop(group, event_loop.shared.clone()));
-        None
-    }
-
-    /// Opens a lane for an event loop. Poll the future on the engine.
-    pub(super) fn open_for_loop(
-        self: &Arc<Self>,
-        group: LaneGroup,
-        event_loop: Arc<SharedLoop>,
-    ) -> impl Future<Output = ()> + Send + use<> {
-        let (shared, dial, now) = (self.clone(), self.dial_lane(group), Moment::now());
-        let gone = self.lanes.with_pool(group, |pool| {
-            // Opening a lane also removes the entries of broken lanes.
-            let is_gone =
-                |_: &u64, of: &mut LoopEntry| of.usable_lane().is_none() && now >= of.paused_until;
-            let gone: Vec<_> = pool.loops.extract_if(is_gone).map(|(_, entry)| entry).collect();
-            // This placeholder keeps other calls from opening a second lane meanwhile.
-            if let Some((dial, _)) = &dial {
-                let opening =
-                    LoopEntry { lane: None, paused_until: dial.deadline.max(now + REOPEN_DELAY) };
-                pool.loops.entry(event_loop.id).or_insert(opening);
-            }
-            gone
-        });
-        async move {
-            drop(gone);
-            let Some((dial, state)) = dial else { return };
-            let open = shared.open_lane(dial, state, true).await;
-            let lane = open.and_then(|open| LoopLane::watch(&shared, open, &event_loop));
-            let mut entry = Some(LoopEntry { lane, paused_until: Moment::now() + REOPEN_DELAY });
-            shared.lanes.with_pool(group, |pool| {
-                // A lane that another call has opened meanwhile may be in use already.
-                if pool.loops.get(&event_loop.id).is_none_or(|known| known.usable_lane().is_none())
-                {
-                    entry = entry.take().and_then(|entry| pool.loops.insert(event_loop.id, entry));
-                }
+        let group = self.lane_group(lock)?;
+        let lane = self.lanes.of_loop(group, event_loop);
+        if lane.is_none() {
+            let event_loop = event_loop.shared.clone();
+            self.open_on_demand(group, LaneUser::EventLoop, move |shared, open| {
+                let mut spare = LoopLane::watch(shared, open, &event_loop);
+                shared.lanes.with_pool(group, |pool| {
+                    spare = spare.take().and_then(|lane| pool.loops.insert(event_loop.id, lane));
+                });
             });
         }
+        lane
     }
 }
 
 /// Methods that manage the lanes of threads.
 impl Shared {
-    /// An idle lane for a request, or a new one if it opens soon. Fails only if interrupted.
-    pub(super) fn thread_lane(
-        self: &Arc<Self>,
-        request: &Request,
-        deadline: Moment,
-        interrupt: Interrupt<'_>,
-    ) -> Result<Option<ThreadLane>> {
-        let Some(group) =
-            self.lane_group(request.lock()).filter(|_| self.lanes.can_preserve_order())
-        else {
-            return Ok(None);
-        };
-        if let Some(lane) = self.take_idle(group, matches!(request, Request::Release { .. })) {
-            return Ok(Some(lane));
-        }
-        let (send, opened) = sync_channel(1);
-        self.open_for_thread(group, move |lane| send.send(lane).err().map(|SendError(lane)| lane));
-        // Leave most of the request's time for a fallback to the shared connection.
-        let until = Moment::now() + OPEN_TIMEOUT.min(deadline.since(Moment::now()) / 4);
-        while Moment::now() < until {
-            match opened.recv_timeout(INTERRUPT_CHECK.min(until.since(Moment::now()))) {
-                Ok(lane) => return Ok(Some(lane)),
-                Err(RecvTimeoutError::Disconnected) => return Ok(None),
-                Err(RecvTimeoutError::Timeout) if interrupt() => return Err(interrupted()),
-                Err(RecvTimeoutError::Timeout) => {}
-            }
-        }
-        self.pause_opening(group);
-        Ok(None)
-    }
-
-    /// An idle lane for a release. If there is none, one is opened in the background.
-    pub(super) fn idle_lane(self: &Arc<Self>, lock: &str) -> Option<ThreadLane> {
-        let group = self.lane_group(Some(lock))?;
-        let lane = self.take_idle(group, true);
-        if lane.is_none() && self.open_for_thread(group, Some) {
-            self.pause_opening(group);
+    /// An idle lane for a request. If there is none, a busy client opens one in the background.
+    pub(super) fn idle_lane(self: &Arc<Self>, request: &Request) -> Option<ThreadLane> {
+        let group = self.lane_group(request.lock()?)?;
+        let lane = self.take_idle(group, matches!(request, Request::Release { .. }));
+        if lane.is_none() {
+            self.open_on_demand(group, LaneUser::Thread, |shared, open| {
+                if let Some(lane) = ThreadLane::new(open) {
+                    shared.put_back(lane);
+                }
+            });
         }
         lane
     }
@@ -303,38 +250,12 @@ impl Shared {
     fn take_idle(self: &Arc<Self>, group: LaneGroup, is_for_release: bool) -> Option<ThreadLane> {
         let mut lane = self.lanes.with_pool(group, |pool| pool.idle.pop())??;
         // Check the connection before a release. A release that fails in flight may have reached the
-        // server, so its retry treats "not held" as success, which would hide a lease lost in a restart.
+        // server, so its retry can't tell whether "not held" means a lease lost in a restart.
         if is_for_release && lane.has_ended(self) {
             self.put_back(lane);
             return None;
         }
         Some(lane)
-    }
-
-    fn pause_opening(&self, group: LaneGroup) {
-        self.lanes.with_pool(group, |pool| pool.paused_until = Moment::now() + REOPEN_DELAY);
-    }
-
-    /// Opens a lane on the engine and passes it to `take`. If `take` hands the lane back, it is pooled.
-    /// Returns false if no lane may be opened now.
-    fn open_for_thread(
-        self: &Arc<Self>,
-        group: LaneGroup,
-        take: impl FnOnce(ThreadLane) -> Option<ThreadLane> + Send + 'static,
-    ) -> bool {
-        if self.lanes.with_pool(group, |pool| Moment::now() < pool.paused_until) == Some(true) {
-            return false;
-        }
-        let (Some((dial, state)), shared) = (self.dial_lane(group), self.clone()) else {
-            return false;
-        };
-        engine::spawn(async move {
-            match shared.open_lane(dial, state, false).await.and_then(ThreadLane::new) {
-                Some(lane) => take(lane).into_iter().for_each(|lane| shared.put_back(lane)),
-                None => shared.pause_opening(group),
-            }
-        });
-        true
     }
 
     /// Returns a lane to the pool, if it is still usable.
@@ -343,7 +264,7 @@ impl Shared {
             (lane.open.group.id, lane.open.lane.is_usable(), lane.open.lane.is_busy());
         let mut lane = Some(lane);
         let broken = self.lanes.with_pool(group, |pool| {
-            if is_usable && pool.idle.len() < MAX_IDLE {
+            if is_usable {
                 pool.idle.extend(lane.take());
             }
             // The other idle lanes are probably broken too, by an idle timeout or a server restart.

@@ -2,21 +2,23 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::budget::{Budget, LaneUser, Permit};
 use super::subscription::Subscription;
-use super::{Group, Pool};
+use super::{Group, IDLE_TIME, Lanes, Pool};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::numbered::Numbered;
+use crate::base::sync::Mutex;
 use crate::driver::net::socket::{Bytes, Socket};
 use crate::driver::net::tcp::{connect_until, open_tcp};
 use crate::driver::net::{tls, unix};
 use crate::driver::{Delivery, Done, Shared};
 use crate::process::descriptor::AsRawFd;
+use crate::process::engine;
 use crate::process::fork::Inherited;
 use crate::protocol::lane::{Closing, Connected, Lane, LaneEvent, LaneGroup, LaneReport};
 use crate::protocol::{Address, Dial, ENGINE, RequestId};
@@ -24,6 +26,7 @@ use crate::protocol::{Address, Dial, ENGINE, RequestId};
 /// A lane that has logged in.
 pub(super) struct OpenLane {
     pub(super) socket: Socket,
+    pub(super) permit: Permit,
     pub(super) lane: Box<dyn Lane>,
     pub(super) group: Arc<Group>,
     /// The requests that have a callback.
@@ -55,11 +58,10 @@ impl OpenLane {
     }
 
     /// Subscribes, so that the next waiter receives its grant without a hop through the engine.
-    /// Returns false if the group already has the maximum number of subscriptions.
-    pub(super) fn subscribe(&mut self, shared: &Shared) -> bool {
-        self.subscription = shared.lanes.subscriptions.begin(&self.group);
-        let number = self.subscription.as_ref().map(Subscription::number);
-        number.map(|number| self.lane.subscribe(number, Moment::now())).is_some()
+    pub(super) fn subscribe(&mut self, shared: &Shared) {
+        let subscription =
+            self.subscription.insert(shared.lanes.subscriptions.begin(self.group.id));
+        self.lane.subscribe(subscription.number(), Moment::now());
     }
 
     /// Converts a lane event to deliveries. Returns the kind of the request that the event completed,
@@ -93,25 +95,69 @@ impl OpenLane {
     }
 }
 
+impl Lanes {
+    /// Returns the budget of the server at this address.
+    fn budget_of(&self, address: Address, now: Moment) -> Arc<Mutex<Budget>> {
+        let mut budgets = self.budgets.lock();
+        budgets
+            .retain(|(_, budget)| Arc::strong_count(budget) > 1 || !budget.lock().is_unused(now));
+        if let Some((_, budget)) = budgets.iter().find(|(known, _)| *known == address) {
+            return budget.clone();
+        }
+        let budget = Arc::<Mutex<Budget>>::default();
+        budgets.push((address, budget.clone()));
+        budget
+    }
+}
+
 impl Shared {
-    /// Where a new lane of this group connects; `None` if the group can't have one now.
-    pub(super) fn dial_lane(&self, id: LaneGroup) -> Option<(Dial, Arc<Group>)> {
-        let mut protocol = self.protocol.lock();
-        let dial = protocol.lanes()?.dial(id, Moment::now())?;
-        // Create the pool while the protocol is still locked, so that the group can't end before
-        // its pool exists.
-        let mut pools = self.lanes.pools.lock();
-        let pool = pools.entry(id).or_insert_with(|| Pool {
-            group: Arc::new(Group {
-                id,
-                aborted: std::sync::OnceLock::new(),
-                subscribers: AtomicU32::new(0),
-            }),
-            idle: Vec::new(),
-            paused_until: Moment::PAST,
-            loops: rustc_hash::FxHashMap::default(),
+    /// Returns a group's state and its server's budget, and creates its pool if necessary. `None` if
+    /// the group has ended.
+    fn group_with_budget(
+        &self,
+        id: LaneGroup,
+        now: Moment,
+    ) -> Option<(Arc<Group>, Arc<Mutex<Budget>>)> {
+        let parts = |pool: &mut Pool| (pool.group.clone(), pool.budget.clone());
+        self.lanes.with_pool(id, parts).or_else(|| {
+            let mut protocol = self.protocol.lock();
+            let budget = self.lanes.budget_of(protocol.lanes()?.dial(id, now)?.to, now);
+            // Create the pool while the protocol is still locked, so that the group can't end before
+            // its pool exists.
+            Some(parts(self.lanes.pools.lock().entry(id).or_insert_with(|| Pool {
+                group: Arc::new(Group { id, aborted: std::sync::OnceLock::new() }),
+                idle: Vec::new(),
+                loops: rustc_hash::FxHashMap::default(),
+                budget,
+            })))
+        })
+    }
+
+    /// Counts a request that has found no lane. If the budget allows another lane, the engine opens
+    /// it, passes it to `keep`, and closes it once it is idle.
+    pub(super) fn open_on_demand(
+        self: &Arc<Self>,
+        id: LaneGroup,
+        user: LaneUser,
+        keep: impl FnOnce(&Arc<Self>, OpenLane) + Send + 'static,
+    ) {
+        let now = Moment::now();
+        let Some((group, budget)) = self.group_with_budget(id, now) else { return };
+        let Some(permit) = budget.lock().count_miss(user, now) else { return };
+        let (shared, is_open) = (self.clone(), permit.watch());
+        engine::spawn(async move {
+            if let Some(open) = shared.open_lane(group, permit, user).await {
+                keep(&shared, open);
+            }
+            budget.lock().finish_opening(Moment::now());
+            let client = Arc::downgrade(&shared);
+            drop(shared);
+            while is_open() {
+                tokio::time::sleep(IDLE_TIME).await;
+                let Some(shared) = client.upgrade() else { return };
+                shared.lanes.close_idle();
+            }
         });
-        Some((dial, pool.group.clone()))
     }
 
     /// Whether lanes of this group may subscribe to grants.
@@ -119,20 +165,23 @@ impl Shared {
         self.protocol.lock().lanes().is_some_and(|lanes| lanes.delivers_grants(group))
     }
 
-    /// Connects and logs in, on the engine. `batches` is true if the lane batches its requests.
-    pub(super) async fn open_lane(
+    /// Connects and logs in, on the engine.
+    async fn open_lane(
         self: &Arc<Self>,
-        dial: Dial,
         group: Arc<Group>,
-        batches: bool,
+        permit: Permit,
+        user: LaneUser,
     ) -> Option<OpenLane> {
-        let opening = self.connect_lane(&dial, group.id, batches);
+        let dial = self.protocol.lock().lanes()?.dial(group.id, Moment::now())?;
+        // Only an event loop batches its requests.
+        let opening = self.connect_lane(&dial, group.id, user == LaneUser::EventLoop);
         let opened = tokio::time::timeout_at(dial.deadline.to_tokio_instant(), opening).await;
         match opened.unwrap_or_else(|_| Err(Error::unavailable("the login took too long"))) {
             Ok((bytes, lane)) => {
                 let (socket, pending) = (Socket::new(bytes), Numbered::default());
                 Some(OpenLane {
                     socket,
+                    permit,
                     lane,
                     group,
                     pending,

@@ -9,16 +9,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustc_hash::FxHashMap;
 
-use super::Group;
 use crate::base::sync::Mutex;
 use crate::driver::Sink;
 use crate::process::fork::ProcessLocal;
 use crate::protocol::lane::LaneGroup;
 use crate::protocol::{ENGINE, Signal};
-
-/// How many lanes to one server may subscribe. With more concurrent waiters, the heartbeats of that
-/// many connections cost more than the hop through the engine.
-const MAX_SUBSCRIPTIONS: u32 = 8;
 
 /// The last listener number that was assigned. Numbers are unique across all clients and servers.
 static LAST_LISTENER: AtomicU32 = AtomicU32::new(0);
@@ -34,7 +29,8 @@ pub(super) struct Subscriptions {
 pub(super) struct Subscription {
     number: u32,
     is_confirmed: bool,
-    of: ProcessLocal<(Arc<Subscriptions>, Arc<Group>)>,
+    of: ProcessLocal<Arc<Subscriptions>>,
+    group: LaneGroup,
 }
 
 impl Subscriptions {
@@ -46,16 +42,9 @@ impl Subscriptions {
         self.confirmed.lock().contains_key(&listener)
     }
 
-    /// Creates a subscription; `None` if the group already has the maximum.
-    pub(super) fn begin(self: &Arc<Self>, group: &Arc<Group>) -> Option<Subscription> {
-        let one_more = |taken| (taken < MAX_SUBSCRIPTIONS).then_some(taken + 1);
-        group.subscribers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok()?;
+    pub(super) fn begin(self: &Arc<Self>, group: LaneGroup) -> Subscription {
         let number = LAST_LISTENER.fetch_add(1, Ordering::Relaxed) + 1;
-        Some(Subscription {
-            number,
-            is_confirmed: false,
-            of: ProcessLocal::new((self.clone(), group.clone())),
-        })
+        Subscription { number, is_confirmed: false, of: ProcessLocal::new(self.clone()), group }
     }
 
     /// Reports the listeners of a group that has ended as lost.
@@ -73,9 +62,9 @@ impl Subscription {
     }
 
     pub(super) fn confirm(&mut self) {
-        if let Some((all, group)) = self.of.get() {
+        if let Some(all) = self.of.get() {
             self.is_confirmed = true;
-            all.confirmed.lock().insert(self.number, group.id);
+            all.confirmed.lock().insert(self.number, self.group);
         }
     }
 
@@ -87,8 +76,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let Some((all, group)) = self.of.get() else { return };
-        group.subscribers.fetch_sub(1, Ordering::Relaxed);
+        let Some(all) = self.of.get() else { return };
         // Remove before signalling, so that a claim registered after the signal finds the listener gone.
         let was_confirmed = all.confirmed.lock().remove(&self.number).is_some();
         if was_confirmed {

@@ -48,6 +48,11 @@ impl ThreadLane {
         self.open.listener()
     }
 
+    /// Whether the lane has begun no exchange since this moment, and awaits no response.
+    pub(super) fn is_unused_since(&self, moment: Moment) -> bool {
+        self.used_at <= moment && !self.open.lane.is_busy()
+    }
+
     /// Whether the server has closed the connection since its last use. Finding out costs a system
     /// call, which is skipped if the lane was used very recently.
     pub(super) fn has_ended(&mut self, shared: &Arc<Shared>) -> bool {

@@ -40,8 +40,8 @@ impl WaitingThread {
         if lane.open.subscription.is_none()
             && shared.delivers_grants(lane.open.group.id)
             && let Ok(wake_pipe) = WakePipe::new()
-            && lane.open.subscribe(shared)
         {
+            lane.open.subscribe(shared);
             lane.wake_pipe = Some(Arc::new(wake_pipe));
             lane.write(shared);
         }

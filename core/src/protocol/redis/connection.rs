@@ -141,6 +141,8 @@ pub enum Event<T> {
     NotSubscribed(Error),
     /// In a cluster, a slot has gone to another server.
     SlotMoved,
+    /// A database of the server was emptied. Only a connection with `CLIENT TRACKING` is told.
+    Flushed,
 }
 
 /// The error of a connection that broke: the server may have carried out what it was sent.
@@ -460,11 +462,9 @@ impl<T> ConnectionState<T> {
                 self.end(self.unusable_cause.clone().unwrap_or(errors::read(&error)).maybe_done());
                 None
             }
-            // miniredis accepts RESP3, but refuses requests on a subscribed connection, as in
-            // RESP2.
-            (Kind::Hello3, reply) if ServerInfo::read(&reply).server == Some("miniredis") => {
+            (Kind::Hello3, reply) if ServerInfo::read(&reply).lacks_resp3() => {
                 self.unusable_reason = Some(UnusableReason::NoResp3);
-                self.end(broken("miniredis needs a second connection for messages"));
+                self.end(broken("the server needs a second connection for messages"));
                 None
             }
             (Kind::Login, Reply::Error(error)) => {
@@ -627,6 +627,8 @@ impl<T> ConnectionState<T> {
                 Some(Reply::Text(message)) => Some(Event::Message(message)),
                 _ => None,
             },
+            // The connection tracks no key, so only a flush invalidates anything.
+            Some("invalidate") => Some(Event::Flushed),
             // This message is the reply to a subscription.
             Some("subscribe" | "ssubscribe") => {
                 if !self.outstanding.front()?.kind.is_subscription() {

@@ -8,7 +8,9 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::whole_ms;
 
 /// How many connections to one server may wait for replicas at a time.
-pub(crate) const MAX_CONNECTIONS: usize = 16;
+pub(crate) const MAX_CONNECTIONS: usize = 2;
+/// How long such a connection stays open without a use.
+pub(crate) const IDLE_TIME: Duration = Duration::from_secs(30);
 /// The timeout of the first WAIT, which is enough for replicas that are up to date. After it, the
 /// client checks that the server has enough replicas at all.
 pub(crate) const FIRST_WAIT: Duration = Duration::from_millis(250);
@@ -50,11 +52,11 @@ pub(crate) fn has_replicas(reply: &Result<Reply>, wanted: u32) -> bool {
     count.is_none_or(|count: u32| count >= wanted)
 }
 
-/// The error for a lease that got no replication connection before its deadline.
-pub(crate) fn no_free_connection_error() -> Error {
+/// The error for a lease whose deadline has passed before any reply to WAIT.
+pub(crate) fn too_slow_error() -> Error {
     Error::new(
         ErrorKind::Unavailable,
-        "too many acquires wait for replicas (min_replicas): 16 at a time are the most",
+        "the replicas (min_replicas) did not confirm the lease in time",
         "check INFO replication on the primary: connected_slaves, and their lag",
     )
 }

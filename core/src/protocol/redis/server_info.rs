@@ -15,6 +15,8 @@ pub(crate) struct ServerInfo<'a> {
     pub(crate) role: Option<&'a str>,
     /// The server's product, such as `redis`.
     pub(crate) server: Option<&'a str>,
+    /// The version of RESP that the connection speaks from now on.
+    pub(crate) protocol: Option<i64>,
 }
 
 impl<'a> ServerInfo<'a> {
@@ -26,8 +28,17 @@ impl<'a> ServerInfo<'a> {
             return Self { mode, ..Self::default() };
         };
         let field =
-            |name| parts.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1].text();
-        Self { mode: field("mode"), role: field("role"), server: field("server") }
+            |name| Some(&parts.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1]);
+        let text = |name| field(name)?.text();
+        let protocol =
+            if let Some(&Reply::Int(number)) = field("proto") { Some(number) } else { None };
+        Self { mode: text("mode"), role: text("role"), server: text("server"), protocol }
+    }
+
+    /// Whether this reply to `HELLO 3` shows that requests and messages can't share a connection.
+    /// Kvrocks may stay with RESP2. miniredis switches, but refuses requests after a subscription.
+    pub(crate) fn lacks_resp3(self) -> bool {
+        self.protocol == Some(2) || self.server == Some("miniredis")
     }
 }
 

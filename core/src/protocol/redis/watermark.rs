@@ -65,6 +65,13 @@ pub(super) fn proof_commands(prefix: &str, channel: &str) -> impl Iterator<Item 
     })
 }
 
+/// Returns the command that counts a channel's subscribers on the server of one fixed key.
+pub(super) fn count_subscribers(prefix: &str, channel: &str) -> Command {
+    let mut command = Command::new("EVAL");
+    command.arg(PROOF_SCRIPT).arg("1").arg(format!("{prefix}fl:c:{{0}}")).arg(channel);
+    command
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

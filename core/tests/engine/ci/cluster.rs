@@ -387,8 +387,7 @@ fn a_client_connects_only_to_the_servers_of_its_locks() {
     take(&client, "a").release().unwrap();
     let connected = |server: &TestServer| {
         let mut list = redis::cmd("CLIENT");
-        let list: String =
-            list.arg("LIST").arg("TYPE").arg("normal").query(&mut server.connection()).unwrap();
+        let list: String = list.arg("LIST").query(&mut server.connection()).unwrap();
         list.lines().count() - 1
     };
     let owner = cluster.owner_of(slot).port();

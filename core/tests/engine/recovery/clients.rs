@@ -8,7 +8,7 @@ use fencelock::{ClientOptions, Result, blocking};
 use tokio::runtime::Runtime;
 
 use super::host::Host;
-use crate::common::HANG_LIMIT;
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually};
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
@@ -39,6 +39,19 @@ pub(super) enum Lease {
 impl Kind {
     pub(super) fn connect(self, url: &str) -> Result<Client> {
         self.connect_with(url, ClientOptions::new())
+    }
+
+    /// Connects, and takes locks until a native caller has its own connection.
+    pub(super) fn connect_warm(self, stage: &Stage, url: &str) -> Client {
+        let client = self.connect(url).unwrap();
+        eventually("the caller has its own connection", || {
+            client.acquire("warm", LONG_TTL).unwrap().release().unwrap();
+            // Until then, the newest connection is the one with the subscription.
+            let is_callers =
+                |line: String| line.contains(" sub=0 ") && line.contains(" cmd=evalsha ");
+            matches!(self, Self::Portable) || stage.connections().pop().is_some_and(is_callers)
+        });
+        client
     }
 
     pub(super) fn connect_with(self, url: &str, options: ClientOptions) -> Result<Client> {

@@ -73,7 +73,7 @@ fn is_script(words: &[Vec<u8>], lock: &str) -> bool {
 
 fn connect_as_app(kind: Kind, stage: &Stage) -> Client {
     stage.query::<()>("ACL SETUSER app on >secret ~* &* +@all");
-    kind.connect(&format!("redis://app:secret@127.0.0.1:{}", stage.server.port())).unwrap()
+    kind.connect_warm(stage, &format!("redis://app:secret@127.0.0.1:{}", stage.server.port()))
 }
 
 /// MASTERDOWN stands in for LOADING, as the test can end it.
@@ -167,7 +167,7 @@ fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
     for message in proxy_errors() {
         // An acquire has five keys, and a cancel seven.
         let url = fail_after_running(&stage, message, |words| words[2] == b"5");
-        let client = kind.connect(&url).unwrap();
+        let client = kind.connect_warm(&stage, &url);
         let error = client.try_acquire("a", TTL).err().unwrap();
         assert!(error.is_ambiguous(), "{message}: {error}");
         let has_own_words = message.starts_with("NOAUTH") || message.starts_with("ERR max");
@@ -183,7 +183,7 @@ fn release_is_retried_after_any_error(kind: Kind) {
         let armed = fails.clone();
         let url =
             fail_after_running(&stage, message, move |_| armed.swap(false, Ordering::Relaxed));
-        let client = kind.connect(&url).unwrap();
+        let client = kind.connect_warm(&stage, &url);
         client.acquire("a", TTL).unwrap().release().unwrap();
         let lease = client.acquire("a", TTL).unwrap();
         fails.store(true, Ordering::Relaxed);
@@ -270,7 +270,7 @@ fn waiter_keeps_its_place(kind: Kind, query: &str) {
     for has_waited in [false, true] {
         let stage = Stage::new();
         let relay = Relay::start(stage.server.port());
-        let first = kind.connect(&(relay.url() + query)).unwrap();
+        let first = kind.connect_warm(&stage, &(relay.url() + query));
         let [holder, second] = [(); 2].map(|()| Kind::Blocking.connect(&stage.url()).unwrap());
         let fence_of = |client: &Client, name| {
             let lease = client.acquire(name, TTL).unwrap();

@@ -152,7 +152,10 @@ impl RedisProtocol {
                 self.open(server, now);
             }
             ServerEvent::Failed { server, error } => self.handle_open_failure(server, &error, now),
-            ServerEvent::Lost { server } => self.signal(Signal::Suspect(Scope::Server(server))),
+            ServerEvent::Lost { server } | ServerEvent::Flushed { server } => {
+                self.signal(Signal::Suspect(Scope::Server(server)));
+            }
+            ServerEvent::Unsent { request } => self.send(request, now),
             ServerEvent::SlotMoved { server } => {
                 if let Some(cluster) = self.topology.cluster_mut() {
                     cluster.mark_suspect(server);
@@ -198,8 +201,13 @@ impl RedisProtocol {
         let (late, rest): (Vec<u64>, Vec<u64>) = self.waiting.iter().copied().partition(is_late);
         self.waiting = rest.into();
         for number in late {
-            let before = self.pending.get_mut(&number).and_then(|of| of.route.failure.take());
-            let late = || self.servers.config.connect_timed_out("the server");
+            let Some(route) = self.pending.get_mut(&number).map(|of| &mut of.route) else {
+                continue;
+            };
+            let (before, server) = (route.failure.take(), route.server);
+            let server = server.and_then(|server| self.servers.all.get(&server));
+            let name = server.map_or("the server", |server| &server.name);
+            let late = || self.servers.config.connect_timed_out(name);
             self.handle_reply(number, 0, Err(before.unwrap_or_else(late)), now);
         }
     }

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::servers::{KnownScripts, why_broken};
+use super::servers::{KnownScripts, is_same_server, moved, why_broken};
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -65,9 +65,10 @@ impl RedisLane {
             self.report(LaneReport::Failed);
         }
         Some(match sent {
-            // Ignore the reply: even an error for PING shows that the server has accepted the
-            // login.
-            Sent::Login => return None,
+            Sent::Login => {
+                self.handle_identity(reply);
+                return None;
+            }
             Sent::Attempt { id, claim, queue, .. } if is_redirect => {
                 // Have the grant sent to the engine, as this lane is subscribed at the wrong
                 // server.
@@ -97,6 +98,20 @@ impl RedisLane {
             },
             Sent::Withdrawal { id } => LaneEvent::Response(id, reply.map(|_| Response::Done)),
         })
+    }
+
+    /// Ends the lane, unless its login has found the shared connection's server.
+    fn handle_identity(&mut self, reply: Result<Reply>) {
+        match reply
+            .and_then(|reply| is_same_server(&reply).ok_or_else(|| unparsable_reply("a login")))
+        {
+            Ok(true) => {}
+            Ok(false) => {
+                self.report(LaneReport::OtherServer);
+                self.connection.end(moved().why);
+            }
+            Err(error) => self.connection.end(error),
+        }
     }
 
     fn message(&mut self, payload: &[u8]) -> Option<LaneEvent> {
@@ -166,7 +181,6 @@ impl Lane for RedisLane {
     fn subscribe(&mut self, listener: u32, now: Moment) {
         let times = Times { sent: now, deadline: now + self.connect_timeout };
         self.connection.subscribe(&self.commands.subscriptions(listener), times);
-        self.report(LaneReport::Subscribing);
     }
 
     fn receive(&mut self, mut socket: &mut dyn Read) -> io::Result<bool> {
@@ -193,9 +207,6 @@ impl Lane for RedisLane {
 
     fn expire(&mut self, now: Moment) {
         for sent in self.connection.expire(now) {
-            if matches!(sent, Sent::Login) {
-                self.connection.end(timed_out());
-            }
             let event = self.handle_reply(sent, Err(timed_out()), now);
             self.events.extend(event);
         }
@@ -219,6 +230,7 @@ impl Lane for RedisLane {
                     None
                 }
                 Event::SlotMoved => Some(LaneEvent::Report(LaneReport::Moved)),
+                Event::Flushed => None,
             };
             // Reports go first: a caller that has its response reads no further events.
             match event {
@@ -260,7 +272,7 @@ impl RedisProtocol {
         let server = self.servers.all.get(&number).ok_or_else(|| unparsable_reply("a lane"))?;
         let config = &self.servers.config;
         let times = Times { sent: now, deadline: now + config.connect_timeout };
-        let mut connection = self.servers.log_in(number, socket, times, Sent::Login)?;
+        let mut connection = self.servers.log_in(number, socket, true, times, Sent::Login)?;
         connection.expect_known_primary();
         Ok(RedisLane {
             connection,
@@ -308,9 +320,7 @@ impl LaneSource for RedisProtocol {
             (LaneReport::Waiting(name), Some(server)) => {
                 self.servers.watch_slot(server, &name, times);
             }
-            // No role check is needed: Sentinels and cluster nodes announce a fail-over.
-            (LaneReport::Subscribing, Some(_)) if self.topology.has_replicas() => {}
-            (LaneReport::Subscribing, Some(server)) => self.servers.check_role(server, times),
+            (LaneReport::OtherServer, Some(server)) => self.servers.follow_move(server, now),
             (LaneReport::Moved, Some(server)) => self.servers.note_moved_slot(server),
             (LaneReport::Failed, Some(server)) => {
                 if let Some(cluster) = self.topology.cluster_mut() {

@@ -2,18 +2,17 @@
 //! that they arrive, and that all locks are on one server. If the server refuses RESP3, messages use
 //! a second connection.
 
-use super::servers::{Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers};
+use super::servers::{
+    Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers, is_same_server,
+};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
-use crate::protocol::lane::{Closing, LaneEnd};
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{Times, broken};
-use crate::protocol::redis::errors::taken_over;
 use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
 use crate::protocol::redis::protocol::{PushMode, channel};
 use crate::protocol::redis::resp::Reply;
-use crate::protocol::redis::server_info::ServerInfo;
 use crate::protocol::redis::watermark::{PROOF_TAGS, WatermarkScope, proof_commands};
 
 /// The script that tests whether a message from a script reaches this client.
@@ -43,6 +42,8 @@ pub(super) struct Opening {
     refused: Option<Error>,
     /// How many commands of the proof of one server have succeeded.
     proofs: usize,
+    /// Whether the identity check has found this connection's subscription.
+    is_recognizable: bool,
 }
 
 impl Servers {
@@ -84,6 +85,7 @@ impl Servers {
             messages_arrive: true,
             refused: None,
             proofs: 0,
+            is_recognizable: false,
         });
     }
 
@@ -95,7 +97,7 @@ impl Servers {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let (server_id, deadline) = (connection.server, connection.deadline);
         if connection.replicates {
-            return self.handle_replication_login(number, now);
+            return self.start_round(number, now);
         }
         let times = Times { sent: now, deadline };
         let (Some(state), Some(server)) = (&mut connection.state, self.all.get_mut(&server_id))
@@ -119,6 +121,18 @@ impl Servers {
             }
         } else {
             state.subscribe(&channels, times);
+            // With OPTIN, the server tracks no key, but still reports a flush. If the last request
+            // got no reply, this connection goes without.
+            server.is_tracking_unanswered = !server.is_tracking_unanswered;
+            if server.is_tracking_unanswered {
+                opening.left += 1;
+                let mut tracking = Command::new("CLIENT");
+                state.command(
+                    tracking.arg("TRACKING").arg("ON").arg("OPTIN"),
+                    times,
+                    Sent::Tracking,
+                );
+            }
             self.test_messages(server_id, now);
         }
     }
@@ -130,8 +144,9 @@ impl Servers {
     /// Tests whether messages arrive, which they don't behind some proxies. A user who may not
     /// publish or count subscribers gets an error here, which the scripts would ignore.
     fn test_messages(&mut self, server: u32, now: Moment) {
-        let found = self.all.get_mut(&server);
-        let Some(Server { commands, test_tags, is_standalone, opening: Some(opening), .. }) = found
+        let Some(server) = self.all.get_mut(&server) else { return };
+        let identity_check = server.identity_check();
+        let Server { commands, test_tags, is_standalone, opening: Some(opening), .. } = server
         else {
             return;
         };
@@ -143,7 +158,8 @@ impl Servers {
         state.command(publish.arg(&channel).arg("T"), times, Sent::Publish);
         let mut listeners = Command::new("PUBSUB");
         state.command(listeners.arg(messages.count).arg(&channel), times, Sent::Count);
-        opening.left += 2 + test_tags.len();
+        state.command(&identity_check, times, Sent::Identity);
+        opening.left += 3 + test_tags.len();
         for tag in test_tags {
             let mut script = Command::new("EVAL");
             script.arg(TEST_SCRIPT).arg("1").arg(format!("{}fl:c:{{{tag}}}", commands.prefix));
@@ -188,6 +204,9 @@ impl Servers {
             return;
         };
         match sent {
+            Sent::Login if self.checks_identity(number) => {
+                return self.handle_replication_identity(number, result, now);
+            }
             // The PING may be refused, but only by a server that has accepted the login.
             Sent::Login => return self.handle_login(number, now),
             // If the user may not run INFO, no warning is logged.
@@ -214,20 +233,21 @@ impl Servers {
                 }
                 return self.close_connection(number, broken("it was only a probe"), now);
             }
-            Sent::Role => {
-                if result.is_ok_and(|reply| ServerInfo::read(&reply).role == Some("replica")) {
-                    self.distrust(server, LaneEnd { why: taken_over(), how: Closing::Finish }, now);
-                    self.events.push_back(ServerEvent::Reopen { server });
-                }
-                return;
+            Sent::Tracking => {
+                self.all
+                    .get_mut(&server)
+                    .into_iter()
+                    .for_each(|of| of.is_tracking_unanswered = false);
             }
             _ => {}
         }
         let Some(opening) = self.opening(server) else { return };
         opening.proofs +=
             usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1..))));
+        opening.is_recognizable |=
+            sent == Sent::Identity && result.as_ref().ok().and_then(is_same_server) == Some(true);
         opening.note(match sent {
-            Sent::OneServer => Ok(true),
+            Sent::OneServer | Sent::Identity | Sent::Tracking => Ok(true),
             Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
             // An error of this test script does not mean that the other scripts fail.
             Sent::ByScript => Ok(!matches!(result, Ok(Reply::Int(0)))),
@@ -266,21 +286,17 @@ impl Servers {
 
     fn opened(&mut self, server_id: u32, mode: PushMode, now: Moment) {
         let Some(server) = self.all.get_mut(&server_id) else { return };
-        let Some(Opening { requests, messages, is_reconnect, proofs, .. }) = server.opening.take()
+        let Some(Opening { requests, messages, is_reconnect, proofs, is_recognizable, .. }) =
+            server.opening.take()
         else {
             return;
         };
-        server.link = Some(Link { requests, messages, mode });
+        server.link = Some(Link { requests, messages, mode, is_recognizable });
         (server.was_open, server.idle_checks) = (true, 0);
-        let has_new_mode = std::mem::replace(&mut server.mode, mode) != mode;
+        server.mode = mode;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
-        let has_new_watermark = proofs == PROOF_TAGS;
-        if has_new_watermark {
+        if proofs == PROOF_TAGS {
             server.commands.watermark = WatermarkScope::Server;
-        }
-        if has_new_mode || has_new_watermark {
-            let why = broken("grants are made or reported in another way now");
-            self.end_lanes(server_id, &LaneEnd { why, how: Closing::Finish });
         }
         if server_id != 0 {
             self.watch_idleness(now);
@@ -317,6 +333,7 @@ impl Servers {
         let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
+        let has_second_try = opening.is_reconnect || server.is_tracking_unanswered;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.
         if let HelloHangUp::Probing(count) = server.hello_hang_up {
             server.hello_hang_up = HelloHangUp::Suspected(count);
@@ -327,8 +344,7 @@ impl Servers {
             }
         }
         // A reconnect gets a second try, as what broke the old connection may have broken this one.
-        let is_worth_retrying =
-            why.is_retryable() && opening.is_reconnect && !opening.is_second_try;
+        let is_worth_retrying = why.is_retryable() && has_second_try && !opening.is_second_try;
         if now < opening.deadline && (should_retry_opening || is_worth_retrying) {
             let retry = Some((opening.deadline, opening.is_second_try || !should_retry_opening));
             if let Some(server) = self.all.get_mut(&server_id) {

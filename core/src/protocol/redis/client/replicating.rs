@@ -3,12 +3,14 @@
 //! WAIT blocks its connection, and covers only that connection's own writes. So it gets a dedicated
 //! connection, on which the lease is renewed first: a renewal always writes. The renewal is sent
 //! with the script's source, as a retry after NOSCRIPT would come behind WAIT.
+//!
+//! The jobs that want the same number of replicas share one WAIT, in a *round*. Jobs that arrive
+//! meanwhile form the next round, so any number of callers needs only one connection.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::route::MigrationFlags;
-use super::servers::{Connection, Sent, ServerEvent, Servers};
+use super::servers::{Connection, Sent, ServerEvent, Servers, is_same_server, moved};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::numbered::Numbered;
@@ -17,16 +19,22 @@ use crate::protocol::redis::connection::{ConnectionState, Times, broken};
 use crate::protocol::redis::errors::taken_over;
 use crate::protocol::redis::protocol::PushMode;
 use crate::protocol::redis::renewal::{MAX_BATCH, batches, is_unreliable, renewal_call};
-use crate::protocol::redis::replication::{self, FIRST_WAIT, MAX_CONNECTIONS, WAIT_GRACE};
+use crate::protocol::redis::replication::{
+    self, FIRST_WAIT, IDLE_TIME, MAX_CONNECTIONS, WAIT_GRACE,
+};
 use crate::protocol::redis::replies::{Exchange, read_extend, split_renewals};
 use crate::protocol::redis::resp::Reply;
-use crate::protocol::{Claim, Replicated};
+use crate::protocol::{Claim, Replicated, unparsable_reply};
 
 /// A command on a replication connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Step {
-    /// Renews a range of the job's leases: the first index, and the count.
-    Renew(usize, usize),
+    /// Renews `count` leases of a job, from the index `at`.
+    Renew {
+        request: u64,
+        at: usize,
+        count: usize,
+    },
     Wait,
     /// Checks whether the server has enough replicas at all. Holds the count that WAIT returned.
     Count(u32),
@@ -36,54 +44,92 @@ pub(super) enum Step {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct Job {
+    request: u64,
     server: u32,
     claims: Vec<Arc<Claim>>,
     wanted: u32,
     migration: MigrationFlags,
     times: Times,
-    connection: Option<u32>,
     renewed: Vec<Result<Option<Moment>>>,
     /// The indexes of leases whose result in a batch may be wrong. Each is renewed again alone.
     unreliable: Vec<usize>,
-    /// Whether the current WAIT is the final one, which lasts until the deadline.
-    is_final_wait: bool,
+}
+
+/// The jobs that share a connection and its WAIT.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+struct Round {
+    server: u32,
+    wanted: u32,
+    jobs: Numbered<u64, Job>,
+    /// The latest deadline of the jobs.
+    deadline: Moment,
+    /// The result of the first WAIT, if that was too low. The next WAIT lasts until the deadline.
+    first_count: Option<u32>,
+    /// Whether the shared connection was lost since the round began. Its successor may lead to
+    /// another server, so this round's connection is not used again.
+    is_outdated: bool,
+    /// Whether the connection's login ends with the check of the server's identity.
+    checks_identity: bool,
 }
 
 /// The replication jobs in progress, and their connections.
 #[derive(Debug, Default)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Replicating {
-    jobs: Numbered<u64, Job>,
-    /// The jobs that wait for a free connection.
-    waiting: VecDeque<u64>,
-    /// The replication connections that no job uses.
-    idle: Vec<u32>,
+    /// The rounds, by their connection.
+    rounds: Numbered<u32, Round>,
+    /// The jobs that wait for a round, in order.
+    waiting: Vec<Job>,
+    /// The connections that no round uses, and when to close each.
+    idle: Vec<(u32, Moment)>,
 }
 
 impl Replicating {
-    /// Whether a server has reached its limit of replication connections in use.
-    fn is_busy(&self, server: u32) -> bool {
-        let uses = |job: &&Job| job.server == server && job.connection.is_some();
-        self.jobs.values().filter(uses).count() >= MAX_CONNECTIONS
+    /// Whether a round for this job may begin. A round that wants more replicas than respond lasts
+    /// long, so those that want another number don't wait for it.
+    fn may_begin(&self, job: &Job) -> bool {
+        let rounds = || self.rounds.values().filter(|round| round.server == job.server);
+        let is_rival = |round: &Round| round.wanted == job.wanted && !round.is_outdated;
+        rounds().count() < MAX_CONNECTIONS && !rounds().any(is_rival)
+    }
+}
+
+impl Job {
+    /// The job's result, given that of WAIT.
+    fn finish(self, count: &Result<u32>) -> ServerEvent {
+        // If the renewal failed too, its error is the more helpful one.
+        let with_count = |until: Result<_>| {
+            let until = until?;
+            count.clone().map(|count| Replicated { count, until })
+        };
+        let each = Ok(self.renewed.into_iter().map(with_count).collect());
+        ServerEvent::Replicated { request: self.request, each }
     }
 
-    /// Takes the first job whose server is not busy.
-    fn next_job(&mut self) -> Option<u64> {
-        let mut busy = Vec::new();
-        let at = self.waiting.iter().position(|request| {
-            let Some(job) = self.jobs.get(request) else { return true };
-            if !busy.contains(&job.server) && self.is_busy(job.server) {
-                busy.push(job.server);
-            }
-            !busy.contains(&job.server)
-        })?;
-        self.waiting.remove(at)
+    fn fail(&self, error: Error) -> ServerEvent {
+        ServerEvent::Replicated { request: self.request, each: Err(error) }
+    }
+
+    /// The first index and the count of each batch of the job's leases.
+    fn batch_ranges(&mut self) -> Vec<(usize, usize)> {
+        let mut next = 0;
+        let range = |batch: &[Arc<Claim>]| {
+            next += batch.len();
+            (next - batch.len(), batch.len())
+        };
+        batches(&self.claims, MAX_BATCH).map(range).collect()
+    }
+
+    /// Takes the range of each lease that has to be renewed again alone.
+    fn unreliable_ranges(&mut self) -> Vec<(usize, usize)> {
+        self.unreliable.drain(..).map(|at| (at, 1)).collect()
     }
 }
 
 impl Servers {
-    /// Renews leases, and waits until `wanted` replicas have them. [`ServerEvent::Replicated`]
-    /// follows.
+    /// Renews leases on an open server, and waits until `wanted` replicas have them.
+    /// [`ServerEvent::Replicated`] or [`ServerEvent::Unsent`] follows.
     #[expect(clippy::too_many_arguments, reason = "each is a fact of its own")]
     pub(super) fn replicate(
         &mut self,
@@ -97,133 +143,166 @@ impl Servers {
     ) {
         // A renewal keeps this result if the WAIT behind it times out first.
         let unknown = || Err(Error::unavailable("the server did not answer in time"));
-        let renewed = claims.iter().map(|_| unknown()).collect();
-        let job = Job {
-            server,
-            claims,
-            wanted,
-            migration,
-            times,
-            connection: None,
-            renewed,
-            unreliable: Vec::new(),
-            is_final_wait: false,
-        };
+        let (renewed, unreliable) = (claims.iter().map(|_| unknown()).collect(), Vec::new());
+        let job = Job { request, server, claims, wanted, migration, times, renewed, unreliable };
         self.all.get_mut(&server).into_iter().for_each(|server| server.idle_checks = 0);
-        self.replicating.jobs.insert(request, job);
-        self.replicating.waiting.push_back(request);
-        self.start_waiting_jobs(now);
+        let may_begin = self.replicating.may_begin(&job);
+        self.replicating.waiting.push(job);
+        if may_begin {
+            self.begin_rounds(now);
+        }
     }
 
-    /// Starts the waiting jobs for which a connection is idle, or may be opened.
-    fn start_waiting_jobs(&mut self, now: Moment) {
-        while let Some(request) = self.replicating.next_job() {
-            let Some(job) = self.replicating.jobs.get(&request) else { continue };
-            let (server, deadline) = (job.server, job.times.deadline);
-            let is_usable = |number: &u32| {
-                let connection = self.connections.get(number);
-                connection.is_some_and(|connection| {
+    /// Begins a round for each group of waiting jobs that may have a connection.
+    fn begin_rounds(&mut self, now: Moment) {
+        while let Some(&Job { server, wanted, .. }) =
+            self.replicating.waiting.iter().find(|job| self.replicating.may_begin(job))
+        {
+            let (mut jobs, mut deadline) = (Numbered::default(), now);
+            let belongs = |job: &mut Job| job.server == server && job.wanted == wanted;
+            for job in self.replicating.waiting.extract_if(.., belongs) {
+                deadline = deadline.max(job.times.deadline);
+                jobs.insert(job.request, job);
+            }
+            let is_usable = |(number, _): &(u32, Moment)| {
+                self.connections.get(number).is_some_and(|connection| {
                     let state = connection.state.as_ref();
                     connection.server == server && state.is_some_and(ConnectionState::is_usable)
                 })
             };
-            let idle = self.replicating.idle.iter().position(is_usable);
-            let idle = idle.map(|at| self.replicating.idle.swap_remove(at));
+            let idle = self.replicating.idle.iter().rposition(is_usable);
+            let idle = idle.map(|at| self.replicating.idle.remove(at).0);
             let number = idle.unwrap_or_else(|| self.connect(server, deadline, now));
             if let Some(connection) = self.connections.get_mut(&number) {
                 connection.replicates = true;
             }
-            if let Some(job) = self.replicating.jobs.get_mut(&request) {
-                job.connection = Some(number);
-            }
+            let link = self.all.get(&server).and_then(|server| server.link);
+            let round = Round {
+                server,
+                wanted,
+                jobs,
+                deadline,
+                first_count: None,
+                is_outdated: false,
+                checks_identity: link.is_some_and(|link| link.is_recognizable),
+            };
+            self.replicating.rounds.insert(number, round);
             if idle.is_some() {
-                self.start_job(request, now);
+                self.start_round(number, now);
             }
         }
     }
 
-    /// Starts the job of a connection whose login was accepted.
-    pub(super) fn handle_replication_login(&mut self, number: u32, now: Moment) {
-        let of = |job: &Job| job.connection == Some(number);
-        let found = self.replicating.jobs.iter().find(|(_, job)| of(job));
-        if let Some(request) = found.map(|(&request, _)| request) {
-            self.start_job(request, now);
+    /// Whether this is a replication connection whose login checks the server's identity.
+    pub(super) fn checks_identity(&self, number: u32) -> bool {
+        self.replicating.rounds.get(&number).is_some_and(|round| round.checks_identity)
+    }
+
+    /// Handles the identity check that ends the login of a replication connection.
+    pub(super) fn handle_replication_identity(
+        &mut self,
+        number: u32,
+        reply: Result<Reply>,
+        now: Moment,
+    ) {
+        match reply
+            .and_then(|reply| is_same_server(&reply).ok_or_else(|| unparsable_reply("a login")))
+        {
+            Ok(true) => self.start_round(number, now),
+            Ok(false) => {
+                self.leave_server_of_round(number, now);
+                self.close_connection(number, moved().why, now);
+            }
+            Err(error) => self.close_connection(number, error, now),
         }
     }
 
-    fn start_job(&mut self, request: u64, now: Moment) {
-        let Some(job) = self.replicating.jobs.get(&request) else { return };
-        let mut at = 0;
-        let mut ranges = Vec::new();
-        for batch in batches(&job.claims, MAX_BATCH) {
-            ranges.push((at, batch.len()));
-            at += batch.len();
+    /// Reconnects to a round's server, unless the client has done so since the round began.
+    fn leave_server_of_round(&mut self, number: u32, now: Moment) {
+        if let Some(&Round { server, is_outdated: false, .. }) =
+            self.replicating.rounds.get(&number)
+        {
+            self.follow_move(server, now);
         }
-        self.renew_and_wait(request, &ranges, now);
     }
 
-    /// Sends the renewals for these ranges of a job's claims, followed by `WAIT`, in one pipeline.
-    fn renew_and_wait(&mut self, request: u64, ranges: &[(usize, usize)], now: Moment) {
-        let Some(job) = self.replicating.jobs.get_mut(&request) else { return };
-        job.times.sent = now;
-        let (server, times) = (job.server, job.times);
-        let Some(server) = self.all.get(&server) else {
+    /// Sends the first commands of the round on a connection that has logged in.
+    pub(super) fn start_round(&mut self, number: u32, now: Moment) {
+        self.renew_and_wait(number, Job::batch_ranges, now);
+    }
+
+    /// Sends the renewals for these ranges of each job's claims, followed by `WAIT`, in one pipeline.
+    fn renew_and_wait(
+        &mut self,
+        number: u32,
+        ranges: fn(&mut Job) -> Vec<(usize, usize)>,
+        now: Moment,
+    ) {
+        let Some(round) = self.replicating.rounds.get_mut(&number) else { return };
+        let Some(server) = self.all.get(&round.server) else {
             // The node has left the cluster while the connection was being opened.
-            return self.finish_job(request, &Err(taken_over()), now);
+            return self.finish_round(number, &Err(taken_over()), now);
         };
-        let Some(number) = job.connection else { return };
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Some(state) = &mut connection.state else { return };
-        for &(at, count) in ranges {
-            let claims = &job.claims[at..at + count];
-            let mut call = renewal_call(&server.commands, claims, job.migration.is_split);
-            call.asking = job.migration.asking;
-            call.command = call.with_source();
-            state.call(call, times, Sent::Replicating(request, Step::Renew(at, count)));
+        let times = Times { sent: now, deadline: round.deadline };
+        for job in round.jobs.values_mut() {
+            job.times.sent = now;
+            for (at, count) in ranges(job) {
+                let claims = &job.claims[at..at + count];
+                let mut call = renewal_call(&server.commands, claims, job.migration.is_split);
+                call.asking = job.migration.asking;
+                call.command = call.with_source();
+                state.call(
+                    call,
+                    times,
+                    Sent::Replicating(Step::Renew { request: job.request, at, count }),
+                );
+            }
         }
         connection.next_timeout = connection.next_timeout.min(times.deadline);
-        self.wait_for_replicas(request, times.deadline.min(now + FIRST_WAIT), now);
+        let wanted = round.wanted;
+        self.wait_for_replicas(number, wanted, times.deadline.min(now + FIRST_WAIT), now);
     }
 
-    fn wait_for_replicas(&mut self, request: u64, until: Moment, now: Moment) {
-        let Some(job) = self.replicating.jobs.get(&request) else { return };
-        let wait = replication::wait(job.wanted, until.since(now));
-        let (number, times) = (job.connection, Times { sent: now, deadline: until + WAIT_GRACE });
-        self.send_job_command(number, request, &wait, Step::Wait, times);
+    fn wait_for_replicas(&mut self, number: u32, wanted: u32, until: Moment, now: Moment) {
+        let (wait, times) = (
+            replication::wait(wanted, until.since(now)),
+            Times { sent: now, deadline: until + WAIT_GRACE },
+        );
+        self.send_step(number, &wait, Step::Wait, times);
     }
 
-    fn send_job_command(
-        &mut self,
-        number: Option<u32>,
-        request: u64,
-        command: &Command,
-        step: Step,
-        times: Times,
-    ) {
-        let connection = number.and_then(|number| self.connections.get_mut(&number));
-        if let Some(Connection { state: Some(state), next_timeout, .. }) = connection {
-            state.command(command, times, Sent::Replicating(request, step));
+    fn send_step(&mut self, number: u32, command: &Command, step: Step, times: Times) {
+        if let Some(Connection { state: Some(state), next_timeout, .. }) =
+            self.connections.get_mut(&number)
+        {
+            state.command(command, times, Sent::Replicating(step));
             *next_timeout = (*next_timeout).min(times.deadline);
         }
     }
 
+    /// Handles a reply on the replication connection with this number.
     pub(super) fn handle_replication_reply(
         &mut self,
-        request: u64,
+        number: u32,
         step: Step,
         result: Result<Reply>,
         now: Moment,
     ) {
-        let Some(job) = self.replicating.jobs.get_mut(&request) else { return };
-        let connection = job.connection.and_then(|number| self.connections.get(&number));
-        let why_ended = connection.and_then(|connection| connection.state.as_ref()?.why_ended());
+        let Some(round) = self.replicating.rounds.get_mut(&number) else { return };
+        let state = self.connections.get(&number).and_then(|connection| connection.state.as_ref());
         // A further command would keep the ended connection from being closed.
-        if let (Some(why), Err(_), Step::Wait | Step::Count(_)) = (why_ended, &result, step) {
+        if let (Some(why), Err(_), Step::Wait | Step::Count(_)) =
+            (state.and_then(ConnectionState::why_ended), &result, step)
+        {
             let failure = Err(why.clone());
-            return self.finish_job(request, &failure, now);
+            return self.finish_round(number, &failure, now);
         }
+        let (wanted, deadline) = (round.wanted, round.deadline);
         match step {
-            Step::Renew(at, count) => {
+            Step::Renew { request, at, count } => {
+                let Some(job) = round.jobs.get_mut(&request) else { return };
                 let mode = PushMode::None;
                 let exchange =
                     Exchange { sent: job.times.sent, now, mode, jitter: 0.0, connection: 0 };
@@ -235,112 +314,124 @@ impl Servers {
                     }
                     job.renewed[at] = result;
                 }
+                // Without an identity check, only a missing lease hints at another server.
+                if !round.checks_identity && count == 1 && matches!(job.renewed[at], Ok(None)) {
+                    self.leave_server_of_round(number, now);
+                }
             }
             // This WAIT does not cover the renewals that are repeated now, so another one follows.
-            Step::Wait if !job.unreliable.is_empty() => {
-                let alone: Vec<_> =
-                    std::mem::take(&mut job.unreliable).into_iter().map(|at| (at, 1)).collect();
-                self.renew_and_wait(request, &alone, now);
+            Step::Wait if round.jobs.values().any(|job| !job.unreliable.is_empty()) => {
+                self.renew_and_wait(number, Job::unreliable_ranges, now);
             }
             Step::Wait => match result.map_err(replication::explain_refusal) {
                 Ok(Reply::Int(count)) => {
                     let count = u32::try_from(count).unwrap_or(0);
-                    if count >= job.wanted || job.is_final_wait || now >= job.times.deadline {
-                        return self.finish_job(request, &Ok(count), now);
+                    if count >= wanted
+                        || round.first_count.replace(count).is_some()
+                        || now >= deadline
+                    {
+                        return self.finish_round(number, &Ok(count), now);
                     }
-                    let (number, times) = (job.connection, Times { sent: now, ..job.times });
-                    self.send_job_command(
-                        number,
-                        request,
-                        &replication::info_command(),
-                        Step::Count(count),
-                        times,
-                    );
+                    let times = Times { sent: now, deadline };
+                    self.send_step(number, &replication::info_command(), Step::Count(count), times);
                 }
                 Ok(_) => {
                     let error = broken("the answer to another request came");
-                    self.finish_job(request, &Err(error), now);
+                    self.finish_round(number, &Err(error), now);
                 }
-                Err(error) => self.finish_job(request, &Err(error), now),
+                Err(error) => self.finish_round(number, &Err(error), now),
             },
-            Step::Count(count) => {
-                if !replication::has_replicas(&result, job.wanted) {
-                    return self.finish_job(request, &Ok(count), now);
-                }
-                job.is_final_wait = true;
-                let deadline = job.times.deadline;
-                self.wait_for_replicas(request, deadline, now);
+            Step::Count(_) if replication::has_replicas(&result, wanted) => {
+                self.wait_for_replicas(number, wanted, deadline, now);
             }
+            Step::Count(count) => self.finish_round(number, &Ok(count), now),
         }
     }
 
-    fn finish_job(&mut self, request: u64, count: &Result<u32>, now: Moment) {
-        let Some(job) = self.replicating.jobs.remove(&request) else { return };
-        if let Some(number) = job.connection {
-            if count.is_ok() {
-                self.replicating.idle.push(number);
-            } else {
-                self.close_connection(number, broken("replicas did not answer"), now);
-                self.close_idle_replication(job.server, now);
-            }
+    fn finish_round(&mut self, number: u32, count: &Result<u32>, now: Moment) {
+        let Some(mut round) = self.replicating.rounds.remove(&number) else { return };
+        for request in round.jobs.keys().copied().collect::<Vec<_>>() {
+            self.events.extend(round.jobs.remove(&request).map(|job| job.finish(count)));
         }
-        // If the renewal failed too, its error is the more helpful one.
-        let with_count = |until: Result<_>| {
-            let until = until?;
-            count.clone().map(|count| Replicated { count, until })
-        };
-        let each = Ok(job.renewed.into_iter().map(with_count).collect());
-        self.events.push_back(ServerEvent::Replicated { request, each });
-        self.start_waiting_jobs(now);
+        if count.is_err() {
+            self.close_idle_replication(round.server, now);
+        }
+        if count.is_err() || round.is_outdated {
+            self.close_connection(number, broken("it is no longer needed"), now);
+        } else {
+            self.replicating.idle.push((number, now + IDLE_TIME));
+        }
+        self.begin_rounds(now);
     }
 
-    /// Fails the job of a connection that has ended, if it had one.
+    /// Fails the round of a connection that has ended, if it had one.
     pub(super) fn handle_replication_break(&mut self, number: u32, why: &Error, now: Moment) {
-        self.replicating.idle.retain(|&idle| idle != number);
-        let of = |job: &Job| job.connection == Some(number);
-        let found = self.replicating.jobs.iter().find(|(_, job)| of(job));
-        if let Some((request, server)) = found.map(|(&request, job)| (request, job.server)) {
-            self.replicating.jobs.remove(&request);
-            self.close_idle_replication(server, now);
-            self.events.push_back(ServerEvent::Replicated { request, each: Err(why.clone()) });
-            self.start_waiting_jobs(now);
+        self.replicating.idle.retain(|&(idle, _)| idle != number);
+        if let Some(round) = self.replicating.rounds.remove(&number) {
+            self.close_idle_replication(round.server, now);
+            self.events.extend(round.jobs.values().map(|job| job.fail(why.clone())));
+            self.begin_rounds(now);
         }
+    }
+
+    /// Gives up a server's replication connections, as its shared connection is lost. Rounds in
+    /// progress may finish, and waiting jobs wait for the next shared connection.
+    pub(super) fn end_replication(&mut self, server: u32, now: Moment) {
+        let unsent = self.replicating.waiting.extract_if(.., |job| job.server == server);
+        self.events.extend(unsent.map(|job| ServerEvent::Unsent { request: job.request }));
+        for round in self.replicating.rounds.values_mut() {
+            round.is_outdated |= round.server == server;
+        }
+        self.close_idle_replication(server, now);
     }
 
     /// Closes a server's idle replication connections, as another connection has failed. An expired
     /// login or a firewall affects them all, and a lease would expire while it tries each in turn.
-    pub(super) fn close_idle_replication(&mut self, server: u32, now: Moment) {
-        for number in self.replicating.idle.clone() {
+    fn close_idle_replication(&mut self, server: u32, now: Moment) {
+        for (number, _) in self.replicating.idle.clone() {
             if self.connections.get(&number).is_some_and(|idle| idle.server == server) {
                 self.close_connection(number, broken("another connection has failed"), now);
             }
         }
     }
 
-    /// Fails the jobs whose deadline passed while they waited for a connection.
-    pub(super) fn expire_waiting_jobs(&mut self, now: Moment) {
-        let late = |job: &Job| job.connection.is_none() && job.times.deadline <= now;
-        let late = self.replicating.jobs.iter().filter(|(_, job)| late(job));
-        for request in late.map(|(&request, _)| request).collect::<Vec<_>>() {
-            self.replicating.jobs.remove(&request);
-            self.events.push_back(ServerEvent::Replicated {
-                request,
-                each: Err(replication::no_free_connection_error()),
-            });
+    /// Ends the jobs whose deadline has passed before their round's, and closes idle connections.
+    pub(super) fn expire_replication(&mut self, now: Moment) {
+        let late = self.replicating.waiting.extract_if(.., |job| job.times.deadline <= now);
+        self.events.extend(late.map(|job| job.fail(replication::too_slow_error())));
+        for round in self.replicating.rounds.values_mut() {
+            let late = round.early_deadlines().filter(|(_, deadline)| *deadline <= now);
+            for request in late.map(|(request, _)| request).collect::<Vec<_>>() {
+                let count = round.first_count.ok_or_else(replication::too_slow_error);
+                self.events.extend(round.jobs.remove(&request).map(|job| job.finish(&count)));
+            }
+        }
+        let unused = self.replicating.idle.extract_if(.., |(_, until)| *until <= now);
+        for (number, _) in unused.collect::<Vec<_>>() {
+            self.close_connection(number, broken("it was idle"), now);
         }
     }
 
     /// Fails the jobs without a connection, as the client closes.
     pub(super) fn fail_waiting_for_replicas(&mut self) {
-        for request in std::mem::take(&mut self.replicating.waiting) {
-            self.replicating.jobs.remove(&request);
-            self.events.push_back(ServerEvent::Replicated { request, each: Err(Error::closed()) });
-        }
+        let waiting = self.replicating.waiting.drain(..);
+        self.events.extend(waiting.map(|job| job.fail(Error::closed())));
     }
 
-    /// When to call [`expire_waiting_jobs`](Self::expire_waiting_jobs).
+    /// When to call [`expire_replication`](Self::expire_replication).
     pub(super) fn replication_timeout(&self) -> Moment {
-        let waiting = self.replicating.jobs.values().filter(|job| job.connection.is_none());
-        waiting.map(|job| job.times.deadline).fold(Moment::NEVER, Moment::min)
+        let Replicating { rounds, waiting, idle } = &self.replicating;
+        let in_rounds = rounds.values().flat_map(Round::early_deadlines).map(|(_, at)| at);
+        let waiting = waiting.iter().map(|job| job.times.deadline);
+        let idle = idle.iter().map(|(_, until)| *until);
+        in_rounds.chain(waiting).chain(idle).fold(Moment::NEVER, Moment::min)
+    }
+}
+
+impl Round {
+    /// The requests whose deadline is earlier than the round's, with that deadline.
+    fn early_deadlines(&self) -> impl Iterator<Item = (u64, Moment)> {
+        let all = self.jobs.values().map(|job| (job.request, job.times.deadline));
+        all.filter(|(_, deadline)| *deadline < self.deadline)
     }
 }

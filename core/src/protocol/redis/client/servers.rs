@@ -2,6 +2,7 @@
 //! connections. The driver has the sockets.
 
 mod disconnect;
+mod identity;
 mod idle;
 mod lanes;
 mod pacing;
@@ -13,6 +14,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub(super) use self::identity::{is_same_server, moved};
 use self::pacing::Pacing;
 pub(super) use self::proxy::HelloHangUp;
 use self::retiring::Retired;
@@ -25,7 +27,7 @@ use crate::base::error::{Error, Result};
 use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
-use crate::protocol::lane::{Connected, LaneEnd, LaneGroup};
+use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
 use crate::protocol::redis::call::Call;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{
@@ -76,6 +78,14 @@ pub(super) enum ServerEvent {
         request: u64,
         each: Result<Vec<Result<Replicated>>>,
     },
+    /// A request to wait for replicas had not been sent when the shared connection was lost.
+    Unsent {
+        request: u64,
+    },
+    /// A database of the server was emptied.
+    Flushed {
+        server: u32,
+    },
     /// One of the server's slots has moved to another node.
     SlotMoved {
         server: u32,
@@ -95,7 +105,7 @@ const ANNOUNCED_ADVICE: &str = "check that the server runs; if its announced add
 /// The receiver of a command's reply on a shared connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Sent {
-    /// A `PING` that marks the end of the login.
+    /// The last command of the login: a `PING`, or the check of the server's identity.
     Login,
     /// Tests whether a published message reaches a subscriber.
     Publish,
@@ -110,12 +120,14 @@ pub(super) enum Sent {
     Regions,
     /// Tests whether the server hangs up at `HELLO`.
     Probe,
-    /// Checks whether the server is still a primary.
-    Role,
+    /// Tests whether further connections can recognize the server.
+    Identity,
+    /// Asks to be told of a flush.
+    Tracking,
     /// The operation with this number.
     Request(u64),
-    /// A step of the replication job with this number.
-    Replicating(u64, Step),
+    /// A step in the wait for replicas.
+    Replicating(Step),
 }
 
 /// One Redis, as this client sees it.
@@ -154,6 +166,8 @@ pub(super) struct Server {
     is_sentinel: bool,
     /// Whether the server's eviction policy was checked.
     pub(super) is_eviction_known: bool,
+    /// Whether the last `CLIENT TRACKING` got no reply. A proxy may hang up at it.
+    pub(super) is_tracking_unanswered: bool,
     /// The time of the server's last fail-over; [`Moment::PAST`] if there was none.
     pub(super) failed_over_at: Moment,
     /// Set while a failed opening is retried: its deadline, and whether this is the second try.
@@ -174,6 +188,8 @@ pub(super) struct Link {
     pub(super) messages: Option<u32>,
     /// How the client is notified of grants.
     pub(super) mode: PushMode,
+    /// Whether the identity check works here, so that further connections can rely on it.
+    pub(super) is_recognizable: bool,
 }
 
 #[derive(Debug)]
@@ -231,6 +247,7 @@ impl Server {
             should_retry_opening: false,
             is_sentinel: false,
             is_eviction_known: false,
+            is_tracking_unanswered: false,
             failed_over_at: Moment::PAST,
             retry: None,
             watched: VecDeque::new(),
@@ -400,7 +417,8 @@ impl Servers {
         let Some(connection) = self.connections.get(&number) else { return };
         let socket = Connected { round_trip: now.since(connection.dialed_at), local };
         let times = Times { sent: now, deadline: connection.deadline };
-        let state = match self.log_in(connection.server, socket, times, Sent::Login) {
+        let (server, checks_identity) = (connection.server, self.checks_identity(number));
+        let state = match self.log_in(server, socket, checks_identity, times, Sent::Login) {
             Ok(state) => state,
             Err(error) => return self.close_connection(number, error, now),
         };
@@ -414,11 +432,13 @@ impl Servers {
     }
 
     /// Returns the state of a new connection, with its login commands queued. If it is busy then,
-    /// `logged_in` gets a reply when the login has finished.
+    /// `logged_in` gets a reply when the login has finished: that of the identity check, if
+    /// `checks_identity`.
     pub(super) fn log_in<T>(
         &self,
         server: u32,
         socket: Connected,
+        checks_identity: bool,
         times: Times,
         logged_in: T,
     ) -> Result<ConnectionState<T>> {
@@ -434,9 +454,11 @@ impl Servers {
             state.expect_standalone();
         }
         let is_suspected = |of: &Server| matches!(of.hello_hang_up, HelloHangUp::Suspected(_));
-        if state.is_busy() || self.all.get(&server).is_some_and(is_suspected) {
-            // Requests wait for this reply. After a failed login, they would run as another user or
-            // in another database.
+        // Requests wait for the last reply. After a failed login, they would run as another user or
+        // in another database.
+        if let Some(server) = self.all.get(&server).filter(|_| checks_identity) {
+            state.command(&server.identity_check(), times, logged_in);
+        } else if state.is_busy() || self.all.get(&server).is_some_and(is_suspected) {
             state.command(&Command::new("PING"), times, logged_in);
         }
         // No bundles in a cluster, where a call must stay within one slot. None with RESP2 either:
@@ -533,11 +555,12 @@ impl Servers {
             (!state.is_usable()).then(|| state.why_unusable().unwrap_or_else(unexpected_reply));
         // Unlink before any reply is delivered, so that retries use another connection.
         let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
-        if let (Some(_), Some(reason), Some(why)) = (link, reason, &unusable) {
-            self.end_lanes(
-                server,
-                &LaneEnd { why: why.clone(), how: super::lane::closing_for(reason) },
-            );
+        // The next shared connection may lead to another server, so no other connection outlasts
+        // this one.
+        if let (Some(_), Some(why)) = (link, &unusable) {
+            let how = reason.map_or(Closing::Finish, super::lane::closing_for);
+            self.end_lanes(server, &LaneEnd { why: why.clone(), how });
+            self.end_replication(server, now);
         }
         if let Some(link) = link.filter(|_| retires) {
             self.retire(server, link, now);
@@ -552,8 +575,8 @@ impl Servers {
                         reply,
                     });
                 }
-                Event::Answer(Sent::Replicating(request, step), reply) => {
-                    self.handle_replication_reply(request, step, reply, now);
+                Event::Answer(Sent::Replicating(step), reply) => {
+                    self.handle_replication_reply(number, step, reply, now);
                 }
                 // These events would continue the opening on a connection that is about to be
                 // closed.
@@ -569,10 +592,10 @@ impl Servers {
                 Event::Subscribed => self.handle_subscription(number, Ok(()), now),
                 Event::NotSubscribed(error) => self.handle_subscription(number, Err(error), now),
                 Event::SlotMoved => self.note_moved_slot(server),
+                Event::Flushed => self.events.push_back(ServerEvent::Flushed { server }),
             }
         }
         if link.is_some() {
-            self.close_idle_replication(server, now);
             self.events.push_back(ServerEvent::Lost { server });
         }
         let Some(why) = unusable else { return };
@@ -642,7 +665,7 @@ impl Servers {
 
     /// Runs the timers: fails overdue requests, and closes idle and retired connections.
     pub(super) fn wake(&mut self, now: Moment) {
-        self.expire_waiting_jobs(now);
+        self.expire_replication(now);
         self.close_idle(now);
         self.end_pauses(now);
         self.close_retired(|retired| retired.until <= now);
@@ -665,9 +688,9 @@ impl Servers {
                         connection: number,
                         reply,
                     });
-                } else if let Sent::Replicating(request, step) = sent {
-                    self.handle_replication_reply(request, step, Err(timed_out()), now);
-                } else if matches!(sent, Sent::Memory | Sent::Regions | Sent::Role) {
+                } else if let Sent::Replicating(step) = sent {
+                    self.handle_replication_reply(number, step, Err(timed_out()), now);
+                } else if matches!(sent, Sent::Memory | Sent::Regions) {
                     // These checks are optional, so their timeout is ignored.
                 } else if let Some(connection) = self.connections.get_mut(&number)
                     && let Some(state) = &mut connection.state

@@ -15,6 +15,7 @@ struct TestDriver {
     open: Vec<ConnectionId>,
     /// How many more times the server hangs up at `HELLO`.
     hang_ups: u32,
+    hangs_up_at_client: bool,
     commands: Vec<String>,
 }
 
@@ -23,7 +24,15 @@ impl TestDriver {
         let Ok(Url::Redis(parsed)) = url::parse(url) else { panic!("{url}") };
         let config = Config::new(parsed, &ClientOptions::new(), "c".to_owned(), |_, _| Ok(vec![]));
         let (client, now) = (RedisProtocol::new(config), Moment::from_nanos(1));
-        Self { client, now, events: vec![], open: vec![], hang_ups: 0, commands: vec![] }
+        Self {
+            client,
+            now,
+            events: vec![],
+            open: vec![],
+            hang_ups: 0,
+            hangs_up_at_client: false,
+            commands: vec![],
+        }
     }
 
     fn connect(&mut self) {
@@ -71,19 +80,25 @@ impl TestDriver {
             let name = command.list().unwrap()[0].text().unwrap();
             self.commands.push(name.to_owned());
             let reply = match name {
-                "HELLO" if self.hang_ups > 0 => {
-                    self.hang_ups -= 1;
+                "HELLO" | "CLIENT" if self.hangs_up_at(name) => {
                     self.open.retain(|open| *open != connection);
                     let failure = Failure::Broken("it hung up".to_owned());
                     return self.client.handle(Input::Broken(connection, failure), self.now);
                 }
                 "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
                 "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
-                "EVAL" | "EVALSHA" => "-ERR the test runs no scripts\r\n",
+                "EVALSHA" => "-ERR the test runs no scripts\r\n",
                 _ => ":1\r\n",
             };
             self.client.handle(Input::Received(connection, reply.as_bytes()), self.now);
         }
+    }
+
+    fn hangs_up_at(&mut self, command: &str) -> bool {
+        if command == "CLIENT" {
+            return self.hangs_up_at_client;
+        }
+        self.hang_ups.checked_sub(1).map(|left| self.hang_ups = left).is_some()
     }
 
     fn signals(&mut self) -> Vec<Signal> {
@@ -153,5 +168,16 @@ fn a_server_that_hangs_up_once_is_not_taken_for_such_a_proxy() {
         driver.client.status("a").is_listening && driver.has_sent("SUBSCRIBE"),
         "{:?}",
         driver.commands
+    );
+}
+
+#[test]
+fn a_proxy_that_hangs_up_at_client_tracking_is_connected_without_it() {
+    let mut driver = TestDriver { hangs_up_at_client: true, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    assert!(
+        matches!(driver.events[..], [Event::Response { response: Ok(_), .. }]),
+        "{:?}",
+        driver.events
     );
 }

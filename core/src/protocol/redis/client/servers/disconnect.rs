@@ -16,6 +16,7 @@ impl Servers {
     pub(super) fn disconnect(&mut self, number: u32, end: &LaneEnd, now: Moment) {
         let why = end.why.clone();
         self.end_lanes(number, end);
+        self.end_replication(number, now);
         self.close_retired_of(number);
         if let Some(server) = self.all.get_mut(&number) {
             // Drop the opening first, so that closing its connection is not reported as a failure.

@@ -1,15 +1,16 @@
 //! Tracks each server's group of lanes, and ends it when the server becomes suspect.
 
-use super::{Command, Connection, Moment, Sent, ServerEvent, Servers, Times, UnusableReason};
+use super::{Connection, Moment, ServerEvent, Servers, UnusableReason};
 use crate::base::log::log;
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
 
 impl Servers {
-    /// The group of a server's lanes. The first lane needs the shared connection to be open.
+    /// The group of a server's lanes. Lanes need an open shared connection whose server they can
+    /// recognize.
     pub(crate) fn lane_group(&mut self, number: u32) -> Option<LaneGroup> {
         let server = self.all.get_mut(&number)?;
         server.idle_checks = 0;
-        if server.lanes.is_none() && server.link.is_some() {
+        if server.lanes.is_none() && server.link.is_some_and(|link| link.is_recognizable) {
             self.last_group += 1;
             server.lanes = Some(self.last_group);
         }
@@ -49,11 +50,5 @@ impl Servers {
             state.distrust(reason, end.why);
             self.dispatch_events(link.requests, now);
         }
-    }
-
-    /// Asks whether the shared connection still leads to a primary. A lane may have reached another
-    /// server by the same name, and nothing else would show it until the next request.
-    pub(crate) fn check_role(&mut self, number: u32, times: Times) {
-        self.command(number, &Command::new("HELLO"), times, Sent::Role);
     }
 }
