@@ -34,6 +34,15 @@ pub(crate) struct Primary {
     pub(crate) group: String,
     /// The number of the last fail-over.
     pub(crate) epoch: u64,
+    /// The Sentinel's `down-after-milliseconds`, for `fencelock doctor`.
+    pub(crate) down_after_ms: Option<u64>,
+}
+
+impl Primary {
+    /// Whether two Sentinels name the same primary. Their settings may differ.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (&self.host, &self.group, self.epoch) == (&other.host, &other.group, other.epoch)
+    }
 }
 
 impl fmt::Display for Primary {
@@ -88,7 +97,8 @@ impl KnownPrimary {
     /// Chooses among the primaries that the Sentinels name, and returns how many name the chosen
     /// one. The highest epoch wins, then the majority, and then the known primary.
     pub(crate) fn choose<'a>(&self, reported: &'a [Primary]) -> Option<(&'a Primary, usize)> {
-        let agree = |primary: &Primary| reported.iter().filter(|other| *other == primary).count();
+        let agree =
+            |primary: &Primary| reported.iter().filter(|other| other.is_same(primary)).count();
         let is_known = |host: &Host| self.primary.as_ref().is_some_and(|known| known.host == *host);
         let all = reported.iter().map(|primary| (primary, agree(primary)));
         all.max_by_key(|(of, agree)| (of.epoch, *agree, is_known(&of.host), &of.host))
@@ -107,6 +117,7 @@ pub(crate) fn read_groups(groups: &Reply) -> Vec<Primary> {
             host: (field("ip")?.to_owned(), field("port")?.parse().ok()?),
             group: field("name")?.to_owned(),
             epoch: field("config-epoch")?.parse().ok()?,
+            down_after_ms: field("down-after-milliseconds").and_then(|ms| ms.parse().ok()),
         })
     };
     groups.iter().filter_map(read).collect()
@@ -152,7 +163,7 @@ mod tests {
     use super::*;
 
     fn primary(port: u16, epoch: u64) -> Primary {
-        Primary { host: ("h".to_owned(), port), group: "m".to_owned(), epoch }
+        Primary { host: ("h".to_owned(), port), group: "m".to_owned(), epoch, down_after_ms: None }
     }
 
     #[test]

@@ -88,6 +88,11 @@ impl Sentinels {
         self.known.primary.as_ref().map(ToString::to_string)
     }
 
+    /// Returns the highest `down-after-milliseconds` of the Sentinels that named the primary.
+    pub(super) fn down_after_ms(&self) -> Option<u64> {
+        self.known.primary.as_ref()?.down_after_ms
+    }
+
     /// Queries all Sentinels, unless a round is in progress.
     pub(super) fn refresh(&mut self, discovery: &mut Discovery, deadline: Moment, now: Moment) {
         if self.pending_refresh.is_some() {
@@ -138,7 +143,7 @@ impl Sentinels {
                 let moved = self.known.learn(reported, now);
                 return if moved { SentinelOutcome::Moved } else { SentinelOutcome::Nothing };
             }
-            Some(known) if *known == reported => {}
+            Some(known) if known.is_same(&reported) => {}
             Some(_) => self.refresh_at = now,
             // The first round decides, as another Sentinel may know more groups.
             None => {}
@@ -194,7 +199,10 @@ impl Sentinels {
                 if now < trusted_from {
                     self.refresh_at = self.refresh_at.min(trusted_from);
                 }
-                now >= trusted_from && self.known.learn(chosen.clone(), now)
+                // A fail-over needs a majority of the Sentinels, so the slowest one may delay it.
+                let down_after_ms = reported.iter().filter_map(|of| of.down_after_ms).max();
+                now >= trusted_from
+                    && self.known.learn(Primary { down_after_ms, ..chosen.clone() }, now)
             }
             (None, Some(_)) if failure.as_ref().is_none_or(Error::is_retryable) => {
                 log!(debug, "no Sentinel names a primary, so the last known one is used");
@@ -209,7 +217,8 @@ impl Sentinels {
 
     /// Warns when Sentinels of the same epoch begin to name different primaries.
     fn warn_of_conflict(&mut self, chosen: &Primary, reported: &[Primary]) {
-        let other = reported.iter().find(|other| other.epoch == chosen.epoch && *other != chosen);
+        let other =
+            reported.iter().find(|other| other.epoch == chosen.epoch && !other.is_same(chosen));
         if let (Some(other), false) = (other, self.has_conflict) {
             log!(
                 warn,

@@ -18,7 +18,12 @@ fn at(seconds: u64) -> Moment {
 }
 
 fn in_group(group: &str, port: u16, epoch: u64) -> Result<Primary> {
-    let primary = Primary { host: ("h".to_owned(), port), group: group.to_owned(), epoch };
+    let primary = Primary {
+        host: ("h".to_owned(), port),
+        group: group.to_owned(),
+        epoch,
+        down_after_ms: None,
+    };
     choose_group(vec![primary], None)
 }
 
@@ -124,4 +129,18 @@ fn a_new_client_without_a_group_refuses_if_any_sentinel_knows_another_one() {
         assert!(error.to_string().contains("several primaries: m, other"), "{error}");
         assert_eq!(client.port(), None);
     }
+}
+
+#[test]
+fn sentinels_with_different_settings_agree_and_the_slowest_counts() {
+    let mut client = Client::new();
+    let with_setting =
+        |ms| names(1, 0).map(|primary| Primary { down_after_ms: Some(ms), ..primary });
+    client.ask([9, 30, 5].map(with_setting), 0);
+    client.announce(with_setting(9), 0);
+    assert_eq!(
+        (client.sentinels.down_after_ms(), client.sentinels.next()),
+        (Some(30), Moment::NEVER)
+    );
+    assert!(!client.sentinels.has_conflict);
 }
