@@ -27,6 +27,12 @@ pub(crate) fn format_duration(time: Duration) -> String {
     }
 }
 
+/// Formats a duration in seconds without rounding, for a setting that is compared with another.
+pub(crate) fn format_exact(time: Duration) -> String {
+    let seconds = format!("{}.{:09}", time.as_secs(), time.subsec_nanos());
+    format!("{} s", seconds.trim_end_matches('0').trim_end_matches('.'))
+}
+
 /// As [`format_duration`], for the time of a request, which is often less than 1 ms.
 pub(crate) fn format_latency(time: Duration) -> String {
     if time < Duration::from_millis(10) {
@@ -38,6 +44,12 @@ pub(crate) fn format_latency(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exact_durations_keep_their_fraction() {
+        let shown = [0, 500, 1_140, 30_000].map(|ms| format_exact(Duration::from_millis(ms)));
+        assert_eq!(shown, ["0 s", "0.5 s", "1.14 s", "30 s"]);
+    }
 
     #[test]
     fn durations_parse_with_and_without_units() {

@@ -1,5 +1,6 @@
 //! `fencelock doctor`: checks whether a server can keep the guarantees, and says how to fix it.
 
+mod fail_over;
 mod kubernetes;
 mod postgres;
 mod probe;
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use crate::Server;
 use crate::conditions::{ConditionWatcher, Info};
-use crate::duration::{format_duration, format_latency};
+use crate::duration::{self, format_duration, format_latency};
 use crate::exit::Failure;
 use crate::output::{print, print_json};
 
@@ -33,6 +34,10 @@ pub(crate) struct Doctor {
     /// does, and creates or migrates it
     #[arg(long)]
     probe: bool,
+    /// The TTL of your locks, to compare with the time that Sentinels or a cluster need for a
+    /// fail-over; by default that of the libraries, 10s
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    ttl: Option<Duration>,
     #[command(flatten)]
     server: Server,
 }
@@ -96,7 +101,7 @@ impl Doctor {
         }
         match client.server_info() {
             Ok(reports) => {
-                for (server, info) in reports {
+                for (server, info) in &reports {
                     let check_server = if is_postgres {
                         postgres::check_server
                     } else if is_kubernetes {
@@ -104,8 +109,12 @@ impl Doctor {
                     } else {
                         redis::check_server
                     };
-                    let info = Info(&info);
-                    findings.extend(check_server(&server, &info));
+                    let info = Info(info);
+                    if let Some(error) = info.get("info_error") {
+                        findings.push(redis::unreported(error, true));
+                        continue;
+                    }
+                    findings.extend(check_server(server, &info));
                     findings.extend(check_clock(&info));
                     if is_postgres {
                         let conditions = ConditionWatcher::thorough().settle(&client);
@@ -117,20 +126,16 @@ impl Doctor {
                         ttl = Duration::from_millis(pause).clamp(SHORTEST_TTL, DEFAULT_TTL);
                     }
                 }
+                let reports: Vec<_> = reports.iter().map(|(_, info)| Info(info)).collect();
+                findings.extend(fail_over::check(&reports, self.ttl.unwrap_or(DEFAULT_TTL)));
             }
             Err(error) if is_postgres || is_kubernetes => {
                 findings.push(error_finding(error.to_string(), ""));
             }
-            // Locks need no INFO, and some hosted servers lack it.
-            Err(error) => findings.push(warning(
-                format!("the server does not report its configuration: {error}"),
-                if error.kind() == ErrorKind::Unavailable {
-                    "make sure that the server's maxmemory-policy is noeviction"
-                } else {
-                    "allow INFO to this user (+info), or make sure that the server's \
-                     maxmemory-policy is noeviction"
-                },
-            )),
+            Err(error) => {
+                let is_refused = error.kind() != ErrorKind::Unavailable;
+                findings.push(redis::unreported(&error.to_string(), is_refused));
+            }
         }
         let measurements = if self.probe {
             probe::probe(&client, ttl, is_postgres)

@@ -26,6 +26,15 @@ fn config_remedy(info: &Info<'_>, name: &str, value: &str) -> String {
     format!("{command} CONFIG SET {name} {value} && {command} CONFIG REWRITE")
 }
 
+/// The finding for a failed `INFO`. Locks don't need it, and some hosted servers lack it.
+pub(super) fn unreported(error: &str, is_refused: bool) -> Finding {
+    let allow = if is_refused { "allow INFO to this user (+info), or " } else { "" };
+    warning(
+        format!("the server does not report its configuration: {error}"),
+        format!("{allow}make sure that the server's maxmemory-policy is noeviction"),
+    )
+}
+
 pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The other servers also report a version of Redis, which they imitate.

@@ -22,6 +22,7 @@ use crate::protocol::{Address, RequestId, Response, unparsable_reply};
 const SCAN_COUNT: u64 = 1000;
 /// How many locks one `EXISTS` checks. If any of them exists, each is checked separately.
 const EXISTS_BATCH: usize = 100;
+const NODE_TIMEOUT: &str = "cluster-node-timeout";
 
 /// A `Names` or `Info` request in progress.
 #[derive(Debug)]
@@ -43,7 +44,8 @@ pub(super) enum Step {
     Scan,
     Exists(Vec<String>),
     Info,
-    /// This step and `Diagnose` carry the server's report as collected so far.
+    /// This step and the next ones carry the server's report as collected so far.
+    NodeTimeout(String),
     Config(String),
     Diagnose(String),
 }
@@ -141,14 +143,11 @@ impl RedisProtocol {
                     next.extend(locks.chunks(1).map(|lock| exists(server, lock)));
                 }
             },
-            (Step::Info, _) => {
-                let mut config = Command::new("CONFIG");
-                config.arg("GET").arg("maxmemory-policy");
-                next.push((
-                    server,
-                    Step::Config(reply?.text().unwrap_or_default().to_owned()),
-                    config,
-                ));
+            (Step::Info, _) => next.push(step_after_info(&self.topology, server, reply)?),
+            (Step::NodeTimeout(info), _) => {
+                let ms = reply.as_ref().ok().and_then(|reply| reply.list()?.get(1)?.text());
+                let report = info + &setting_line(NODE_TIMEOUT, ms);
+                next.push(check_config(server, report));
             }
             (Step::Config(info), _) => {
                 let mut eval = Command::new("EVAL");
@@ -188,6 +187,49 @@ impl RedisProtocol {
              keeps_names:{keeps_names}\r\n"
         )
     }
+}
+
+/// Begins a server's report with its reply to `INFO`, and returns the next command.
+fn step_after_info(
+    topology: &Topology,
+    server: u32,
+    reply: Result<Reply>,
+) -> Result<(u32, Step, Command)> {
+    let mut report = match reply {
+        Ok(reply) => reply.text().unwrap_or_default().to_owned(),
+        // The settings of a fail-over don't come from `INFO`, which the manual's ACL user lacks.
+        Err(error) if topology.has_replicas() && error.kind() != ErrorKind::Unavailable => {
+            format!("info_error:{error}")
+        }
+        Err(error) => return Err(error),
+    };
+    match topology {
+        Topology::Cluster(_) => {
+            return Ok((server, Step::NodeTimeout(report), config_get(NODE_TIMEOUT)));
+        }
+        Topology::Sentinels(sentinels) => {
+            let ms = sentinels.down_after_ms().map(|ms| ms.to_string());
+            report += &setting_line("down-after-milliseconds", ms.as_deref());
+        }
+        Topology::One | Topology::Unknown { .. } => {}
+    }
+    Ok(check_config(server, report))
+}
+
+/// A setting as a line of a report. Its value is empty if the server hides it.
+fn setting_line(name: &str, value: Option<&str>) -> String {
+    format!("\r\n{name}:{}", value.unwrap_or_default())
+}
+
+/// The step that finds out whether the user may call `CONFIG`.
+fn check_config(server: u32, report: String) -> (u32, Step, Command) {
+    (server, Step::Config(report), config_get("maxmemory-policy"))
+}
+
+fn config_get(name: &str) -> Command {
+    let mut config = Command::new("CONFIG");
+    config.arg("GET").arg(name);
+    config
 }
 
 /// The URL of a server, without a password.
