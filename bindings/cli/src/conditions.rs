@@ -1,5 +1,5 @@
-//! What blocks locks on PostgreSQL besides their holders: the pause after a crash, and open
-//! transactions. `show`, `ls`, `top` and `doctor` report these conditions.
+//! What a list of holders doesn't tell: a missing store, and on PostgreSQL the pause after a crash
+//! and open transactions. `show`, `ls`, `top` and `doctor` report these conditions.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::duration::format_duration;
 use crate::output::escape_controls;
+use crate::store;
 
 /// The age from which a transaction is reported, as it keeps many dead rows from being vacuumed.
 const LONG_TRANSACTION_AGE: Duration = Duration::from_secs(600);
@@ -38,7 +39,7 @@ impl Info<'_> {
     }
 }
 
-/// The conditions of a server. Only PostgreSQL has any.
+/// The conditions of a server.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) pause: Option<Pause>,
@@ -46,6 +47,10 @@ pub(crate) struct Conditions {
     /// the client's prefix.
     pub(crate) kept: BTreeMap<String, Transaction>,
     pub(crate) long: Vec<LongTransaction>,
+    /// How many further long transactions there are.
+    unlisted_long: usize,
+    /// The notice that no client has created the store, if that is so.
+    pub(crate) missing_store: Option<String>,
     /// Why the conditions could not be read.
     failure: Option<String>,
 }
@@ -87,7 +92,8 @@ impl ConditionWatcher {
     pub(crate) fn poll(&mut self, client: &Client) -> Conditions {
         self.is_undecided = false;
         if !client.server().starts_with("postgres:") {
-            return Conditions::default();
+            let missing_store = store::describe_missing(&client.server());
+            return Conditions { missing_store, ..Conditions::default() };
         }
         let report: String = match client.server_info() {
             Ok(reports) => reports.into_iter().map(|(_, report)| report).collect(),
@@ -104,10 +110,16 @@ impl ConditionWatcher {
             let name = item["name"].as_str()?.strip_prefix(client.prefix())?;
             Some((name.to_owned(), Transaction::read(item)))
         };
+        let mut long = self.long_transactions(&info);
+        let unlisted_long = long.len().saturating_sub(MAX_REPORTED);
+        long.truncate(MAX_REPORTED);
+        let no_schema = "the schema fencelock does not exist yet in this database; check the URL";
         Conditions {
             pause: pause("pause_ms", true).or_else(|| pause("coming_pause_ms", false)),
             kept: info.items("kept").iter().filter_map(kept).collect(),
-            long: self.long_transactions(&info),
+            long,
+            unlisted_long,
+            missing_store: (info.get("schema_version") == Some("0")).then(|| no_schema.to_owned()),
             failure: None,
         }
     }
@@ -131,7 +143,6 @@ impl ConditionWatcher {
                 long.push(LongTransaction { transaction, role, age, is_age_known, later });
             }
         }
-        long.truncate(MAX_REPORTED);
         long
     }
 }
@@ -143,7 +154,15 @@ impl Conditions {
             format!("a pause or an open transaction would not be shown: {}", escape_controls(why))
         });
         let pause = self.pause.iter().map(Pause::to_string);
-        failure.chain(pause).chain(self.long.iter().map(LongTransaction::to_string)).collect()
+        let missing = self.missing_store.iter().map(|notice| escape_controls(notice).into_owned());
+        let long = self.long.iter().map(LongTransaction::to_string).chain(self.describe_unlisted());
+        missing.chain(failure).chain(pause).chain(long).collect()
+    }
+
+    /// Says how many long transactions are left out, if any.
+    pub(crate) fn describe_unlisted(&self) -> Option<String> {
+        let count = self.unlisted_long;
+        (count > 0).then(|| format!("further long transactions that are not listed: {count}"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `fencelock show`, `ls` and `release`.
 
-use std::io::{IsTerminal, stderr, stdin};
+use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Args;
@@ -8,13 +8,13 @@ use fencelock::blocking::Client;
 use fencelock::{Error, Holder, Inspection, Waiter};
 use serde_json::{Value, json};
 
-use crate::Server;
 use crate::conditions::{ConditionWatcher, Conditions, Transaction};
 use crate::exit::{Failure, USAGE};
 use crate::forcing::{self, ForceOutcome};
 use crate::output::{print, print_json, print_notice};
 use crate::top::{self, SortOrder, ViewOptions};
 use crate::wording::{self, HEADINGS, NOBODY_HOLDS, RELEASE_QUESTION, describe_holder, row};
+use crate::{Server, store};
 
 /// The maximum number of waiters that [`Client::waiters`] returns.
 const MAX_LISTED_WAITERS: usize = 100;
@@ -71,10 +71,16 @@ impl Show {
             print_notice("show takes the name of one lock; for a pattern, use fencelock ls");
         }
         let conditions = ConditionWatcher::new().settle(&client);
+        let unlisted_holders = wording::describe_unlisted_holders(&seen.holders);
+        let unlisted_waiters = seen.waiters.saturating_sub(queue.len() as u64);
         if self.json {
-            conditions.notes().iter().for_each(|note| print_notice(note));
+            conditions.notes().iter().chain(&unlisted_holders).for_each(|note| print_notice(note));
             let mut lock = as_json(&seen, &conditions);
             lock["queue"] = queue.iter().map(waiter_as_json).collect();
+            if unlisted_waiters > 0 {
+                print_notice(&format!("only the first {} waiters are listed", queue.len()));
+                lock["queue_truncated"] = true.into();
+            }
             print_json(&lock);
             return Ok(0);
         }
@@ -84,6 +90,9 @@ impl Show {
         for holder in &seen.holders {
             print(&describe_holder(holder));
         }
+        if let Some(line) = unlisted_holders {
+            print(&line);
+        }
         if let Some(keeper) = conditions.kept.get(&self.name) {
             print(&format!("{}; {}", keeper.describe_blocking(), keeper.remedy()));
         }
@@ -92,6 +101,9 @@ impl Show {
         }
         for (place, waiter) in (1..).zip(&queue) {
             print(&format!("{place:>4}. {}", wording::describe_waiter(waiter)));
+        }
+        if unlisted_waiters > 0 {
+            print(&format!("      {}", wording::and_more(unlisted_waiters)));
         }
         conditions.notes().iter().for_each(|note| print_notice(note));
         Ok(0)
@@ -108,17 +120,25 @@ impl Ls {
             return top::watch(&client, options);
         }
         let conditions = ConditionWatcher::new().settle(&client);
-        let locks = list(&client, &self.pattern, self.limit, &conditions)?;
+        // One more lock than the limit shows whether the list is complete.
+        let mut locks = list(&client, &self.pattern, self.limit.saturating_add(1), &conditions)?;
+        let is_truncated = locks.len() > self.limit;
+        locks.truncate(self.limit);
         conditions.notes().iter().for_each(|note| print_notice(note));
-        if locks.len() >= self.limit && stderr().is_terminal() {
+        if is_truncated {
             print_notice(&format!(
-                "there may be more than {} locks; raise --limit, or give a pattern",
+                "only the first {} locks are listed; raise --limit, or give a pattern",
                 self.limit
             ));
         }
         if self.json {
-            for lock in &locks {
-                print_json(&as_json(lock, &conditions));
+            for (number, lock) in (1..).zip(&locks) {
+                let mut line = as_json(lock, &conditions);
+                // A line of its own would break programs that expect a lock in each line.
+                if is_truncated && number == locks.len() {
+                    line["list_truncated"] = true.into();
+                }
+                print_json(&line);
             }
             return Ok(0);
         }
@@ -137,7 +157,12 @@ impl Ls {
 
 impl Release {
     pub(crate) fn execute(self) -> Result<u8, Failure> {
-        let client = self.server.connect()?;
+        // An ordinary client would create the file, and so hide a wrong path from later commands.
+        let is_missing = self.server.is_file_missing()?;
+        let client = if is_missing { self.server.observe() } else { self.server.connect() }?;
+        if let Some(notice) = store::describe_missing(&client.server()) {
+            print_notice(&notice);
+        }
         let seen = client.inspect(&self.name)?;
         let forced = match seen.holders.first().filter(|_| !self.force) {
             None => forcing::release(&client, seen)?,
@@ -215,6 +240,12 @@ fn as_json(seen: &Inspection, conditions: &Conditions) -> Value {
     };
     let holders: Vec<Value> = seen.holders.iter().map(holder).collect();
     let mut lock = json!({"name": seen.name, "holders": holders, "waiters": seen.waiters});
+    if wording::may_have_more(&seen.holders) {
+        lock["holders_truncated"] = true.into();
+    }
+    if conditions.missing_store.is_some() {
+        lock["store_missing"] = true.into();
+    }
     if let Some(Transaction { pid, gid }) = conditions.kept.get(&seen.name) {
         lock["transaction"] = json!({"pid": pid, "gid": gid});
     }

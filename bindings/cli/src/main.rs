@@ -8,11 +8,13 @@ mod exporter;
 mod exposition;
 mod forcing;
 mod lock_commands;
+mod logging;
 mod output;
 mod run;
 mod schema;
 #[cfg_attr(windows, path = "windows/signal.rs")]
 mod signal;
+mod store;
 mod top;
 mod wording;
 
@@ -27,6 +29,7 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error};
 
 use crate::exit::Failure;
+use crate::logging::Shown;
 
 /// Distributed locks for the shell.
 #[derive(Debug, Parser)]
@@ -97,9 +100,15 @@ impl Server {
         self.connect_within(None)
     }
 
+    /// As [`Self::connect`], but connects at the first use, so the server may be down for now.
+    fn connect_lazily(&self) -> Result<Client, Error> {
+        self.log(Shown::Trust);
+        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options())
+    }
+
     /// Connects a read-only client, which neither creates nor migrates the store.
     fn observe(&self) -> Result<Client, Error> {
-        self.log();
+        self.log(Shown::Trust);
         Client::connect_with(
             &fencelock::resolve_url(self.url.as_deref())?,
             self.options().observer(),
@@ -108,48 +117,44 @@ impl Server {
 
     /// As [`Self::observe`], but connects at the first use, so the server may be down for now.
     fn observe_lazily(&self) -> Result<Client, Error> {
-        self.log();
+        self.log(Shown::Trust);
         Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
+    }
+
+    /// Whether the URL names a `file:` store that does not exist yet.
+    fn is_file_missing(&self) -> Result<bool, Error> {
+        // Another client would repeat the warnings about a server's URL.
+        let is_file = fencelock::resolve_url(self.url.as_deref())?.starts_with("file:");
+        Ok(is_file && store::missing_file(&self.observe_lazily()?.server()).is_some())
     }
 
     /// Rejects a store that no other client can use, as monitoring it would never show a problem.
     /// A missing file gets only a warning: a monitor may start before the first client.
     fn check_store(&self) -> Result<(), Failure> {
         let server = self.observe_lazily()?.server();
-        let what = match server.split_once(':') {
-            Some(("memory", _)) => {
-                "only its own process sees the locks of memory:; give a server or a file".to_owned()
+        let Some(notice) = store::describe_missing(&server) else { return Ok(()) };
+        let what = match store::missing_file(&server) {
+            Some(path) if Path::new(path).parent().is_some_and(Path::is_dir) => {
+                output::print_notice(&notice);
+                return Ok(());
             }
-            Some(("file", path)) if matches!(std::fs::exists(path), Ok(false)) => {
-                if Path::new(path).parent().is_some_and(Path::is_dir) {
-                    output::print_notice(&format!("{path} does not exist yet; check the URL"));
-                    return Ok(());
-                }
+            Some(path) => {
                 format!("the folder of {path} does not exist; check the URL, or create it")
             }
-            _ => return Ok(()),
+            None => notice,
         };
         Err(Failure::new(exit::USAGE, what))
     }
 
-    fn log(&self) {
-        use tracing::Level;
-        use tracing_subscriber::filter::Targets;
-        use tracing_subscriber::prelude::*;
-        let log = tracing_subscriber::fmt().with_writer(|| output::Log).log_internal_errors(false);
-        // Another crate of the same build may enable colours, which would end up in log files.
-        let log = log.with_ansi(false);
-        // A fallback to plain text must not pass unnoticed.
-        let trust = Targets::new().with_target("fencelock::trust", Level::WARN);
-        let shown = if self.verbose { Targets::new().with_default(Level::DEBUG) } else { trust };
-        // After a reconnect, the subscriber is already installed.
-        let _ = log.with_max_level(Level::DEBUG).finish().with(shown).try_init();
+    /// Starts the log, which shows everything with `--verbose`.
+    fn log(&self, shown: Shown) {
+        logging::start(if self.verbose { Shown::Everything } else { shown });
     }
 
     /// Connects within `limit`. A limit of zero applies only to the lock, and leaves the usual
     /// timeout.
     fn connect_within(&self, limit: Option<Duration>) -> Result<Client, Error> {
-        self.log();
+        self.log(Shown::Trust);
         let url = fencelock::resolve_url(self.url.as_deref())?;
         let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(self.timeout);
         let options = self.options().connect_timeout(limit.min(self.timeout));
@@ -167,15 +172,6 @@ fn main() -> ExitCode {
             return code.into();
         }
     };
-    if let Command::Run(run) = &program.command
-        && !run.has_name_before_separator(std::env::args_os().collect())
-    {
-        let what = "there is no lock name before --; if it comes from a variable that may be \
-            empty, write it in quotes";
-        let code = Failure::new(exit::USAGE, what).report();
-        output::flush();
-        return code.into();
-    }
     let done = match program.command {
         Command::Run(run) => run.execute(),
         Command::Ls(ls) => ls.execute(),

@@ -26,6 +26,20 @@ pub(crate) const NOBODY_HOLDS: &str = "nobody holds the lock";
 pub(crate) const NOBODY_HELD: &str = "nobody held the lock";
 pub(crate) const RELEASE_QUESTION: &str = "Release the lock by force?";
 
+/// The server lists at most this many holders of a lock, and does not count the others.
+const MAX_LISTED_HOLDERS: usize = 100;
+
+/// Whether a lock may have more holders than these.
+pub(crate) fn may_have_more(holders: &[Holder]) -> bool {
+    holders.len() >= MAX_LISTED_HOLDERS
+}
+
+/// The line that ends a list of holders if there may be more.
+pub(crate) fn describe_unlisted_holders(holders: &[Holder]) -> Option<String> {
+    may_have_more(holders)
+        .then(|| format!("only {} holders are listed; there may be more", holders.len()))
+}
+
 /// Returns a lock's row in a list. The `keeper` is shown before the holders, or instead of them.
 pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5] {
     let first = lock.holders.first();
@@ -66,6 +80,9 @@ pub(crate) fn holder_summary(holders: &[Holder]) -> String {
     match holders {
         [] => String::new(),
         [only] => holder_name(only),
+        [first, others @ ..] if may_have_more(holders) => {
+            format!("{} and {}+ more", holder_name(first), others.len())
+        }
         [first, others @ ..] => format!("{} {}", holder_name(first), and_more(others.len() as u64)),
     }
 }

@@ -56,6 +56,7 @@ def start() -> Iterator[Callable[..., subprocess.Popen[str]]]:
     yield begin
     for process in running:
         process.kill()
+    for process in running:
         process.communicate(timeout=HANG_LIMIT)
 
 

@@ -201,6 +201,7 @@ def test_max_hold_ends_the_command(workdir: Path) -> None:
 
 
 def test_ls_ignores_a_closed_pipe(workdir: Path) -> None:
+    assert fencelock("run", "x", "--", "true").returncode == 0
     done = subprocess.run(
         f"{PROGRAM} ls | true", shell=True, capture_output=True, timeout=HANG_LIMIT
     )
@@ -224,6 +225,24 @@ def test_an_unreachable_server_is_retried_for_the_wait_time(workdir: Path) -> No
     begun = time.monotonic()
     done = fencelock("run", "x", "-w", "1s", "--url", closed_url(), "--", "true")
     assert (done.returncode, time.monotonic() - begun >= 1) == (69, True)
+
+
+@pytest.mark.ci
+def test_a_scheduled_run_gives_up_in_an_outage_and_a_standby_does_not(
+    workdir: Path, start: Start
+) -> None:
+    url = ["--url", f"unix://{workdir}/redis.sock"]
+    standby = start("run", "x", *url, "--", "true")
+    # The later start makes sure that the standby's outage is the longer one.
+    assert fencelock("run", "x", "-w", "2s", *url, "--", "true").returncode == 69
+    scheduled = fencelock("run", "report", "--once-every", "1h", *url, "--", "true")
+    assert (scheduled.returncode, "redis.sock" in scheduled.stderr) == (69, True)
+    command = ["redis-server", "--port", "0", "--unixsocket", "redis.sock", "--save", ""]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
+        try:
+            assert standby.wait(HANG_LIMIT) == 0
+        finally:
+            server.kill()
 
 
 def test_terminal_input_and_job_control_reach_the_command(

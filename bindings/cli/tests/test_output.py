@@ -73,6 +73,7 @@ def test_a_client_without_a_label_is_shown_by_the_id_of_its_acquire(start: Start
 
 
 def test_show_hints_at_ls_for_a_pattern() -> None:
+    assert fencelock("run", "order-1", "--", "true").returncode == 0
     done = fencelock("show", "order-*")
     assert (done.returncode, done.stdout) == (0, "nobody holds the lock\n")
     assert "fencelock ls" in done.stderr
@@ -86,11 +87,42 @@ def test_ls_fails_if_its_output_cannot_be_written(workdir: Path) -> None:
     assert (done.returncode, "No space left" in done.stderr) == (74, True)
 
 
+@pytest.mark.parametrize("name", ["nightly-job", "-x", "printenv"])
+def test_the_name_may_follow_the_separator(name: str) -> None:
+    done = fencelock("run", "-n", "--", name, "printenv", "FENCELOCK_NAME")
+    assert (done.returncode, done.stdout, done.stderr) == (0, f"{name}\n", "")
+
+
 @pytest.mark.parametrize("words", ["run $EMPTY -- env true", "run -n $EMPTY -- env true"])
-def test_a_missing_name_from_an_empty_variable_is_rejected(workdir: Path, words: str) -> None:
+def test_a_program_that_an_empty_variable_makes_the_name_gets_a_warning(words: str) -> None:
     done = subprocess.run(f"{PROGRAM} {words}", shell=True, capture_output=True, text=True)
-    assert (done.returncode, "quotes" in done.stderr) == (64, True)
-    assert fencelock("run", "--", "-x", "true").returncode == 0
+    assert (done.returncode, "quotes" in done.stderr) == (0, True)
+    assert fencelock("run", "env", "--", "true").stderr == ""
+
+
+def test_a_list_that_is_cut_says_so_in_a_pipe(start: Start) -> None:
+    for name in "abc":
+        start("run", name, "--", "sleep", "600")
+    eventually(lambda: all(map(holds, "abc")), "the locks are held")
+    for options in ([], ["--json"]):
+        assert "only the first 2 locks" in fencelock("ls", "--limit", "2", *options).stderr
+        assert fencelock("ls", "--limit", "3", *options).stderr == ""
+    for limit, marks in [("2", [False, True]), ("3", [False] * 3)]:
+        lines = fencelock("ls", "--json", "--limit", limit).stdout.splitlines()
+        assert [json.loads(line).get("list_truncated", False) for line in lines] == marks
+
+
+@pytest.mark.ci
+def test_cut_lists_of_holders_and_waiters_say_so(start: Start, redis: Callable[..., str]) -> None:
+    url = ["--url", redis()]
+    for _ in range(101 + 102):
+        start("run", "a", "--slots", "101", "--ttl", "10m", *url, "--", "sleep", "600")
+    eventually(lambda: "102 wait" in fencelock("show", "a", *url).stdout, "all have come")
+    shown = fencelock("show", "a", *url).stdout
+    assert "only 100 holders are listed" in shown and shown.endswith(" and 2 more\n")
+    lock = json.loads(fencelock("show", "a", "--json", *url).stdout)
+    assert lock["holders_truncated"] and lock["queue_truncated"]
+    assert "and 99+ more" in fencelock("ls", *url).stdout
 
 
 @pytest.fixture

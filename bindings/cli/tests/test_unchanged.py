@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from metrics import server
+from screen import Screen
 from shell import HANG_LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
 
 
@@ -79,6 +80,29 @@ def test_a_missing_file_has_no_locks_and_is_not_created(workdir: Path) -> None:
     assert not files(workdir)
 
 
+@pytest.mark.parametrize("is_empty_file", [False, True])
+def test_a_missing_file_does_not_look_like_a_free_lock(workdir: Path, is_empty_file: bool) -> None:
+    if is_empty_file:
+        (workdir / "locks").touch()
+    before = files(workdir)
+    commands = ["show a", "show a --json", "ls", "ls --json", "release a", "release a --force"]
+    for command in commands:
+        done = fencelock(*command.split())
+        assert (done.returncode, "locks does not exist yet" in done.stderr) == (0, True), command
+    assert json.loads(fencelock("show", "a", "--json").stdout)["store_missing"]
+    assert files(workdir) == before
+    take_a_lock(os.environ["FENCELOCK_URL"])
+    assert [fencelock(*command.split()).stderr for command in commands] == [""] * len(commands)
+
+
+@pytest.mark.parametrize("command", ["top", "ls --watch"])
+def test_the_live_view_shows_that_the_file_is_missing(terminal: Terminal, command: str) -> None:
+    screen = Screen(terminal)
+    screen.type(f"{PROGRAM} {command}\n")
+    screen.shows(r"0 held.*\nthe store .* does not exist yet")
+    screen.type("q")
+
+
 def test_a_file_stays_as_it_was(workdir: Path, terminal: Terminal) -> None:
     url = os.environ["FENCELOCK_URL"]
     take_a_lock(url)
@@ -136,6 +160,7 @@ def test_the_doctor_names_a_command_that_redis_forbids() -> None:
 @pytest.mark.ci
 def test_postgres_gets_no_schema(postgres: str, terminal: Terminal) -> None:
     look(postgres, terminal)
+    assert "does not exist yet" in fencelock("ls", "--url", postgres).stderr
     assert psql(postgres, "SELECT to_regnamespace('fencelock')") == "\n"
 
 

@@ -92,9 +92,7 @@ impl Doctor {
         let is_postgres = client.server().starts_with("postgres:");
         let is_kubernetes = client.server().starts_with("kubernetes");
         let (mut ttl, mut has_store) = (DEFAULT_TTL, true);
-        if let Some(path) = client.server().strip_prefix("file:")
-            && matches!(std::fs::exists(path), Ok(false))
-        {
+        if let Some(path) = crate::store::missing_file(&client.server()) {
             let remedy = "check the URL; the first client creates the file";
             findings.push(warning(format!("{path} does not exist yet"), remedy));
             has_store = false;
@@ -119,6 +117,8 @@ impl Doctor {
                     if is_postgres {
                         let conditions = ConditionWatcher::thorough().settle(&client);
                         findings.extend(postgres::check_conditions(&conditions));
+                        findings
+                            .extend(conditions.describe_unlisted().map(|what| warning(what, "")));
                     }
                     has_store = info.get("schema_version") != Some("0");
                     // PostgreSQL's pause after a crash is the longest TTL that it has ever seen.

@@ -39,6 +39,7 @@ pub(crate) use self::parent::guard;
 pub(crate) use self::protocol::GUARD;
 use self::signals::Recipient;
 use crate::exit::{self, BUSY, Failure, USAGE};
+use crate::logging::Shown;
 use crate::output::{flush, print_notice};
 use crate::wording::{held_for, holder_name};
 use crate::{Program, Server, duration};
@@ -61,7 +62,8 @@ pub(crate) struct Run {
     /// Don't wait: end if another client holds the lock
     #[arg(short = 'n', long)]
     nonblock: bool,
-    /// Limit the wait for the lock; by default there is no limit
+    /// Limit the wait for the lock and the server; by default there is no limit, but with
+    /// --once-every an outage of 30s ends the wait
     #[arg(short = 'w', long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "nonblock")]
     wait: Option<Duration>,
     /// Share the lock with other clients that also set --shared
@@ -126,14 +128,30 @@ enum Event {
 }
 
 impl Run {
-    /// Whether the lock's name precedes `--`. With an empty variable, `run $NAME -- sudo job` would
-    /// take `sudo` as the name, and run the job without it. A name that starts with `-` is exempt,
-    /// as it can only follow `--`.
-    pub(crate) fn has_name_before_separator(&self, mut words: Vec<OsString>) -> bool {
+    /// Whether the lock's name precedes `--`, if there is one.
+    fn has_name_before_separator(mut words: Vec<OsString>) -> bool {
         let Some(end) = words.iter().position(|word| word == "--") else { return true };
         words.truncate(end);
         words.push("command".into());
-        self.name.starts_with('-') || Program::try_parse_from(words).is_ok()
+        Program::try_parse_from(words).is_ok()
+    }
+
+    /// Warns if the lock's name may be the command's first word. With an empty variable,
+    /// `run $NAME -- sudo job` is the same as `run -- sudo job`, which runs `job` under the lock `sudo`.
+    fn warn_of_missing_name(&self) {
+        let folders = std::env::var_os("PATH").unwrap_or_default();
+        let is_program =
+            || std::env::split_paths(&folders).any(|folder| folder.join(&self.name).is_file());
+        if !Self::has_name_before_separator(std::env::args_os().collect())
+            && self.command.first().is_some_and(|program| *program != *self.name)
+            && is_program()
+        {
+            print_notice(&format!(
+                "the lock's name is {:?}, which is also a program; if a variable before -- was \
+                 empty, write it in quotes, and otherwise put the name before --",
+                self.name
+            ));
+        }
     }
 
     pub(crate) fn execute(self) -> Result<u8, Failure> {
@@ -143,6 +161,7 @@ impl Run {
         }
         // Install the signal handlers first, so that a signalled run still records its outcome.
         let (sender, events) = signals::events()?;
+        self.warn_of_missing_name();
         let begin = |file| Metrics::begin(file, &self.name);
         let mut metrics = self.metrics.as_deref().map(begin).transpose()?;
         let ending =
@@ -282,10 +301,12 @@ impl Run {
         if let Some(count) = self.slots {
             lock = lock.slots(count);
         }
-        if let Some(every) = self.once_every {
+        lock = match self.once_every {
             // Cron's start times vary between hosts and between periods, so allow half a period.
-            lock = lock.once_in(every / 2);
-        }
+            Some(every) => lock.once_in(every / 2),
+            // A standby waits through any outage. Scheduled runs would pile up unnoticed.
+            None => lock.outlast_outage(true),
+        };
         lock.check()?;
         Ok(lock)
     }
@@ -296,14 +317,15 @@ impl Run {
         // Call this before connecting, so that the liveness files of a `file:` store can be
         // inherited.
         drop(system::liveness_files());
-        let client = waiting.retry(|left| self.server.connect_within(left))?;
+        self.server.log(Shown::Outages);
+        let client = waiting.connect(&self.server)?;
         let lock = self.lock(&client)?;
         if !self.nonblock && self.is_nested(&client)? {
             return Err(AcquireError::Nested);
         }
         let _status = (!self.nonblock).then(|| status::Status::show(&client, lock.name()));
         let mut interrupt = || termination_signal().is_some();
-        match waiting.retry(|left| lock.acquire_with(left, Some(&mut interrupt))) {
+        match lock.acquire_with(waiting.left(), Some(&mut interrupt)) {
             Ok(lease) => Ok((client, lease)),
             Err(error) => {
                 // Leave the queue now: dying by a signal skips the normal cleanup.

@@ -117,6 +117,7 @@ fn clients(tracked: &TrackedLock, cells: usize) -> Vec<Line<'static>> {
             [wording::time(holder.held), wording::time(holder.remaining), wording::fence(holder)];
         lines.push(line(&wording::holder_name(holder), &texts).into());
     }
+    lines.extend(wording::describe_unlisted_holders(&lock.holders).map(Line::from));
     lines
         .extend(tracked.keeper.iter().map(|keeper| fit(&keeper.describe_blocking(), cells).into()));
     if lock.waiters > 0 {
