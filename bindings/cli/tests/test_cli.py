@@ -243,6 +243,9 @@ def test_a_scheduled_run_gives_up_in_an_outage_and_a_standby_does_not(
             assert standby.wait(HANG_LIMIT) == 0
         finally:
             server.kill()
+    assert standby.stderr is not None
+    log = standby.stderr.read()
+    assert (log.count("is unavailable"), log.count("is available again")) == (1, 1), log
 
 
 def test_terminal_input_and_job_control_reach_the_command(
