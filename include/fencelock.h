@@ -1877,7 +1877,7 @@ int32_t fencelock_options_set_max_hold_ms(fencelock_options *options,
 
 /**
  * Sets a text that `fencelock_inspect` shows of the holder: UTF-8 of at most 128 bytes, copied.
- * Default empty. Any thread.
+ * The default, and an empty text, name the host and the process. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */

@@ -114,7 +114,7 @@ func (c *Client) Shutdown(ctx context.Context) error {
 type Holder struct {
 	// ID identifies the lease. Unlike the owner token, it is not a secret.
 	ID string
-	// Label is the label that the holder set.
+	// Label is the holder's label; by default its host and process.
 	Label string
 	// Fence is the fencing token; 0 for a client of another library.
 	Fence uint64

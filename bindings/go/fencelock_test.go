@@ -75,7 +75,7 @@ func TestCloseEndsALeaseOnceAndCancelsItsContext(t *testing.T) {
 func TestEachCallUsesItsOwnOptionsBeyondTheCacheLimit(t *testing.T) {
 	client := connect(t)
 	for round := range 200 {
-		label := strings.Repeat("x", round%100)
+		label := strings.Repeat("x", 1+round%100)
 		lease := mustLock(t, client, "a", Label(label))
 		seen, err := client.Inspect(t.Context(), "a")
 		if err = errors.Join(err, lease.Close()); err != nil {

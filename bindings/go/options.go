@@ -86,7 +86,8 @@ func Linger(limit time.Duration) LockOption {
 	return LockOption{isInvalidForElection: true, set: func(o *engine.Lock) { o.Linger = &limit }}
 }
 
-// Label is a text about the holder that [Client.Inspect] shows, such as a host's name: 128 bytes at most.
+// Label is a text about the holder that [Client.Inspect] shows: 128 bytes at most. The default, and an empty text,
+// name the host and the process.
 func Label(label string) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.Label = &label }}
 }

@@ -1,5 +1,6 @@
 //! A lease from its grant to its release.
 
+use std::process::Command;
 use std::time::Duration;
 
 use fencelock_conformance::line::Fields;
@@ -33,6 +34,9 @@ pub(crate) const ALL: &[Scenario] = &[
         .quick()
         .needs("block"),
     Scenario::pair("inspect_shows_holder_and_waiters", inspect_shows_holder_and_waiters)
+        .also_in_memory(),
+    Scenario::solo("the_default_label_names_the_process", the_default_label_names_the_process)
+        .quick()
         .also_in_memory(),
     Scenario::pair("close_releases_what_is_held", close_releases_what_is_held).also_in_memory(),
 ];
@@ -142,6 +146,28 @@ fn inspect_shows_holder_and_waiters(stage: &Stage) {
     lease.release().unwrap();
     waiting.lease().release().unwrap();
     assert_eq!(a.inspect("x").get("holders"), Some("0"));
+}
+
+fn the_default_label_names_the_process(stage: &Stage) {
+    let party = stage.party(0);
+    let host = Command::new("uname").arg("-n").output().unwrap().stdout;
+    let expected =
+        format!("{} pid={}", String::from_utf8_lossy(&host).trim(), party.driver().pid());
+    let assert_default = |lock| assert_eq!(party.inspect(lock).get("label"), Some(&*expected));
+    let lease = party.acquire("x").lease();
+    assert_default("x");
+    lease.release().unwrap();
+    // A waiter does not inherit the label of the holder before it. An empty label is no label.
+    let before = stage.party(0).acquire("x").label("given").lease();
+    let waiting = party.acquire("x").label("").start();
+    stage.await_queue("x", 1);
+    before.release().unwrap();
+    let next = waiting.lease();
+    assert_default("x");
+    next.release().unwrap();
+    let leading = party.acquire("y").campaign(false).lease();
+    assert_default("y");
+    leading.release().unwrap();
 }
 
 fn close_releases_what_is_held(stage: &Stage) {

@@ -130,7 +130,7 @@ impl Lock {
     }
 
     /// A text that [`Client::inspect`](crate::Client::inspect) reports for the holder, of 128 bytes
-    /// at most. Default empty.
+    /// at most. The default, and an empty text, name the host and the process: `web-1 pid=4711`.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
         self.set(|options| options.label = label.into().into())

@@ -54,6 +54,22 @@ fn a_child_leaves_the_parents_lease_alone_and_takes_its_own() {
 }
 
 #[test]
+fn the_default_label_names_the_child_also_for_a_lock_of_the_parent() {
+    let stage = Stage::new();
+    let client = Client::connect(&stage.url()).unwrap();
+    let lock = client.lock("a").ttl(LONG_TTL);
+    let assert_own_label = || {
+        let lease = lock.acquire().unwrap();
+        let label = client.inspect("a").unwrap().holder.unwrap().label;
+        assert!(label.ends_with(&format!(" pid={}", std::process::id())), "{label}");
+        lease.release().unwrap();
+    };
+    assert_own_label();
+    assert!(in_child(assert_own_label));
+    assert_own_label();
+}
+
+#[test]
 fn a_child_has_a_store_in_memory_of_its_own() {
     let client = Client::connect("memory:fork").unwrap();
     let held = client.lock("a").ttl(LONG_TTL).acquire().unwrap();

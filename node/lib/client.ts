@@ -60,7 +60,7 @@ export interface Holder {
     remaining: number | null;
     /** The holder's slot; 0 for a lock without slots. */
     slot: number;
-    /** The label that the holder set. */
+    /** The holder's label; by default its host and process. */
     label: string;
 }
 

@@ -63,7 +63,7 @@ export interface LockOptions {
     renew?: boolean | undefined;
     /** The longest time in ms that a lease is held. Then it is lost, with the reason `max_hold`. Default: no limit. */
     maxHold?: number | undefined;
-    /** A description of the holder that `inspect` returns, at most 128 bytes. Default empty. */
+    /** A description of the holder that `inspect` returns, at most 128 bytes. Default, also if empty: host and process id. */
     label?: string | undefined;
     /**
      * The kind of lock in measurements and spans, such as `"orders"` for all locks `order-…`: 1 to 64 bytes. Leave ids out, as groups
@@ -114,7 +114,7 @@ export interface AcquireOptions {
 export interface OnceOptions extends AcquireOptions {
     /** How many ms a crashed host keeps the others from running the job. Default 10,000. */
     ttl?: number | undefined;
-    /** A description of the running host that `inspect` returns. Default empty. */
+    /** A description of the running host that `inspect` returns. Default: host and process id. */
     label?: string | undefined;
     /** The kind of lock in measurements and spans, as in {@link LockOptions.group}. Default `"default"`. */
     group?: string | undefined;
@@ -124,7 +124,7 @@ export interface OnceOptions extends AcquireOptions {
 
 /** How to campaign in an election. */
 export interface ElectionOptions {
-    /** A description of this candidate that `leader()` returns, such as its host. Default empty. */
+    /** A description of this candidate that `leader()` returns, such as its address. Default: host and process id. */
     label?: string | undefined;
     /** The kind of lock in measurements and spans, as in {@link LockOptions.group}. Default `"default"`. */
     group?: string | undefined;

@@ -162,6 +162,15 @@ test("Deno does not take a denied look-up of PostgreSQL's settings for a missing
     }
 });
 
+test("Deno locks without the permission for the host's name, and then has no default label", async () => {
+    const program = `const client = await connect("memory:");
+        const { holder } = await client.lock("a").using(() => client.inspect("a"));
+        console.log(JSON.stringify(holder.label));`;
+    assert.equal(await runIn("deno", program), '""\n');
+    const allow = ["--allow-env", "--allow-read", "--allow-sys=hostname"];
+    assert.match(await runIn("deno", program, { allow }), /^"\S+ pid=\d+"\n$/);
+});
+
 test("Deno's error names the permission for the system's CAs", async () => {
     const program = connectTo(`rediss://127.0.0.1:${await closedPort()}`, "{ lazy: true }");
     assert.match(await runIn("deno", program), /^InvalidArgumentError .*--allow-sys.*tls_ca/);

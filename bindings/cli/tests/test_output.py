@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import socket
 import sqlite3
 import subprocess
 from collections.abc import Callable, Iterator
@@ -64,10 +65,24 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
     assert [waiter["waited"] is None for waiter in shown()["queue"]] == [False, True]
 
 
-def test_a_client_without_a_label_is_shown_by_the_id_of_its_acquire(start: Start) -> None:
+def test_a_client_without_a_label_is_shown_by_host_and_process(start: Start) -> None:
+    holder = start("run", "a", "--label", "", "--", "sleep", "600")
+    eventually(lambda: "has held" in fencelock("show", "a").stdout, "one holds")
+    waiter = start("run", "a", "--label", "", "--", "sleep", "600")
+    eventually(lambda: "1 wait" in fencelock("show", "a").stdout, "one waits")
+    host, shown = socket.gethostname(), fencelock("show", "a").stdout
+    assert shown.startswith(f"{host} pid={holder.pid} has held ")
+    assert f"1. {host} pid={waiter.pid}, in " in shown
+    assert fencelock("ls").stdout.split()[5:8] == ["a", host, f"pid={holder.pid}"]
+
+
+def test_a_client_with_an_empty_label_is_shown_by_the_id_of_its_acquire(start: Start) -> None:
     for _ in range(2):
-        start("run", "a", "--label", "", "--", "sleep", "600")
+        start("run", "a", "--", "sleep", "600")
     eventually(lambda: "1 wait" in fencelock("show", "a").stdout, "one holds, and one waits")
+    # Edge workers and older releases store an empty label.
+    with closing(sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)) as store:
+        store.executescript("UPDATE lock SET label = ''; UPDATE waiter SET label = ''")
     shown = fencelock("show", "a").stdout
     assert re.fullmatch(r"lease \w{8} has held .*\n1 wait\n   1\. acquire \w{8}, in .*\n", shown)
 

@@ -1,4 +1,5 @@
-//! The host functions that Redis does not need: libpq's variables and files, and the wall clock.
+//! The host functions that Redis does not need: libpq's variables and files, facts about the
+//! process, and the wall clock.
 #![expect(unsafe_code, reason = "the host is given addresses")]
 
 use std::io;
@@ -26,6 +27,8 @@ pub(crate) enum Fact {
     User,
     Home,
     System,
+    HostName,
+    ProcessId,
 }
 
 /// Reads a string from the host, and retries with a larger buffer while the host fills it entirely.

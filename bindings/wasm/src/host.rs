@@ -31,6 +31,8 @@ pub(crate) fn host_functions() -> HostFunctions {
         variable: |name| variable(name).map(Into::into),
         home: || fact(Fact::Home).map(Into::into),
         user: || fact(Fact::User),
+        host_name: || fact(Fact::HostName),
+        process_id: || fact(Fact::ProcessId)?.parse().ok(),
         is_windows: fact(Fact::System).is_some_and(|system| system == "windows"),
     };
     HostFunctions { random, unix_time, platform }

@@ -56,6 +56,8 @@ pub const FUNCTIONS: HostFunctions = HostFunctions {
         variable: |_| None,
         home: || None,
         user: || None,
+        host_name: || None,
+        process_id: || None,
         is_windows: false,
     },
 };

@@ -6,6 +6,7 @@ pub(crate) mod detached;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub mod json;
+pub(crate) mod label;
 pub(crate) mod log;
 pub(crate) mod log_record;
 pub(crate) mod measurement;

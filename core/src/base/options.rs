@@ -31,7 +31,7 @@ pub(crate) const MAX_SLOTS: u32 = 1024;
 const MIN_LINGER: Duration = Duration::from_millis(1);
 const MAX_LINGER: Duration = Duration::from_secs(1);
 /// The longest label, in bytes.
-const MAX_LABEL_BYTES: usize = 128;
+pub(super) const MAX_LABEL_BYTES: usize = 128;
 /// The longest group, in bytes.
 const MAX_GROUP_BYTES: usize = 64;
 /// The longest time for which a finished job is remembered.
@@ -196,7 +196,7 @@ pub struct LockSettings {
     pub renew: Option<bool>,
     /// The maximum time for which a lease is held, even if it is renewed.
     pub max_hold: Option<Duration>,
-    /// The holder's label, which `inspect` shows.
+    /// The holder's label, which `inspect` shows. An empty one stands for the host and the process.
     pub label: Option<String>,
     /// How many replicas must have the lock.
     pub min_replicas: Option<u32>,
@@ -238,6 +238,7 @@ pub(crate) struct LockOptions {
     pub(crate) ttl: Duration,
     pub(crate) renew: bool,
     pub(crate) max_hold: Option<Duration>,
+    /// Empty for the default, which the machine adds: a lock may outlive a fork.
     pub(crate) label: Arc<str>,
     pub(crate) min_replicas: u32,
     pub(crate) shared: bool,

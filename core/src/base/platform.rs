@@ -23,6 +23,10 @@ pub struct Platform {
     pub home: fn() -> Option<PathBuf>,
     /// Returns the name of the process's user.
     pub user: fn() -> Option<String>,
+    /// Returns the name of this machine.
+    pub host_name: fn() -> Option<String>,
+    /// Returns the id of this process.
+    pub process_id: fn() -> Option<u32>,
     /// Whether the system is Windows, which has other default files and no Unix sockets.
     pub is_windows: bool,
 }

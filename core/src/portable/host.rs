@@ -23,7 +23,7 @@ pub struct HostFunctions {
     pub random: fn() -> u128,
     /// Returns the time since 1970. No lease depends on it.
     pub unix_time: fn() -> Duration,
-    /// Access to files and environment variables.
+    /// Access to files, environment variables and facts about the process.
     pub platform: Platform,
 }
 
@@ -40,6 +40,8 @@ impl HostFunctions {
             variable: |_| None,
             home: || None,
             user: || None,
+            host_name: || None,
+            process_id: || None,
             is_windows: false,
         };
         Self { random, unix_time: || Duration::ZERO, platform }

@@ -43,6 +43,7 @@ use self::host::{Opening, Woken};
 use self::logins::Logins;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::{ExpirySupport, TokenAction};
+use crate::base::label::default_label;
 use crate::base::numbered::Numbered;
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::token::client_id_from;
@@ -235,6 +236,7 @@ impl Client {
         machine.set_backend(backend.name);
         machine.set_prefix(&settings.prefix);
         machine.set_url(&settings.server);
+        machine.set_default_label(default_label(&host.platform));
         Ok(Self {
             settings: Arc::new(settings),
             now,

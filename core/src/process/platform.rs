@@ -15,6 +15,8 @@ pub(crate) const NATIVE: Platform = Platform {
     variable: |name| std::env::var_os(name),
     home: std::env::home_dir,
     user: system::user,
+    host_name: system::host_name,
+    process_id: || Some(std::process::id()),
     is_windows: cfg!(windows),
 };
 

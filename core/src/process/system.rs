@@ -1,6 +1,6 @@
-//! The Unix system calls that the engine needs: signal masks, users, and exit handlers.
+//! The Unix system calls that the engine needs: signal masks, names, and exit handlers.
 
-#![expect(unsafe_code, reason = "signal masks, users and atexit have no safe interface")]
+#![expect(unsafe_code, reason = "signal masks, names and atexit have no safe interface")]
 
 /// Blocks all signals on this thread, so that they interrupt the program's threads: a main thread
 /// that waits for a reply then sees Ctrl-C in its own system call.
@@ -27,6 +27,16 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
 /// Whether process exit has already stopped all other threads. Never true on Unix.
 pub(super) fn is_last_thread() -> bool {
     false
+}
+
+/// The name of this machine.
+pub(super) fn host_name() -> Option<String> {
+    let mut name = [0_u8; 256];
+    // SAFETY: the pointer and the length describe the buffer.
+    if unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len()) } != 0 {
+        return None;
+    }
+    Some(String::from_utf8_lossy(name.split(|byte| *byte == 0).next()?).into_owned())
 }
 
 /// The name of the user that this process runs as.

@@ -350,7 +350,7 @@ pub struct Holder {
     /// difference to ours, and to within a second. A lock that [lingers](crate::Lock::linger)
     /// counts from its last fence. `None` for a foreign holder, and if the clock was set back.
     pub held: Option<Duration>,
-    /// The label that the holder gave.
+    /// The holder's label; by default its host and process.
     pub label: String,
     /// The holder's [slot](crate::Lock::slots); 0 for a lock without slots.
     pub slot: u16,

@@ -12,7 +12,7 @@ pub struct Waiter {
     /// A short hash of the owner token. As a holder, the waiter has the same
     /// [`id`](crate::Holder::id).
     pub id: String,
-    /// The label that the waiter gave.
+    /// The waiter's label; by default its host and process.
     pub label: String,
     /// The time since the waiter joined the queue, by the server's clock; on `ZooKeeper`, by the
     /// difference to ours. `None` if an older version of fencelock waits, which notes no time, or

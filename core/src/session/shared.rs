@@ -10,9 +10,11 @@ use super::target::Target;
 use super::{CallerKind, Session};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::label::default_label;
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::{token, url};
 use crate::process::fork::{self, ProcessLocal};
+use crate::process::platform::NATIVE;
 use crate::process::{engine, exit};
 use crate::protocol::{Inspection, Released, Request, Response, release_outcome, why};
 
@@ -39,6 +41,8 @@ impl Session {
         });
         session.state().machine.set_prefix(options.prefix.as_deref().unwrap_or(""));
         session.state().machine.set_url(&target.to_string());
+        // A forked child opens a session of its own, and so gets its own process id.
+        session.state().machine.set_default_label(default_label(&NATIVE));
         Ok(session)
     }
 }

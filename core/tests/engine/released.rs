@@ -267,7 +267,9 @@ async fn async_functions_keep_their_released_types() {
     assert!(!released.0 && !released.1.is_empty() && released.2 == Some(lease.fence()));
     let times: [Option<Duration>; 2] = [holder.ttl, holder.remaining];
     assert!(times.iter().all(Option::is_some));
-    assert_eq!((holder.label, holder.slot, seen.waiters), (String::new(), 0_u16, 0_u64));
+    let label: String = holder.label;
+    assert!(label.ends_with(&format!(" pid={}", std::process::id())), "{label}");
+    assert_eq!((holder.slot, seen.waiters), (0_u16, 0_u64));
     assert_eq!((seen.name.as_str(), seen.holders.len()), ("a", 1));
     assert_eq!(lease.guard(async { 7 }).await.unwrap(), 7);
     let _: () = lease.renew().await.unwrap();

@@ -46,7 +46,8 @@ fn assert_wait_and_hold_times(url: &str) {
     await_waiters(&client, 2);
 
     let [ann, bob] = <[_; 2]>::try_from(client.waiters("a").unwrap()).unwrap();
-    assert_eq!([&ann.label, &bob.label], ["ann \0 é\n", ""]);
+    assert_eq!(ann.label, "ann \0 é\n");
+    assert!(bob.label.ends_with(&format!(" pid={}", std::process::id())), "{bob:?}");
     assert_age(ann.waited, GAP, begun);
     assert_age(bob.waited, Duration::ZERO, later);
     assert_age(holder().held, GAP, begun);

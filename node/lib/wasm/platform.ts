@@ -17,10 +17,10 @@ export interface Guard {
     closeAtExit(sessions: readonly Session[]): void;
 }
 
-/** What the module reads to find libpq's settings. Each function throws if it can't tell, as when the runtime denies access. */
+/** What the module reads for libpq's settings and the default label. A function for a setting throws if the runtime denies access. */
 export interface Environment {
     variable(name: string): string | undefined;
-    /** Indexed by the argument of the import `fact`: the user's name, the home directory, the operating system. */
+    /** Indexed by the argument of the import `fact`: the user's name, the home directory, the system, the host's name, the process id. */
     readonly facts: readonly (() => string | undefined)[];
     /** `undefined` for a file that does not exist. */
     stat(path: string): { isFile: boolean; isOpenToOthers: boolean; size: number } | undefined;

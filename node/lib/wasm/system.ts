@@ -2,7 +2,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { readFileSync, statSync } from "node:fs";
-import { homedir, userInfo } from "node:os";
+import { homedir, hostname, userInfo } from "node:os";
 import { join } from "node:path";
 import { readClocks } from "./instance.js";
 import type { Environment, Platform } from "./platform.js";
@@ -27,6 +27,20 @@ function lookUpUser(find: () => string): string | undefined {
     }
 }
 
+/** Returns the machine's name; `undefined` if it can't be read. It only serves the default label, so no client fails for it. */
+function hostName(): string | undefined {
+    // Without the permission, Deno would stop the program to ask its user.
+    const { Deno } = globalThis as { Deno?: { permissions: { querySync(what: object): { state: string } } } };
+    if (Deno !== undefined && Deno.permissions.querySync({ name: "sys", kind: "hostname" }).state !== "granted") {
+        return undefined;
+    }
+    try {
+        return hostname();
+    } catch {
+        return undefined;
+    }
+}
+
 const environment: Environment = {
     variable: (name) => process.env[name],
     facts: [
@@ -34,6 +48,8 @@ const environment: Environment = {
         // `homedir` also begins with HOME, but Deno wants --allow-sys for it.
         () => process.env.HOME || lookUpUser(homedir),
         () => (isWindows ? "windows" : process.platform),
+        hostName,
+        () => String(process.pid),
     ],
     stat(path) {
         try {

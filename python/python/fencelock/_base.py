@@ -252,7 +252,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 
     @property
     def label(self) -> str:
-        """The description of the holder that `Client.inspect` shows."""
+        """The label as it was given. If it is empty, `Client.inspect` shows host and process."""
         return self._label
 
     @property

@@ -42,7 +42,7 @@ class Holder:
         fence: The fencing token; None for a foreign holder.
         ttl: The lease's TTL in seconds; None for a foreign holder.
         remaining: How many seconds the lease lasts without renewal; None if it has no end.
-        label: The label that the holder set.
+        label: The holder's label; by default its host and process.
         slot: The holder's slot; 0 for a lock without slots.
     """
 
@@ -247,7 +247,8 @@ class Client(ClientBase):
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
                 the lock is free. Default: no limit.
-            label: A description of the holder that `inspect` shows, at most 128 bytes.
+            label: A description of the holder that `inspect` shows, at most 128 bytes. If it is
+                empty, `inspect` shows the host and the process id.
             group: The group under which the lock's metrics are reported, such as "orders": 1 to 64
                 bytes, with no ids in it. A process distinguishes up to 100 groups. Default
                 "default".

@@ -13,13 +13,15 @@ import (
 	"time"
 )
 
-// These imports give the module access to libpq's settings and to the wall clock.
+// These imports give the module access to libpq's settings, to facts about the process and to the wall clock.
 
 // The facts that the module can request from Xfact.
 const (
 	factUser = iota
 	factHome
 	factSystem
+	factHostName
+	factProcessID
 )
 
 // The results of Xstat.
@@ -49,6 +51,10 @@ func (i *instance) Xfact(which, to, capacity int32) int32 {
 		value = homeDirectory()
 	case factSystem:
 		value = runtime.GOOS
+	case factHostName:
+		value, _ = os.Hostname()
+	case factProcessID:
+		value = strconv.Itoa(os.Getpid())
 	}
 	if value == "" {
 		return -1

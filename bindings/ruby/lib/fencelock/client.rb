@@ -96,7 +96,7 @@ module Fencelock
     # - `max_hold`: the longest time that a lease is held. Then it is lost, and the lock is free. Default: no limit.
     # - `min_replicas`: how many replicas of the server must have the lock before it is granted or renewed.
     #   Default: the URL's, or 0.
-    # - `label`: a text about the holder that {#inspect_lock} shows, at most 128 bytes.
+    # - `label`: a text about the holder that {#inspect_lock} shows, at most 128 bytes. Default: host and process id.
     # - `group`: the name under which the lock appears in metrics, such as "orders": 1 to 64 bytes. Leave IDs out of it,
     #   as a process tracks at most 100 groups. Default "default".
     # - `shared`: whether others may hold the lock too if they also set `shared`: a read-write lock. Default false.

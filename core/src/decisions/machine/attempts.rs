@@ -86,7 +86,7 @@ impl Machine {
         since: Moment,
         grant_channel: GrantChannel,
     ) {
-        let claim = self.next_token(caller).map(|token| lock.claim(token));
+        let claim = self.next_token(caller).map(|token| lock.claim(token, &self.default_label));
         self.begin_claim(caller, lock, claim, wait_limit, since, grant_channel);
     }
 

@@ -61,11 +61,11 @@ impl Lock {
         Ok(())
     }
 
-    /// Builds a claim on this lock with the given token.
-    pub(super) fn claim(&self, token: Token) -> Claim {
+    /// Builds a claim on this lock with the given token. `default_label` replaces an empty label.
+    pub(super) fn claim(&self, token: Token, default_label: &Arc<str>) -> Claim {
         let (options, token) = (&self.options, token.wanting(self.options.mode()));
-        let mut claim =
-            Claim::new(self.name.clone(), token, options.ttl_ms(), options.label.clone());
+        let label = if options.label.is_empty() { default_label } else { &options.label };
+        let mut claim = Claim::new(self.name.clone(), token, options.ttl_ms(), label.clone());
         if let Some(text) = &options.adopt {
             // The text was validated with the options.
             claim.adopts = Detached::parse(text.as_bytes()).ok().map(|text| Arc::new(text.lease));

@@ -116,6 +116,8 @@ pub(crate) struct Machine {
     expiries: ExpirySupport,
     /// The client's prefix. The names in requests don't have it.
     prefix: Arc<str>,
+    /// The label of the locks that have none.
+    default_label: Arc<str>,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
@@ -153,6 +155,7 @@ impl Machine {
             response_timeout,
             expiries,
             prefix: Arc::default(),
+            default_label: Arc::default(),
             tokens,
             now,
             pending_acquires: Numbered::default(),
@@ -178,6 +181,10 @@ impl Machine {
 
     pub(crate) fn set_prefix(&mut self, prefix: &str) {
         self.prefix = prefix.into();
+    }
+
+    pub(crate) fn set_default_label(&mut self, label: Arc<str>) {
+        self.default_label = label;
     }
 
     /// Replaces the source of new tokens.

@@ -139,7 +139,8 @@ impl Machine {
         };
         let claim = token.and_then(|token| {
             let follows_offer = offered.is_some();
-            let mut claim = Claim { ticket: resumed.ticket, follows_offer, ..lock.claim(token) };
+            let claim = lock.claim(token, &self.default_label);
+            let mut claim = Claim { ticket: resumed.ticket, follows_offer, ..claim };
             self.set_expiry(caller, &mut claim, &lock.options, phase)?;
             Ok(claim)
         });

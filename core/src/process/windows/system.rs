@@ -1,6 +1,6 @@
-//! The Windows system calls that the engine needs: users, and exit handlers.
+//! The Windows system calls that the engine needs: names, and exit handlers.
 
-#![expect(unsafe_code, reason = "modules, users and atexit have no safe interface")]
+#![expect(unsafe_code, reason = "modules, names and atexit have no safe interface")]
 
 use std::ffi::{CStr, c_int};
 use std::ptr;
@@ -66,6 +66,18 @@ pub(super) fn is_last_thread() -> bool {
                 != 0
         })
     }
+}
+
+/// The name of this machine.
+pub(super) fn host_name() -> Option<String> {
+    use windows_sys::Win32::System::SystemInformation::{
+        ComputerNameDnsHostname, GetComputerNameExW,
+    };
+    let (mut name, mut length) = ([0; 256], 256);
+    // SAFETY: the buffer has room for as many letters as `length` says.
+    let status =
+        unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut length) };
+    (status != 0).then(|| String::from_utf16_lossy(&name[..length as usize]))
 }
 
 /// The name of the user that this process runs as.

@@ -76,6 +76,8 @@ const HOST: Platform = Platform {
     variable: |name| (name == "PGAPPNAME").then(|| "from the variable".into()),
     home: || Some("/home".into()),
     user: || Some("app".to_owned()),
+    host_name: || None,
+    process_id: || None,
     is_windows: false,
 };
 

@@ -192,7 +192,8 @@ class Client(ClientBase):
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
                 the lock is free. Default: no limit.
-            label: A description of the holder that `inspect` shows, at most 128 bytes.
+            label: A description of the holder that `inspect` shows, at most 128 bytes. If it is
+                empty, `inspect` shows the host and the process id.
             group: The group under which the lock's metrics are reported, such as "orders": 1 to 64
                 bytes, with no ids in it. A process distinguishes up to 100 groups. Default
                 "default".

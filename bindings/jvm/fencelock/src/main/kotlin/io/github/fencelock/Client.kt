@@ -305,7 +305,7 @@ public class Holder internal constructor(private val details: HolderDetails) {
     /** Identifies the lease. Unlike the owner token, it is not a secret. */
     public val id: String get() = details.id
 
-    /** The label that the holder set. */
+    /** The holder's label; by default its host and process. */
     public val label: String get() = details.label
 
     /** The fencing token; empty for a client of another library. */

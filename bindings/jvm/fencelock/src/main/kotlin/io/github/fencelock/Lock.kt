@@ -113,7 +113,7 @@ public class Lock private constructor(
      */
     public fun confirmRelease(confirm: Boolean): Lock = with { copy(confirmRelease = confirm) }
 
-    /** A text about the holder that [Client.inspect] shows, such as a host's name: 128 bytes at most. */
+    /** A text about the holder that [Client.inspect] shows: 128 bytes at most. Default: host and process id. */
     public fun label(label: String): Lock = with { copy(label = label) }
 
     /**
