@@ -48,6 +48,8 @@ export interface DistributedLockOptions {
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
     timeout?: number | undefined;
+    /** A description of the holder that `inspect` and `fencelock show` report, at most 128 bytes. Default: host and process id. */
+    label?: string | undefined;
 }
 
 /** The same options with a client of ioredis, iovalkey or node-redis, whose settings are read as by `connect`. */
@@ -57,6 +59,7 @@ const OPTIONS = {
     timeout: checkMs,
     ttl: checkMs,
     url: checkText,
+    label: checkText,
     client(value: unknown) {
         if (!isRedisClient(value) && typeof (value as Partial<Client>)?.lock !== "function") {
             throw new InvalidArgumentError(
@@ -125,7 +128,7 @@ export class DistributedLock {
             });
         }
         checkOptions(options, OPTIONS, `DistributedLock(${quoted(name)})`, HINTS);
-        const { url, client, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
+        const { url, client, label, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
         if (url !== undefined && client !== undefined) {
             throw new InvalidArgumentError(`${lock}: both url and client are given; give one`, { lock: name });
         }
@@ -133,9 +136,9 @@ export class DistributedLock {
         this.#timeout = timeout;
         const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
         // Settings are often loaded after the modules, so the first acquire reads the environment.
-        this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl });
+        this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
         // Creating a lock validates the name and the options now, rather than at the first acquire.
-        (given ?? clientFor(DEFAULT_URL)).lock(name, { ttl });
+        (given ?? clientFor(DEFAULT_URL)).lock(name, { ttl, label });
     }
 
     /** The lease of the calling function, for `fence`, `isHeld()` and `signal`; `null` if it holds nothing. */

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { hostname } from "node:os";
 import { test } from "node:test";
 import {
     AcquireTimeoutError,
@@ -24,6 +25,16 @@ test("acquire and release resolve to true", async () => {
     await assert.rejects(lock.release(), NotHeldError);
 });
 
+test("the holder shows its label, or else its host and process", async () => {
+    for (const label of ["billing", undefined]) {
+        const lock = new DistributedLock("labelled", { client, label });
+        await lock.acquire();
+        assert.equal((await client.inspect("labelled")).holder?.label, label ?? `${hostname()} pid=${process.pid}`);
+        await lock.release();
+    }
+    assert.throws(() => new DistributedLock("labelled", { label: "x".repeat(129) }), /128 bytes/);
+});
+
 test("acquire rejects at the given timeout", async (t) => {
     const holder = await memory.lock("b").acquire();
     const lock = new DistributedLock("b", { client: memory, timeout: 30 });
@@ -38,7 +49,7 @@ test("the default timeout of 8 s outlasts the default TTL of a crashed holder", 
     const lock = new DistributedLock("c", { client });
     await lock.acquire();
     await lock.release();
-    assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000 }]);
+    assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000, label: undefined }]);
     assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 8000 }]);
 });
 

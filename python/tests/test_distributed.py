@@ -2,7 +2,9 @@ from __future__ import annotations
 
 import gc
 import logging
+import os
 import pickle
+import socket
 import sys
 import threading
 import time
@@ -381,6 +383,28 @@ def test_pickles_as_its_options(name: str, url: str) -> None:
         assert getattr(copy, key) == getattr(lock, key)
     with pytest.raises(TypeError), fencelock.connect(url) as client:
         pickle.dumps(DistributedLock(name, client=client))
+
+
+def label_of(lock: DistributedLock, client: fencelock.Client) -> str:
+    with lock:
+        return client.inspect(lock.lock_name).holders[0].label
+
+
+def test_the_holder_shows_its_label(client: fencelock.Client, name: str) -> None:
+    lock = DistributedLock(name, label="billing")
+    assert label_of(lock, client) == "billing"
+    assert label_of(pickle.loads(pickle.dumps(lock)), client) == "billing"
+    with pytest.raises(fencelock.InvalidArgumentError, match="128 bytes"):
+        DistributedLock(name, label="x" * 129)
+
+
+def test_a_pickle_of_the_first_release_gets_the_default_label(
+    client: fencelock.Client, name: str
+) -> None:
+    lock = DistributedLock.__new__(DistributedLock)
+    options = {"_url": None, "_ttl": 10, "_limit": 5.0, "_client": None, "_thread_local": True}
+    lock.__setstate__({"lock_name": name, **options})
+    assert label_of(lock, client) == f"{socket.gethostname()} pid={os.getpid()}"
 
 
 def test_changing_lock_name_changes_the_lock(name: str, raw: redis.Redis) -> None:

@@ -130,6 +130,8 @@ class DistributedLock:
         client: The client to use instead of a URL: one of fencelock, redis-py or valkey-py.
         thread_local: Whether only the thread that acquired can release. Default True.
         group: The group under which the lock's metrics are reported, as in `Client.lock`.
+        label: A description of the holder that `inspect` and `fencelock show` report, at most
+            128 bytes. Default: the host and the process id.
         refused: Unsupported arguments of redis-py's Lock. The error says what to write instead.
 
     Raises:
@@ -149,8 +151,9 @@ class DistributedLock:
         lock_name: The lock's name.
     """
 
-    # Defaults for pickles of earlier releases, which lack these two attributes.
+    # Defaults for pickles of earlier releases, which lack these attributes.
     _group: str = DEFAULT_GROUP
+    _label: str = ""
     _server: Server | None = None
 
     def __init__(
@@ -163,6 +166,7 @@ class DistributedLock:
         client: Client | RedisClient | None = None,
         thread_local: bool = True,
         group: str = DEFAULT_GROUP,
+        label: str = "",
         **refused: Never,
     ) -> None:
         """Creates the lock object, without contacting the server."""
@@ -178,6 +182,7 @@ class DistributedLock:
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
         self._group = group
+        self._label = label
         self._limit = optional_seconds(blocking_timeout, "blocking_timeout")
         self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
@@ -199,7 +204,9 @@ class DistributedLock:
         return self._lease_cells.for_caller()
 
     def _create_lock(self) -> Lock:
-        return self._active_client.lock(self.lock_name, ttl=self._ttl, group=self._group)
+        return self._active_client.lock(
+            self.lock_name, ttl=self._ttl, group=self._group, label=self._label
+        )
 
     def _current_lock(self) -> Lock:
         """Returns the underlying `Lock`, recreated if the program has changed `lock_name`."""
