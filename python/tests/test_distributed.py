@@ -159,7 +159,7 @@ def test_reacquire_renews(name: str, raw: redis.Redis) -> None:
 def test_the_default_blocking_timeout_is_8_s() -> None:
     assert DistributedLock("a")._limit == 8.0
     # So a waiter outlasts the lease of a killed holder.
-    assert DistributedLock("a")._lock.ttl == 4.0
+    assert DistributedLock("a")._current_lock().ttl == 4.0
     assert DistributedLock("a", blocking_timeout=None)._limit is None
 
 
@@ -424,11 +424,39 @@ def test_client_may_be_given(client: fencelock.Client, url: str, name: str) -> N
 
 def test_one_client_per_url(own_server: Server, url: str) -> None:
     def client_of(lock: DistributedLock) -> object:
-        return lock._lock._client
+        return lock._current_client()
 
     shared = client_of(DistributedLock("a"))
     assert client_of(DistributedLock("b", url=url)) is shared
     assert client_of(DistributedLock("a", url=own_server.url)) is not shared
+
+
+@pytest.mark.parametrize(
+    ("at_creation", "at_first_use"), [(None, "chosen"), ("chosen", "other"), ("chosen", None)]
+)
+def test_the_first_use_reads_the_environment(
+    monkeypatch: pytest.MonkeyPatch, name: str, at_creation: str | None, at_first_use: str | None
+) -> None:
+    """`load_dotenv()` often runs after a module has created its locks."""
+
+    def set_store(store: str | None) -> None:
+        monkeypatch.delenv("FENCELOCK_URL", raising=False)
+        if store is not None:
+            monkeypatch.setenv("FENCELOCK_URL", f"memory:{store}")
+
+    monkeypatch.setattr(_distributed, "DEFAULT_URL", "memory:default")
+    set_store(at_creation)
+    lock, observer = DistributedLock(name), DistributedLock(name)
+    copy = pickle.loads(pickle.dumps(lock))
+    set_store(at_first_use)
+    with fencelock.connect("memory:chosen") as client:
+        for each in (lock, copy):
+            with each:
+                assert client.inspect(name).holders
+                assert observer.locked()
+        set_store("later")
+        with lock:
+            assert client.inspect(name).holders
 
 
 def test_without_a_url_localhost_is_used_lazily_with_one_warning(
@@ -437,7 +465,8 @@ def test_without_a_url_localhost_is_used_lazily_with_one_warning(
     monkeypatch.delenv("FENCELOCK_URL")
     monkeypatch.setattr(_distributed, "_warned_of_default_url", [])
     locks = [DistributedLock("a") for _ in range(3)]
-    assert {lock._lock._client.server for lock in locks} == {"redis://localhost:6379/0"}
+    assert not caplog.records
+    assert {lock._current_client().server for lock in locks} == {"redis://localhost:6379/0"}
     warnings = [record for record in caplog.records if "FENCELOCK_URL" in record.getMessage()]
     assert [record.levelno for record in warnings] == [logging.WARNING]
 

@@ -39,6 +39,16 @@ the lease of a crashed holder.
 On ZooKeeper, a crashed holder's lease lasts up to 2 s longer.
 """
 
+_PROCESS_STATE: Final = (
+    "_active_client",
+    "_entries",
+    "_has_tried",
+    "_lease_cells",
+    "_lock",
+    "_url_at_creation",
+)
+"""The attributes of a `DistributedLock` that are not pickled."""
+
 _warned_of_default_url: list[bool] = []
 """Not empty once the warning about `DEFAULT_URL` has been logged."""
 
@@ -121,8 +131,8 @@ class DistributedLock:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.
         url: The server, or a client of redis-py or valkey-py as in `connect`. Default: the
             environment variable `FENCELOCK_URL`, otherwise `redis://localhost:6379/0` with a
-            warning. All locks of a process with the same URL share one client, which connects at
-            the first acquire.
+            warning. If the variable is not set yet, the lock's first use reads it again. All locks
+            of a process with the same URL share one client, which connects at the first acquire.
         ttl: How many seconds a crashed holder blocks others. Default 4. That is less than
             `blocking_timeout`, so a killed program can restart at once.
         blocking_timeout: The longest wait of `acquire` in seconds; 0 makes one attempt. With None,
@@ -190,10 +200,17 @@ class DistributedLock:
 
     def _init_process_state(self) -> None:
         """Initializes the attributes that are not pickled."""
-        self._active_client = self._client or _servers.shared_client(
-            Client, self._server or _resolve_server(self._url)
-        )
-        self._lock = self._create_lock()
+        self._active_client = self._client
+        self._lock: Lock | None = None
+        self._url_at_creation: str | None = None
+        if self._client is None and self._server is None and self._url is None:
+            # Settings are often loaded after the imports, so the first use may choose the server.
+            # This lock only validates the name and the options; its client does not connect.
+            self._url_at_creation = os.environ.get(_native.URL_VARIABLE)
+            server = Server(self._url_at_creation or DEFAULT_URL)
+            self._create_lock(_servers.shared_client(Client, server))
+        else:
+            self._current_lock()
         self._lease_cells = _LeaseCells(self._thread_local)
         self._has_tried = False
         self._entries: Entries[_BlockLease] = Entries(self.lock_name)
@@ -203,15 +220,23 @@ class DistributedLock:
         """The cell that stores the calling thread's or greenlet's lease."""
         return self._lease_cells.for_caller()
 
-    def _create_lock(self) -> Lock:
-        return self._active_client.lock(
-            self.lock_name, ttl=self._ttl, group=self._group, label=self._label
-        )
+    def _current_client(self) -> Client:
+        """Returns the lock's client. The first call chooses the server for good."""
+        if self._active_client is None:
+            url = self._url
+            if url is None:
+                url = self._url_at_creation or os.environ.get(_native.URL_VARIABLE)
+            server = self._server or Server(url or _default_url())
+            self._active_client = _servers.shared_client(Client, server)
+        return self._active_client
+
+    def _create_lock(self, client: Client) -> Lock:
+        return client.lock(self.lock_name, ttl=self._ttl, group=self._group, label=self._label)
 
     def _current_lock(self) -> Lock:
         """Returns the underlying `Lock`, recreated if the program has changed `lock_name`."""
-        if self._lock.name != self.lock_name:
-            self._lock = self._create_lock()
+        if self._lock is None or self._lock.name != self.lock_name:
+            self._lock = self._create_lock(self._current_client())
         return self._lock
 
     @property
@@ -254,7 +279,7 @@ class DistributedLock:
         Raises:
             FencelockError: The same errors as `Client.inspect`.
         """
-        return bool(self._active_client.inspect(self.lock_name).holders)
+        return bool(self._current_client().inspect(self.lock_name).holders)
 
     def acquire(
         self,
@@ -449,7 +474,7 @@ class DistributedLock:
     def __getstate__(self) -> dict[str, Any]:
         """Pickles the options (the URL with its password), never the lease."""
         state = self.__dict__.copy()
-        for key in ("_active_client", "_lock", "_lease_cells", "_has_tried", "_entries"):
+        for key in _PROCESS_STATE:
             del state[key]
         return state
 
@@ -475,17 +500,14 @@ def _reject_misplaced_arguments(lock_name: object, url: object, client: object) 
         )
 
 
-def _resolve_server(url: str | None) -> Server:
-    """Returns the server at `url`, otherwise at `FENCELOCK_URL`, otherwise at `DEFAULT_URL`."""
-    chosen = url if url is not None else os.environ.get(_native.URL_VARIABLE)
-    if not chosen:
-        chosen = DEFAULT_URL
-        if not _warned_of_default_url:
-            _warned_of_default_url.append(True)
-            _events.logger.warning(
-                "DistributedLock uses %s, as neither url nor %s is set. Processes on other hosts "
-                "don't share its locks: set one of the two",
-                DEFAULT_URL,
-                _native.URL_VARIABLE,
-            )
-    return Server(chosen)
+def _default_url() -> str:
+    """Returns `DEFAULT_URL`. The first call warns of it."""
+    if not _warned_of_default_url:
+        _warned_of_default_url.append(True)
+        _events.logger.warning(
+            "DistributedLock uses %s, as neither url nor %s is set. Processes on other hosts "
+            "don't share its locks: set one of the two",
+            DEFAULT_URL,
+            _native.URL_VARIABLE,
+        )
+    return DEFAULT_URL
