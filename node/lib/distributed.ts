@@ -7,6 +7,7 @@
  * calls are visible to a function.
  */
 
+import * as timers from "node:timers";
 import { Client, URL_VARIABLE } from "./client.js";
 import {
     AcquireCancelledError,
@@ -29,9 +30,9 @@ const DEFAULT_TIMEOUT = 8000;
 /** Shorter than the default timeout, so that a wait outlasts the lease of a crashed holder. */
 const DEFAULT_TTL = 4000;
 
-// Captured at load, as test frameworks may install fake timers later.
-const { nextTick } = process;
-const { queueMicrotask, setImmediate, setTimeout } = globalThis;
+// Jest replaces or removes the global timers, `queueMicrotask` and `process.nextTick`, even before this file loads. Other test
+// frameworks patch this module later, so its functions are captured.
+const { setImmediate, setTimeout } = timers;
 
 let hasWarnedOfDefaultUrl = false;
 
@@ -106,7 +107,7 @@ export class DistributedLock {
     #holdingStep: Step | undefined;
     /** The acquire that has just settled, for as long as the code that awaited it is running. */
     #resumedStep: Step | undefined;
-    /** True from the failure of an acquire until the end of that tick, or until a `release()` is refused. */
+    /** True from the failure of an acquire until the end of that turn, or until a `release()` is refused. */
     #hasJustFailed = false;
     /** Whether a function has ever released a lease that it acquired itself. From then on, unrelated functions can't release. */
     #hasOwnerReleased = false;
@@ -203,7 +204,13 @@ export class DistributedLock {
         } catch (error) {
             // The call fails in its own turn of the event loop. A release() in that turn comes from the caller's `finally`, and must
             // not release the lock of another function.
-            await new Promise((next) => setImmediate(next));
+            await new Promise((next) => {
+                setImmediate(next);
+                // This runs right after that turn and its microtasks.
+                setImmediate(() => {
+                    this.#hasJustFailed = false;
+                });
+            });
             step.state = "failed";
             step.error = error;
             step.run.unpairedFailures += 1;
@@ -212,9 +219,6 @@ export class DistributedLock {
                 step.isNested = false;
             }
             this.#hasJustFailed = true;
-            nextTick(() => {
-                this.#hasJustFailed = false;
-            });
             this.#markResumed(step);
             if (
                 error instanceof AcquireTimeoutError &&
@@ -236,9 +240,9 @@ export class DistributedLock {
      * the two microtasks below.
      */
     #markResumed(step: Step): void {
-        queueMicrotask(() => {
+        Promise.resolve().then(() => {
             this.#resumedStep = step;
-            queueMicrotask(() => {
+            Promise.resolve().then(() => {
                 this.#resumedStep = undefined;
             });
         });

@@ -148,3 +148,26 @@ test("FENCELOCK_URL may be set after the lock was created, as dotenv does", asyn
     );
     assert.deepEqual([result.code, result.output, result.errors], [0, "true\n", ""]);
 });
+
+test("a timeout and its release need no global that test frameworks replace or remove", async () => {
+    const program = `import { createRequire } from "node:module";
+        const require = createRequire(process.cwd() + "/");
+        const { connect } = require("fencelock");
+        const client = await connect();
+        // Only the file of DistributedLock is loaded again, with globals that never call back.
+        const file = require.resolve("./dist/distributed.js");
+        delete require.cache[file];
+        const [{ setImmediate, queueMicrotask }, { nextTick }] = [globalThis, process];
+        globalThis.queueMicrotask = process.nextTick = () => {};
+        delete globalThis.setImmediate;
+        const { DistributedLock } = require(file);
+        Object.assign(globalThis, { setImmediate, queueMicrotask });
+        process.nextTick = nextTick;
+        const lock = new DistributedLock("faked", { client, ttl: ${LONG_TTL}, timeout: 0 });
+        const inTurn = (work) => new Promise((done) => setImmediate(() => done(work())));
+        await inTurn(() => lock.acquire());
+        console.log(await inTurn(() => lock.acquire().catch((error) => error.name)));
+        console.log(await inTurn(() => lock.release()));`;
+    const result = await run("memory:", program);
+    assert.equal(result.output, "AcquireTimeoutError\ntrue\n", result.errors);
+});
