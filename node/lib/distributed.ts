@@ -22,7 +22,7 @@ import { warn } from "./log.js";
 import { checkMs, checkOptions, checkText } from "./options.js";
 import { isRedisClient, type RedisClient } from "./redis-clients.js";
 import { clientFor, clientOf } from "./shared-clients.js";
-import { lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "./steps.js";
+import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "./steps.js";
 import { quoted } from "./text.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
@@ -35,6 +35,21 @@ const DEFAULT_TTL = 4000;
 const { setImmediate, setTimeout } = timers;
 
 let hasWarnedOfDefaultUrl = false;
+
+/**
+ * Warns of a lease that is still held after every function that could release it has ended. The lease is held weakly: if its
+ * `DistributedLock` is gone too, the lease is garbage-collected, and logs a warning itself.
+ */
+const endedHistories = new FinalizationRegistry((weakLease: WeakRef<Lease>) => {
+    const lease = weakLease.deref();
+    if (lease?.isHeld()) {
+        warn(
+            `lock ${quoted(lease.name)}: the function that acquired it has ended without release(), so the lock stays held and ` +
+                "renewed; release it in a `finally`, and free it now with client.forceRelease(name)",
+            { lock: lease.name },
+        );
+    }
+});
 
 /** Options of a {@link DistributedLock}. */
 export interface DistributedLockOptions {
@@ -198,7 +213,13 @@ export class DistributedLock {
             step.state = "held";
             step.outer = undefined;
             step.run.winner = step;
+            step.promise = undefined;
             this.#holdingStep = step;
+            // Until an owner has released, any function may release through this object.
+            const lifetime = this.#hasOwnerReleased ? historyLifetime(this) : undefined;
+            if (lifetime !== undefined) {
+                endedHistories.register(lifetime, new WeakRef(lease), lease);
+            }
             this.#markResumed(step);
             return true;
         } catch (error) {
@@ -275,6 +296,7 @@ export class DistributedLock {
         }
         mine.lease = null;
         mine.state = "ended";
+        endedHistories.unregister(lease);
         await lease.release();
         return true;
     }

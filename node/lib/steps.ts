@@ -70,7 +70,7 @@ export class Step {
     isNested = false;
     /** The run that this acquire is part of. It joins the previous acquire's run if that acquire was still waiting or had failed. */
     run: AcquireRun = { unpairedFailures: 0 };
-    /** The promise that the caller got. */
+    /** The promise that the caller got, until the call has acquired the lock. It refers to the caller's context. */
     promise: Promise<true> | undefined;
     /** Whether the program has awaited `promise`, or called its `then`. */
     isAwaited = false;
@@ -98,20 +98,32 @@ export class Step {
     }
 }
 
-type LastStepByLock = ReadonlyMap<object, Step>;
+/** What a context knows of one lock. */
+interface VisibleHistory {
+    readonly last: Step;
+    /** Shared by all contexts that see a step of the same history. Only contexts refer to it, so it ends with the last of them. */
+    readonly lifetime: object;
+}
+
+type HistoryByLock = ReadonlyMap<object, VisibleHistory>;
 
 // All locks share one storage, as each storage slows down every promise of the process in Node 20 and 22.
-const storage = new AsyncLocalStorage<LastStepByLock>();
+const storage = new AsyncLocalStorage<HistoryByLock>();
 
 /** Returns the last step on this lock that is visible to the running function. */
 export function lastStep(lock: object): Step | undefined {
-    return storage.getStore()?.get(lock);
+    return storage.getStore()?.get(lock)?.last;
+}
+
+/** Returns an object that is garbage-collected once no function sees a step of the running function's history of this lock. */
+export function historyLifetime(lock: object): object | undefined {
+    return storage.getStore()?.get(lock)?.lifetime;
 }
 
 /** Returns the held leases that are visible to the running function: its own, its callers', and those of parallel work. */
 export function visibleLeases(): Lease[] {
     const steps = [...(storage.getStore()?.values() ?? [])];
-    return steps.flatMap(({ lease }) => (lease?.isHeld() ? [lease] : []));
+    return steps.flatMap(({ last: { lease } }) => (lease?.isHeld() ? [lease] : []));
 }
 
 /** Records that the running function calls `acquire`. Call this before anything is awaited. */
@@ -133,7 +145,7 @@ function setLastStep(lock: object, step: Step): Step {
     const steps = new Map(earlier);
     // Deleting first moves the lock to the end of the map, so that the first key is the least recently used.
     steps.delete(lock);
-    steps.set(lock, step);
+    steps.set(lock, { last: step, lifetime: earlier?.get(lock)?.lifetime ?? {} });
     const [oldest] = steps.keys();
     if (steps.size > MAX_LOCKS) {
         steps.delete(oldest as object);

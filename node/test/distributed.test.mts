@@ -10,7 +10,7 @@ import {
     Lock,
     NotHeldError,
 } from "fencelock";
-import { client, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
+import { client, HANG_LIMIT, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -171,3 +171,31 @@ test("a timeout and its release need no global that test frameworks replace or r
     const result = await run("memory:", program);
     assert.equal(result.output, "AcquireTimeoutError\ntrue\n", result.errors);
 });
+
+for (const [kind, lock, warning] of [
+    ["a shared object", "shared", /^lock "missed": the function that acquired it has ended without release\(\)/],
+    ["an object of its own", "create()", /discarded without release/],
+] as const) {
+    test(`a function that ends without releasing ${kind} is logged, but not while it runs`, async () => {
+        const program = `import { DistributedLock, setLog } from "fencelock";
+            import { setImmediate as turn } from "node:timers/promises";
+            const logged = [];
+            setLog(({ message }) => logged.push(message));
+            const create = () => new DistributedLock("missed", { ttl: ${LONG_TTL} });
+            const shared = create();
+            const request = (handle) => new Promise((done) => setImmediate(() => handle(${lock}).then(() => done())));
+            for (const releases of [true, true, false]) {
+                await request(async (lock) => {
+                    await lock.acquire();
+                    for (let round = 0; round < 3; round += 1) await turn(gc());
+                    if (logged.length > 0) throw new Error(logged[0]);
+                    if (releases) await lock.release();
+                });
+            }
+            const end = Date.now() + ${HANG_LIMIT};
+            while (logged.length === 0 && Date.now() < end) await turn(gc());
+            console.log(logged[0], shared.name);`;
+        const result = await run("memory:", program, "--expose-gc");
+        assert.match(result.output, warning, result.errors);
+    });
+}

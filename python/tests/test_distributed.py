@@ -57,6 +57,56 @@ def test_the_lock_outlasts_its_object(name: str, client: fencelock.Client) -> No
     assert all(key[2] != name for key in _distributed._acquired)
 
 
+def discard_warnings(caplog: pytest.LogCaptureFixture, name: str) -> list[int]:
+    texts = ((record.levelno, record.getMessage()) for record in caplog.records)
+    return [level for level, text in texts if name in text and "was discarded" in text]
+
+
+@pytest.mark.parametrize("thread_local", [True, False])
+def test_a_missed_release_in_a_pool_is_logged(
+    name: str, client: fencelock.Client, caplog: pytest.LogCaptureFixture, thread_local: bool
+) -> None:
+    def job() -> None:
+        lock = DistributedLock(name, ttl=600, thread_local=thread_local)
+        lock.acquire()
+        raise KeyError
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(job)
+        pool.submit(gc.collect).result(HANG_LIMIT)
+        assert discard_warnings(caplog, name) == [logging.WARNING]
+        assert client.inspect(name).holders
+        assert pool.submit(DistributedLock(name, thread_local=thread_local).release).result()
+
+
+def test_an_object_that_holds_nothing_is_discarded_in_silence(
+    name: str, client: fencelock.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    released, lost, holder = (DistributedLock(name, ttl=600) for _ in range(3))
+    with released:
+        pass
+    lost.acquire()
+    client.force_release(name)
+    with pytest.raises(fencelock.LockLostError):
+        lost.reacquire()
+    del lost
+    gc.collect()
+    with holder:
+        del released
+        gc.collect()
+    assert not discard_warnings(caplog, name)
+
+
+def test_a_program_that_releases_through_new_objects_is_warned_once(
+    name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    for _ in range(3):
+        assert DistributedLock(name).acquire()
+        gc.collect()
+        assert DistributedLock(name).release()
+    assert discard_warnings(caplog, name) == [logging.WARNING]
+
+
 def test_only_its_holder_releases_a_lock_whose_object_is_gone(name: str) -> None:
     lock, failed = DistributedLock(name), DistributedLock(name)
     assert lock.acquire()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
 from weakref import WeakKeyDictionary, ref
@@ -87,17 +88,40 @@ class _LeaseCells:
         return self._greenlet_cells.setdefault(greenlet, _LeaseCell())
 
 
-_acquired: dict[LockKey, tuple[int, ref[DistributedLock], _LeaseCells]] = {}
-"""For each held lock: its fencing token, its object and its cells. This keeps the lease alive if
-the program discards the object.
+_acquired: dict[LockKey, tuple[ref[Lease], ref[DistributedLock], _LeaseCells]] = {}
+"""For each held lock: its lease, its object and its cells. The cells keep the lease alive if the
+program discards the object.
 """
+
+_released_by_new_object: set[LockKey] = set()
+"""The locks that the program has released through a new object. Discarding their objects is no
+mistake, so it is not logged again.
+"""
+
+_MAX_REMEMBERED_LOCKS: Final = 1024
+"""`_released_by_new_object` is emptied at this size, as each lock may have another name."""
+
+
+def _warn_if_held(key: LockKey, discarded: ref[DistributedLock]) -> None:
+    """Warns if a discarded object has left its lock held, which usually is a missed `release()`."""
+    # The exit of the process discards every object, and releases its lease.
+    if sys.is_finalizing() or key in _released_by_new_object or not (entry := _acquired.get(key)):
+        return
+    lease_ref, owner, _ = entry
+    if owner is discarded and (lease := lease_ref()) is not None and lease.is_held():
+        _events.logger.warning(
+            "lock %r: its DistributedLock was discarded without release(), so the lock stays held "
+            "and renewed; use `with`, or keep the object and release it in a `finally`",
+            lease.name,
+            extra=_events.log_extra(lease.name, fence=lease.fence),
+        )
 
 
 def _release(lease: Lease) -> None:
     """Removes the lease from `_acquired`, and releases it."""
     key = lease._lock._key
     # If this lease was lost, the entry may belong to a later holder.
-    if (entry := _acquired.get(key)) is not None and entry[0] == lease.fence:
+    if (entry := _acquired.get(key)) is not None and entry[0]() is lease:
         _acquired.pop(key, None)
     lease._release_at_scope_end()
 
@@ -119,9 +143,9 @@ class DistributedLock:
     """A lock with the methods of `threading.Lock`, for all processes and hosts that use its name.
 
     `acquire()` holds the lock until `release()`, and renews the lease in the background. If the
-    wait times out, `acquire()` raises an error instead of returning False. The object need not be
-    kept: once it is gone, the same thread or task can release through a new object of the same
-    name.
+    wait times out, `acquire()` raises an error instead of returning False. If the object is
+    discarded before `release()`, a warning is logged and the lock stays held: the same thread or
+    task can still release it through a new object of the same name.
 
     Only the thread that acquired can release. So a `finally: release()` after a timeout can't
     release the lock of another thread. A `with` releases its own lease in any thread. With gevent
@@ -309,12 +333,8 @@ class DistributedLock:
         limit = self._limit
         if blocking is not True or timeout is not None or blocking_timeout is not None:
             limit = self._resolve_timeout(blocking, timeout, blocking_timeout)
-        cell, caller, lock, self_ref = (
-            self._lease_cell,
-            current_caller(),
-            self._current_lock(),
-            ref(self),
-        )
+        cell, caller, lock = self._lease_cell, current_caller(), self._current_lock()
+        self_ref = ref(self, partial(_warn_if_held, lock._key))
         self._has_tried = True
         # A lease in this thread's cell does not prove a deadlock: a web framework may have acquired
         # it on this thread for another request. Without `thread_local`, another thread may also
@@ -332,8 +352,14 @@ class DistributedLock:
             lease = tried
         else:
             return False
+        try:
+            lease_ref = ref(lease)
+        except BaseException:
+            # Python may raise KeyboardInterrupt after any call, and the lock would then stay held.
+            lease._release_at_scope_end()
+            raise
         cell.lease, cell.caller_id = lease, caller
-        _acquired[lock._key] = lease._native.fence, self_ref, self._lease_cells
+        _acquired[lock._key] = lease_ref, self_ref, self._lease_cells
         return True
 
     def _resolve_timeout(
@@ -397,11 +423,17 @@ class DistributedLock:
         Only an object that has never tried to acquire may release that lease. Otherwise, a
         `finally: release()` after a timeout would release the lock of an outer caller.
         """
-        entry = _acquired.get(self._current_lock()._key)
-        if entry is None or entry[1]() is not None:
+        key = self._current_lock()._key
+        if (entry := _acquired.get(key)) is None:
             return None
-        cell, is_shared = entry[2].for_caller(), not (self._thread_local or entry[2]._thread_local)
-        return cell if is_shared or cell.caller_id == current_caller() else None
+        _, owner, cells = entry
+        cell, is_shared = cells.for_caller(), not (self._thread_local or cells._thread_local)
+        if owner() is not None or not (is_shared or cell.caller_id == current_caller()):
+            return None
+        if len(_released_by_new_object) >= _MAX_REMEMBERED_LOCKS:
+            _released_by_new_object.clear()
+        _released_by_new_object.add(key)
+        return cell
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`."""
