@@ -70,6 +70,7 @@ NEED_OTHER_LIBRARIES = [
     "test_redis_clients.py",
     "test_redis_lock.py",
     "test_tls.py",
+    "test_transactions.py",
     "test_typing.py",
     "test_watch.py",
 ]

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import socket
 import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -18,6 +21,7 @@ if sys.platform == "win32":
     pytest.skip("Celery does not support Windows", allow_module_level=True)
 
 import celery
+import flask
 from celery.app.trace import build_tracer
 
 from fencelock.celery import LockedTask
@@ -32,11 +36,11 @@ def app(name: str) -> Iterator[Any]:
         yield app
 
 
-def define(app: Any, run: Any = None, **options: Any) -> Any:
+def define(app: Any, run: Any = None, base: Any = LockedTask, **options: Any) -> Any:
     def send(self: LockedTask, customer: object, urgent: bool = False) -> object:
         return run(self) if run else self.lease.fence
 
-    return app.task(base=LockedTask, bind=True, shared=False, lazy=False, **options)(send)
+    return app.task(base=base, bind=True, shared=False, lazy=False, **options)(send)
 
 
 def deliver(task: Any, *args: object, id: str = "id-1", retries: int = 0) -> list[Any]:
@@ -168,9 +172,10 @@ def test_a_body_that_would_run_after_the_release_is_refused(app: Any) -> None:
         yield 1
 
     for function in (pay, rows):
-        task = app.task(base=LockedTask, shared=False, lazy=False)(function)
         with pytest.raises(TypeError, match="would run without the lock"):
-            task()
+            app.task(base=LockedTask, shared=False, lazy=False)(function)
+    with pytest.raises(TypeError, match="would run without the lock"):
+        define(app, lambda _: pay(), name="hidden")(1)
     assert list(define(app, lambda _: rows())(1)) == [1]
 
 
@@ -179,3 +184,133 @@ def test_a_set_in_the_lock_name_is_refused(app: Any) -> None:
     with pytest.raises(fencelock.InvalidArgumentError, match="sorted"):
         task({"a", "b"})
     assert task.lock_for([None, {"unused"}], {}).name == "customer-None"
+
+
+def test_equal_arguments_give_one_lock_name(app: Any) -> None:
+    task = define(app, lock_name="customer-{customer}")
+    assert task.lock_for([{"b": 1, "a": 2}], {}).name == "customer-{'a': 2, 'b': 1}"
+    with pytest.raises(fencelock.InvalidArgumentError, match="name its id"):
+        task(object())
+
+
+def flask_base(order: str) -> Any:
+    """Returns a base class that combines `LockedTask` and the `__call__` of Flask's recipe."""
+    web = flask.Flask("shop")
+
+    class FlaskTask(celery.Task):  # type: ignore[misc]
+        def __call__(self, *args: object, **kwargs: object) -> object:
+            with web.app_context():
+                return self.run(*args, **kwargs)
+
+    class WithSuper(LockedTask):
+        def __call__(self, *args: object, **kwargs: object) -> object:
+            with web.app_context():
+                return super().__call__(*args, **kwargs)
+
+    class InThread(LockedTask):
+        def __call__(self, *args: object, **kwargs: object) -> object:
+            with ThreadPoolExecutor() as pool:
+                return pool.submit(FlaskTask.__call__, self, *args, **kwargs).result()
+
+    return {
+        "subclass": type("Task", (LockedTask,), {"__call__": FlaskTask.__call__}),
+        "first base": type("Task", (FlaskTask, LockedTask), {}),
+        "second base": type("Task", (LockedTask, FlaskTask), {}),
+        "super": WithSuper,
+        "thread": InThread,
+    }[order]
+
+
+FLASK_ORDERS = ["subclass", "first base", "second base", "super"]
+
+
+@pytest.mark.parametrize("order", [*FLASK_ORDERS, "thread"])
+def test_a_task_with_flasks_recipe_holds_its_lock(
+    app: Any, client: fencelock.Client, order: str
+) -> None:
+    runs: list[tuple[str, str]] = []
+
+    @app.task(base=flask_base(order), bind=True, lock_name="c{customer}", shared=False)  # type: ignore[untyped-decorator]
+    def send(self: LockedTask, customer: int) -> None:
+        runs.append((flask.current_app.name, self.lease.name))
+
+    def run_in_each_way() -> None:
+        deliver(send, 1)
+        send.apply([1]).get()
+        send(1)
+
+    with client.lock("c1"):
+        run_in_each_way()
+    assert not runs
+    run_in_each_way()
+    assert runs == [("shop", "c1")] * 3
+
+
+@pytest.mark.parametrize("order", FLASK_ORDERS)
+def test_a_nested_call_takes_its_own_lock(app: Any, order: str) -> None:
+    def send(self: Any, depth: int) -> Any:
+        return [self.lease.name, *(self(depth - 1) if depth else [])]
+
+    task = app.task(base=flask_base(order), bind=True, lock_name="c{depth}", shared=False)(send)
+    assert task(1) == ["c1", "c0"]
+
+
+@pytest.mark.parametrize("order", [None, *FLASK_ORDERS])
+def test_a_call_of_run_needs_no_server(
+    app: Any, monkeypatch: pytest.MonkeyPatch, order: str | None
+) -> None:
+    monkeypatch.delenv("FENCELOCK_URL")
+    base = flask_base(order) if order else LockedTask
+    assert define(app, lambda _: "sent", base=base).run(1) == "sent"
+
+
+@pytest.mark.parametrize("order", [None, *FLASK_ORDERS])
+def test_autoretry_sees_the_errors_of_the_lock(
+    app: Any, client: fencelock.Client, order: str | None
+) -> None:
+    runs: list[int] = []
+    options = {"lock_name": "a", "when_locked": "wait", "lock_timeout": 0}
+    options |= {"autoretry_for": (fencelock.AcquireTimeoutError,), "max_retries": 1}
+    base = flask_base(order) if order else LockedTask
+    task = define(app, lambda task: runs.append(task.request.retries), base, **options)
+    with client.lock("a"):
+        assert [again["retries"] for again in deliver(task, 1)] == [1]
+        assert deliver(task, 1, retries=1) == []
+        with pytest.raises(fencelock.AcquireTimeoutError):
+            task(1)
+    deliver(task, 1, retries=1)
+    assert runs == [1]
+
+
+def test_a_class_based_task_need_not_call_init(app: Any, client: fencelock.Client) -> None:
+    class Send(LockedTask):
+        name, lock_name, when_locked, lock_timeout = "send", "c{customer}", "wait", 0
+        autoretry_for = (fencelock.AcquireTimeoutError,)
+
+        def __init__(self) -> None:
+            self.greeting = "hello"
+
+        def run(self, customer: int) -> str:
+            return f"{self.greeting} {self.lease.name}"
+
+    task = app.register_task(Send())
+    assert task.apply([1]).get() == "hello c1"
+    with client.lock("c1"):
+        assert len(deliver(task, 1)) == 1
+    with mock.patch.object(Send, "run", return_value="patched"):
+        assert task(1) == "patched"
+
+
+def test_a_later_base_may_run_an_async_def(app: Any) -> None:
+    class Awaiting(celery.Task):  # type: ignore[misc]
+        def __call__(self) -> object:
+            assert inspect.iscoroutinefunction(self.run)
+            return asyncio.run(self.run())
+
+    async def pay(self: LockedTask) -> bool:
+        return self.lease.is_held()
+
+    options = {"bind": True, "shared": False, "lazy": False}
+    with pytest.raises(TypeError, match="after LockedTask"):
+        app.task(base=type("Task", (Awaiting, LockedTask), {}), **options)(pay)
+    assert app.task(base=type("Task", (LockedTask, Awaiting), {}), **options)(pay)()

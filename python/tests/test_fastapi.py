@@ -3,14 +3,18 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterator, MutableMapping
+from pathlib import Path
 from typing import Annotated, Any
 
 import anyio
 import pytest
-from fastapi import APIRouter, Depends, FastAPI
+import sqlalchemy
+from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI
+from fastapi.responses import StreamingResponse
+from sqlalchemy.orm import Session
 
 import fencelock
-from conftest import HANG_LIMIT, Server
+from conftest import HANG_LIMIT, Server, eventually
 from fencelock import aio
 from fencelock.fastapi import Lease, locked
 
@@ -178,3 +182,81 @@ def test_a_handler_that_yields_holds_the_lock(client: fencelock.Client, scope: A
     for path in ("/sync", "/async"):
         assert get(app, path)[:2] == (200, True)
         assert client.inspect("rows").holder is None
+
+
+@pytest.mark.parametrize("place", ["router", "earlier", "later", "function"])
+@pytest.mark.parametrize("loss", ["none", "handler", "background"])
+def test_a_dependency_does_not_commit_after_a_loss(
+    client: fencelock.Client, place: str, loss: str
+) -> None:
+    app, router, commits = FastAPI(), APIRouter(), []
+
+    def session() -> Iterator[None]:
+        yield
+        commits.append(True)
+
+    async def lose(lease: Lease, moment: str) -> None:
+        if loss == moment:
+            client.force_release(lease.name)
+            await lease.wait_lost()
+
+    lock = locked("a")
+    dependencies = {
+        "earlier": [Depends(session), lock],
+        "later": [lock, Depends(session)],
+        "function": [Depends(session, scope="function"), lock],
+    }
+
+    @router.get("/", dependencies=dependencies.get(place))
+    async def handler(lease: Annotated[Lease, lock], tasks: BackgroundTasks) -> None:
+        await lose(lease, "handler")
+        tasks.add_task(lose, lease, "background")
+
+    app.include_router(router, dependencies=[Depends(session)] * (place == "router"))
+    if loss == "background" and place != "function":
+        with pytest.raises((fencelock.LockLostError, RuntimeError), match=r"lost|already started"):
+            get(app, "/")
+        assert not commits
+    else:
+        assert (get(app, "/")[0], commits) == ((503, []) if loss == "handler" else (200, [True]))
+    assert not client.inspect("a").holders
+
+
+@pytest.mark.parametrize("first", ["commit", "loss"])
+def test_the_commit_of_sqlalchemy_decides_the_response(
+    client: fencelock.Client, tmp_path: Path, first: str
+) -> None:
+    app, engine = FastAPI(), sqlalchemy.create_engine(f"sqlite:///{tmp_path}/shop.db")
+    with engine.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE paid (id)")
+
+    def open_session() -> Iterator[Session]:
+        with Session(engine) as session:
+            yield session
+
+    @app.get("/{number}")
+    def handler(session: Annotated[Session, Depends(open_session)], lease: Invoice) -> None:
+        session.execute(sqlalchemy.text("INSERT INTO paid VALUES (1)"))
+        if first == "commit":
+            session.commit()
+        client.force_release(lease.name)
+        eventually(lambda: not lease.is_held())
+        if first == "loss":
+            session.commit()
+
+    status = get(app, "/1")[0]
+    with engine.begin() as connection:
+        rows = len(connection.exec_driver_sql("SELECT * FROM paid").all())
+    engine.dispose()
+    assert (status, rows) == ((200, 1) if first == "commit" else (503, 0))
+
+
+def test_a_decorated_handler_cannot_stream_a_generator(client: fencelock.Client) -> None:
+    async def stream() -> AsyncIterator[str]:
+        yield "a"
+
+    handler = client.locked("a")(lambda content: StreamingResponse(content))
+    for content in (stream(), (row for row in "a")):
+        with pytest.raises(TypeError, match="take the lock in the generator"):
+            handler(content)
+    handler(["a"])

@@ -70,6 +70,31 @@ def _may_run_later(function: Callable[..., object], result: object) -> bool:
     )
 
 
+def _streams_generator(result: object) -> bool:
+    """Whether `result` is a response of Django or Starlette that has yet to run a generator."""
+    django, starlette = sys.modules.get("django.http"), sys.modules.get("starlette.responses")
+    response: Any = result
+    if isinstance(result, getattr(django, "StreamingHttpResponse", ())):
+        if getattr(result, "file_to_stream", None) is not None:
+            return False
+        content = response._iterator
+    elif isinstance(result, getattr(starlette, "StreamingResponse", ())):
+        content = response.body_iterator
+    else:
+        return False
+    if isinstance(content, AsyncGeneratorType):
+        if content.ag_frame is None or not _is_unstarted(content):
+            return False
+        if content.__name__ != "iterate_in_threadpool":
+            return True
+        # Starlette wraps every synchronous content in this generator, also a list or a file.
+        content = content.ag_frame.f_locals.get("iterator")
+    return (
+        isinstance(content, GeneratorType)
+        and inspect.getgeneratorstate(content) == inspect.GEN_CREATED
+    )
+
+
 def refuse_deferred_work(
     function: Callable[..., object], result: object, *, strict: bool = False
 ) -> None:
@@ -80,6 +105,11 @@ def refuse_deferred_work(
     Raises:
         TypeError: The result is refused.
     """
+    if result is not None and _streams_generator(result):
+        raise TypeError(
+            f"{function!r} has returned a {type(result).__name__} whose generator would run "
+            "without the lock; take the lock in the generator, or stream a list"
+        )
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return
     advice = "decorate the `async def` itself by a client of fencelock.aio"

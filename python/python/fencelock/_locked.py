@@ -10,6 +10,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+from fencelock._commits import CommitGuard, call_scope
 from fencelock._deferred import refuse_deferred_work
 from fencelock._names import StrictNameFormatter
 from fencelock._options import Duration, deferred_kind, timeout_seconds
@@ -65,23 +66,29 @@ def _name_function(name: LockName, function: Callable[..., object]) -> Callable[
         return name
     if not isinstance(name, str):
         raise InvalidArgumentError('give a name such as "invoice-{id}", or a function')
+    if isinstance(function, functools.partial):
+        # Django's `method_decorator` passes a bound method whose `__wrapped__` still has `self`.
+        function = functools.partial(function.func, *function.args, **function.keywords)
     signature, formatter = inspect.signature(function), StrictNameFormatter()
+    parameters = signature.parameters
+    takes_keywords = any(one.kind is one.VAR_KEYWORD for one in parameters.values())
     try:
         fields = [field for _, field, _, _ in formatter.parse(name) if field is not None]
     except ValueError as error:
         raise InvalidArgumentError(f"lock {name!r}: {error}; write a brace as two") from None
     for field in fields:
-        if re.split(r"[.\[]", field)[0] not in signature.parameters:
+        first = re.split(r"[.\[]", field)[0]
+        if first not in parameters and not (takes_keywords and first.isidentifier()):
             raise InvalidArgumentError(
                 f"lock {name!r}: {{{field}}} is no parameter of the function; write one of "
-                f"{list(signature.parameters)}, or a brace as two"
+                f"{list(parameters)}, or a brace as two"
             )
 
     def fill(*args: object, **kwargs: object) -> str:
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
         try:
-            return formatter.vformat(name, (), bound.arguments)
+            return formatter.vformat(name, (), kwargs | bound.arguments)
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             message = f"lock {name!r}: the arguments give no name: {error}"
             raise InvalidArgumentError(message) from error
@@ -138,7 +145,7 @@ def locked(
         def call(*args: P.args, **kwargs: P.kwargs) -> R:
             lock = create(name_of(*args, **kwargs))
             lock._enter_timeout = limit
-            with lock as lease:
+            with call_scope(lock) as lease, CommitGuard(lease):
                 token = _sync_lease.set(lease)
                 try:
                     result = function(*args, **kwargs)
@@ -172,7 +179,8 @@ def locked_async(
             async with create(name_of(*args, **kwargs)).acquire(limit) as lease:
                 token = _async_lease.set(lease)
                 try:
-                    result = await function(*args, **kwargs)
+                    with CommitGuard(lease):
+                        result = await function(*args, **kwargs)
                 finally:
                     _async_lease.reset(token)
             refuse_deferred_work(function, result)

@@ -304,11 +304,13 @@ class Client(ClientBase):
         """Returns a decorator: each call holds a lock that its arguments name, as in a `with`.
 
         `fencelock.current_lease()` gives the function its lease. Write this decorator above one
-        that commits, so that the lock outlasts the transaction.
+        that commits, so that the lock outlasts the transaction. Inside Django's `atomic`, the lock
+        is held until the transaction ends. After a known loss, a commit of Django or SQLAlchemy
+        raises `LockLostError`.
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or
-                `"invoice-{order.id}"`. A value must not be None or a set, nor print as its address.
+                `"invoice-{order.id}"`. A value must not be None, nor print a set or an address.
                 The name may also be a function that takes the same arguments.
             timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
             options: Options of `lock`, such as `ttl` and `shared`.

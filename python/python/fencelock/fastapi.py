@@ -4,7 +4,7 @@ Write `lease: Annotated[Lease, locked("invoice-{number}")]` as a parameter of a 
 without `async`. The request waits for the lock in the event loop, and keeps no thread busy.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from string import Formatter
 from typing import Annotated, Any, Literal
@@ -14,7 +14,9 @@ from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 
 from fencelock import _servers, aio
+from fencelock._commits import CommitGuard, check_not_lost
 from fencelock._deferred import has_kind
+from fencelock._names import NameFormatter
 from fencelock._options import Duration, timeout_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.aio import Lease
@@ -44,7 +46,9 @@ def locked(
 
     The response has `status_code` if the lock stays taken. It is 503 with `Retry-After` if the
     server can't be reached, or if the handler's `lease.check()` fails. A lost lease does not cancel
-    the handler, and does not change a response that the handler has returned.
+    the handler. But after a known loss, Django and SQLAlchemy don't commit, and dependencies with
+    `yield` get an error, so that they roll back. The response is then 503, too, unless one of these
+    ORMs has committed before the loss.
 
     Args:
         name: The lock's name with path parameters, such as `"invoice-{number}"`. They have the
@@ -85,6 +89,7 @@ def locked(
             stack = local_stack if is_local else _outermost_stack(connection)
             lease = await _acquire(lock, limit, status_code)
             stack.push_async_callback(_release, lease)
+            _check_before_dependencies_end(connection, stack.enter_context(CommitGuard(lease)))
             try:
                 await lease.__aenter__()
                 yield lease
@@ -94,6 +99,59 @@ def locked(
                 raise _unavailable_error() from error
 
     return Depends(hold, scope=scope)
+
+
+def _check_before_dependencies_end(connection: HTTPConnection, guard: CommitGuard) -> None:
+    """Arranges that dependencies with `yield` get an error after a loss, as they may commit.
+
+    The first check precedes the response, which can then report the loss. The second one follows
+    the streaming and the background tasks.
+    """
+    scopes = _scopes_of_yields(_route_dependant(connection))
+
+    def check(failure: object, *_details: object) -> None:
+        if not failure and not guard.has_committed:
+            check_not_lost(guard.lease)
+
+    def check_before_response(failure: object, *_details: object) -> None:
+        try:
+            check(failure)
+        except LockLostError as error:
+            if connection.scope["type"] != "http":
+                raise
+            raise _unavailable_error() from error
+        if "request" in scopes:
+            connection.scope["fastapi_inner_astack"].push(check)
+
+    if scopes:
+        connection.scope["fastapi_function_astack"].push(check_before_response)
+
+
+def _scopes_of_yields(handler: Any) -> set[str]:  # noqa: ANN401
+    """Returns the scopes of the program's dependencies with `yield` that outlast our checks."""
+    scopes: set[str] = set()
+    is_after_lock = False
+    for dependant in _in_call_order(handler):
+        scope = dependant.scope or "request"
+        if getattr(dependant.call, "__module__", None) == __name__:
+            is_after_lock = is_after_lock or _yields(dependant.call)
+        elif _yields(dependant.call) and (
+            scope == "request" or (scope == "function" and not is_after_lock)
+        ):
+            scopes.add(scope)
+    return scopes
+
+
+def _in_call_order(dependant: Any) -> Iterator[Any]:  # noqa: ANN401
+    for dependency in dependant.dependencies:
+        yield from _in_call_order(dependency)
+        yield dependency
+
+
+def _route_dependant(connection: HTTPConnection) -> Any:  # noqa: ANN401
+    """Returns the handler with its dependencies. Newer routes don't list those of their routers."""
+    effective = connection.scope.get("fastapi", {}).get("effective_route_context")
+    return getattr(effective, "dependant", None) or connection.scope["route"].dependant
 
 
 def _shared_client(url: str | None) -> aio.Client:
@@ -133,8 +191,11 @@ async def _release(lease: Lease) -> None:
 
 def _handler_yields(connection: HTTPConnection) -> bool:
     """Whether the handler is a generator, whose body FastAPI runs after the scope "function"."""
-    handler = connection.scope["route"].dependant.call
-    return has_kind(handler, "a generator function", "an async generator function")
+    return _yields(connection.scope["route"].dependant.call)
+
+
+def _yields(function: Callable[..., object]) -> bool:
+    return has_kind(function, "a generator function", "an async generator function")
 
 
 def _outermost_stack(connection: HTTPConnection) -> AsyncExitStack:
@@ -162,7 +223,12 @@ def _name_dependency(template: str) -> Callable[..., object]:
                 f"lock {template!r}: the route has no path parameter {min(missing)!r}; for other "
                 "values, give a dependency that returns the name"
             )
-        return template.format_map({field: _path_value(connection, field) for field in fields})
+        values = {field: _path_value(connection, field) for field in fields}
+        try:
+            return NameFormatter().vformat(template, (), values)
+        except ValueError as error:
+            message = f"lock {template!r}: the path parameters give no name: {error}"
+            raise InvalidArgumentError(message) from error
 
     return name
 
@@ -170,7 +236,7 @@ def _name_dependency(template: str) -> Callable[..., object]:
 def _path_value(connection: HTTPConnection, name: str) -> object:
     """Returns a path parameter as the handler or one of its dependencies gets it."""
     given = connection.path_params[name]
-    dependants = [connection.scope["route"].dependant]
+    dependants = [_route_dependant(connection)]
     for dependant in dependants:
         for field in dependant.path_params:
             if field.alias == name:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
 from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
 from fencelock._base import LockBase
+from fencelock._commits import CommitGuard, call_scope
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
@@ -255,7 +256,7 @@ class Lock(LockBase[Lease]):
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
-            with self:
+            with call_scope(self) as lease, CommitGuard(lease):
                 result = function(*args, **kwargs)
             refuse_deferred_work(function, result)
             return result

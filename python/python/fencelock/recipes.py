@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from fencelock import _greenlets, _native
 from fencelock._base import LeaseBase, LockBase
+from fencelock._commits import CommitGuard
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import (
@@ -37,7 +38,7 @@ LeaseT = TypeVar("LeaseT", bound=LeaseBase)
 class LocksBase(Generic[LockT]):
     """The common part of the synchronous and the asynchronous `Locks`."""
 
-    __slots__ = ("_first", "_locks")
+    __slots__ = ("__dict__", "_first", "_locks")
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
         """Not for direct use: call `Client.lock_all`."""
@@ -243,7 +244,7 @@ class Election:
         None
     """
 
-    __slots__ = ("_client", "_lock")
+    __slots__ = ("__dict__", "_client", "_lock")
 
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
@@ -317,7 +318,8 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     with lock as lease:
         if lease._native.is_done:
             return False
-        refuse_deferred_work(job, job(*job_arguments(job, lease)))
+        with CommitGuard(lease):
+            refuse_deferred_work(job, job(*job_arguments(job, lease)))
         _mark_done(lease._native)
     return True
 

@@ -21,6 +21,7 @@ from typing import (
 
 from fencelock import _ending, _hints
 from fencelock._base import ClientBase, LockBase, OnLost
+from fencelock._commits import CommitGuard
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
@@ -281,8 +282,9 @@ class Lock(LockBase[Lease]):
 
         @functools.wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> R:
-            async with self:
-                result = await function(*args, **kwargs)
+            async with self as lease:
+                with CommitGuard(lease):
+                    result = await function(*args, **kwargs)
             refuse_deferred_work(function, result)
             return result
 

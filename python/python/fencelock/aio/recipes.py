@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from fencelock._commits import CommitGuard
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, check_callback, timeout_seconds
@@ -190,7 +191,7 @@ class Election:
         host-7
     """
 
-    __slots__ = ("_client", "_lock")
+    __slots__ = ("__dict__", "_client", "_lock")
 
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
@@ -245,9 +246,10 @@ async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     async with lock.acquire(timeout) as lease:
         if lease._native.is_done:
             return False
-        result = job(*job_arguments(job, lease))
-        if inspect.isawaitable(result):
-            result = await result
+        with CommitGuard(lease):
+            result = job(*job_arguments(job, lease))
+            if inspect.isawaitable(result):
+                result = await result
         refuse_deferred_work(job, result)
         await run_operation(lease._native.begin_mark_done)
     return True

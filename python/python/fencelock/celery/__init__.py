@@ -6,24 +6,33 @@ celery-singleton and celery-once.
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import inspect
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
-from typing import Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn, Self, TypeAlias
 
 import celery
 from celery.exceptions import Retry
 from kombu.utils import json
 
 from fencelock import _events, _native, _servers
+from fencelock._commits import CommitGuard, open_transaction
 from fencelock._deferred import refuse_deferred_work
 from fencelock._names import NameFormatter
-from fencelock._options import Duration, timeout_seconds, to_seconds
+from fencelock._options import Duration, deferred_kind, timeout_seconds, to_seconds
 from fencelock._redis_clients import NO_TLS
+from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
-from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
+from fencelock.errors import (
+    FencelockError,
+    InvalidArgumentError,
+    LockLostError,
+    NotHeldError,
+    UnavailableError,
+)
 from fencelock.lease import Lease
 from fencelock.lock import Lock
 
@@ -41,7 +50,9 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     """A task that holds a lock while it runs. Give its attributes to `@app.task`.
 
     The lock is not held while the task is queued. A direct call and an eager task hold it, too.
-    A lost lease does not change the task's result: call `self.lease.check()`, or use its fence.
+    `autoretry_for` also covers the lock's errors. After a known loss, a commit of Django or
+    SQLAlchemy raises `LockLostError`. Otherwise a lost lease does not change the task's result:
+    call `self.lease.check()`, or use its fence.
 
     Attributes:
         unique_on: The names of the arguments that identify the lock; `[]` for one lock. Default:
@@ -68,6 +79,33 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
     _rejected_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
 
+    _guarded_run: GuardedRun
+    _is_checked = False
+
+    def __init_subclass__(cls, **options: object) -> None:
+        """Watches a subclass's own `__call__`, which may call `run` without calling ours."""
+        super().__init_subclass__(**options)
+        if cls.__call__ is not LockedTask.__call__:
+            count_calls(cls)
+
+    def __new__(cls, *_args: object, **_kwargs: object) -> Self:
+        """Guards `run`. This is not in `__init__`, which Celery's class-based tasks replace.
+
+        Raises:
+            TypeError: `run` is an `async def` or a generator, which would run without the lock.
+        """
+        task: Self = super().__new__(cls)
+        task._guarded_run = GuardedRun(task, task._run_locked)
+        kind = deferred_kind(task.run)
+        if kind is None:
+            task._guarded_run.install()
+        elif super().__call__ is celery.Task.__call__:
+            raise TypeError(
+                f"task {cls.name or cls.__name__} is {kind}, whose body would run without the "
+                "lock; write a plain function, or list the base class that runs it after LockedTask"
+            )
+        return task
+
     def __init__(self, *args: object, **kwargs: object) -> None:
         """Checks the options. Celery calls this once for each task.
 
@@ -75,7 +113,13 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             InvalidArgumentError: An option can't be used.
         """
         super().__init__(*args, **kwargs)
-        self._parameters = inspect.signature(self.run)
+        self._check_options()
+
+    @functools.cached_property
+    def _parameters(self) -> inspect.Signature:
+        return inspect.signature(self.run)
+
+    def _check_options(self) -> None:
         to_seconds(self.lock_countdown, "lock_countdown")
         to_seconds(self.lock_ttl, "lock_ttl")
         timeout_seconds(self.lock_timeout)
@@ -88,6 +132,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         for option in self._rejected_options:
             if getattr(self, option, None) is not None:
                 self._reject(f"{option} is about queued tasks; use unique_on and when_locked")
+        self._is_checked = True
 
     def _reject(self, why: str) -> NoReturn:
         raise InvalidArgumentError(f"task {self.name}: {why}")
@@ -168,17 +213,30 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         Raises:
             FencelockError: The same errors as `Lock.acquire`. With `when_locked="retry"`, an outage
                 is retried.
-            TypeError: The task is an `async def` or a generator, which would run without the lock.
+            TypeError: A decorator hides an `async def` or a generator.
         """
+        return self._run_locked(super().__call__, args, kwargs)
+
+    def _run_locked(
+        self, body: Callable[..., object], args: Sequence[object], kwargs: Mapping[str, Any]
+    ) -> object:
+        """Calls `body` under the lock. It is `run`, or the next `__call__` that leads to `run`."""
+        if not self._is_checked:
+            self._check_options()
         if not self._takes_lock():
-            return super().__call__(*args, **kwargs)
-        lease = self._acquire(self.lock_for(args, kwargs))
+            return self._guarded_run.let_through(body, args, kwargs)
+        transaction = open_transaction()
+        try:
+            lock = self.lock_for(args, kwargs)
+            lease = (transaction and transaction.find_lease(lock)) or self._acquire(lock)
+        except FencelockError as error:
+            return self._guarded_run.raise_inside(error, args, kwargs)
         if lease is None:
             return None
         outer, finished = _leases.set(((self, lease), *_leases.get())), False
         try:
-            with lease:
-                result = super().__call__(*args, **kwargs)
+            with lease if transaction is None else transaction.keep(lease), CommitGuard(lease):
+                result = self._guarded_run.let_through(body, args, kwargs)
                 finished = True
         except LockLostError:
             # Don't fail a finished task, as it might then be run again. The loss is already logged.

@@ -1,0 +1,91 @@
+"""Keeps a database transaction from committing after its lease is known to be lost.
+
+The transaction of a decorated function commits inside the call, so a check at the end of the call
+would come too late. If the program has imported Django's ORM or SQLAlchemy, each of their commits
+therefore checks the leases of the calls that it is in.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from contextlib import AbstractContextManager, suppress
+from contextvars import ContextVar, Token
+from typing import TYPE_CHECKING, Self
+
+from fencelock.errors import LossReason, NotHeldError
+
+if TYPE_CHECKING:
+    from fencelock._base import LeaseBase
+    from fencelock._django_transactions import Transaction
+    from fencelock.lease import Lease
+    from fencelock.lock import Lock
+
+_guards: ContextVar[tuple[CommitGuard, ...]] = ContextVar("fencelock.commits", default=())
+
+_missing_hooks = {
+    "django.db": "fencelock._django_transactions",
+    "sqlalchemy": "fencelock._sqlalchemy_transactions",
+}
+"""For each ORM that has no hook yet, the module whose import installs it."""
+
+
+class CommitGuard:
+    """A `with` block in which commits fail after the loss of a lease.
+
+    Threads and tasks that inherit the block's context stay guarded after its end: a loss cancels a
+    coroutine, but not the thread that it waits for.
+
+    Attributes:
+        has_committed: Whether an ORM has begun a commit in the block.
+    """
+
+    __slots__ = ("_token", "has_committed", "lease")
+
+    _token: Token[tuple[CommitGuard, ...]]
+
+    def __init__(self, lease: LeaseBase) -> None:
+        self.lease, self.has_committed = lease, False
+
+    def __enter__(self) -> Self:
+        for orm, hook in tuple(_missing_hooks.items()):
+            if orm in sys.modules:
+                importlib.import_module(hook)
+                _missing_hooks.pop(orm, None)
+        self._token = _guards.set((self, *_guards.get()))
+        return self
+
+    def __exit__(self, *_raised: object) -> None:
+        _guards.reset(self._token)
+
+
+def check_not_lost(lease: LeaseBase) -> None:
+    """Raises `LockLostError` for a lost lease, but not for one that was released or detached."""
+    # A forked child has only inherited the context, and its transactions are its own.
+    if not lease.is_held() and lease.lost_reason() is not LossReason.FORKED:
+        with suppress(NotHeldError):
+            lease.check()
+
+
+def before_commit() -> None:
+    """Raises `LockLostError` if the caller must not commit. The hooks of the ORMs call this."""
+    guards = _guards.get()
+    for guard in guards:
+        check_not_lost(guard.lease)
+    for guard in guards:
+        guard.has_committed = True
+
+
+def open_transaction() -> Transaction | None:
+    """Returns the transaction of Django that the caller is in; None if there is none."""
+    if "django.db" not in sys.modules:
+        return None
+    from fencelock._django_transactions import Transaction
+
+    return Transaction.of_caller()
+
+
+def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
+    """Returns what a decorated call enters to hold `lock`, until its caller's transaction ends."""
+    transaction = open_transaction()
+    return lock if transaction is None else transaction.hold(lock)

@@ -1,0 +1,154 @@
+"""Ties leases to the transactions of Django. Importing this module installs the hooks.
+
+A commit checks its leases, and a lock that a decorator takes inside `transaction.atomic` is held
+until the transaction ends. Django has no signal before a commit or after a rollback, so this module
+wraps three methods of its connections.
+"""
+
+# Django comes without types.
+# mypy: disable-error-code="import-untyped"
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
+
+import django
+from django.conf import settings
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from fencelock._commits import before_commit, check_not_lost
+from fencelock.errors import FencelockError, LockLostError
+
+if TYPE_CHECKING:
+    from fencelock.lease import Lease
+    from fencelock.lock import Lock
+
+
+@dataclass(slots=True, eq=False)
+class _KeptLease:
+    """A lease whose call has ended, and the number of open transactions that still need it."""
+
+    lease: Lease
+    open_count: int
+
+
+_kept: WeakKeyDictionary[object, list[_KeptLease]] = WeakKeyDictionary()
+"""The leases that wait for the end of each connection's transaction."""
+
+
+def _will_commit(connection: Any) -> bool:  # noqa: ANN401
+    """Whether a connection is in an `atomic` block that commits. That of a `TestCase` does not."""
+    return bool(
+        connection.in_atomic_block
+        and connection.commit_on_exit
+        and not connection.closed_in_transaction
+        and not any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    )
+
+
+class Transaction:
+    """The open `atomic` blocks of a thread, on one or more databases."""
+
+    def __init__(self, open_connections: list[object]) -> None:
+        self._connections = open_connections
+
+    @classmethod
+    def of_caller(cls) -> Transaction | None:
+        """Returns the calling thread's transaction; None if it has none."""
+        if django.VERSION < (4, 1) or not settings.configured:
+            return None
+        found = list(filter(_will_commit, connections.all(initialized_only=True)))
+        return cls(found) if found else None
+
+    def find_lease(self, lock: Lock) -> Lease | None:
+        """Returns the lease that an earlier call in this transaction has left for `lock`."""
+        for connection in self._connections:
+            for kept in _kept.get(connection, ()):
+                held = kept.lease._lock
+                is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
+                if held._key == lock._key and (is_same_kind or not held._allows_many_holders()):
+                    check_not_lost(kept.lease)
+                    if kept.lease.is_held():
+                        return kept.lease
+        return None
+
+    @contextmanager
+    def hold(self, lock: Lock) -> Iterator[Lease]:
+        """Like `with lock`, but the release waits for the end of the transaction."""
+        with self.keep(self.find_lease(lock) or lock.acquire(lock._enter_timeout)) as lease:
+            yield lease
+
+    @contextmanager
+    def keep(self, lease: Lease) -> Iterator[Lease]:
+        """Like `with lease`, but the release waits for the end of the transaction."""
+        earlier = (kept for one in self._connections for kept in _kept.get(one, ()))
+        kept = next((kept for kept in earlier if kept.lease is lease), None)
+        if kept is None:
+            kept = _KeptLease(lease.__enter__(), 0)
+        try:
+            yield lease
+        finally:
+            for connection in filter(_will_commit, self._connections):
+                if kept not in (leases := _kept.setdefault(connection, [])):
+                    leases.append(kept)
+                    kept.open_count += 1
+            if not kept.open_count:
+                _release(lease)
+        # A release would show a loss that only the server knows of, but comes after the commit.
+        if lease.is_held() and lease._lock.renew:
+            with suppress(FencelockError):
+                lease.renew()
+        check_not_lost(lease)
+
+
+def _release(lease: Lease) -> None:
+    # The transaction has ended, so a loss changes nothing any more. It is already logged.
+    with suppress(LockLostError):
+        lease.__exit__(None, None, None)
+
+
+def _release_kept(connection: object) -> None:
+    for kept in _kept.pop(connection, ()):
+        kept.open_count -= 1
+        if not kept.open_count:
+            _release(kept.lease)
+
+
+def _checking(commit: Callable[[Any], None]) -> Callable[[Any], None]:
+    @functools.wraps(commit)
+    def checked(connection: Any) -> None:  # noqa: ANN401
+        connection.validate_no_atomic_block()
+        try:
+            for kept in _kept.get(connection, ()):
+                check_not_lost(kept.lease)
+            before_commit()
+        except LockLostError:
+            # `atomic` rolls back only after a `DatabaseError`.
+            connection.rollback()
+            raise
+        commit(connection)
+
+    return checked
+
+
+def _releasing(end: Callable[[Any], None]) -> Callable[[Any], None]:
+    @functools.wraps(end)
+    def ended(connection: Any) -> None:  # noqa: ANN401
+        try:
+            end(connection)
+        finally:
+            if connection in _kept and not _will_commit(connection):
+                _release_kept(connection)
+
+    return ended
+
+
+BaseDatabaseWrapper.commit = _releasing(_checking(BaseDatabaseWrapper.commit))
+BaseDatabaseWrapper.rollback = _releasing(BaseDatabaseWrapper.rollback)
+BaseDatabaseWrapper.close = _releasing(BaseDatabaseWrapper.close)

@@ -1,0 +1,19 @@
+"""Makes the commits of SQLAlchemy check their leases. Importing this module installs the hook."""
+
+from __future__ import annotations
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection, Engine
+
+from fencelock._commits import before_commit
+from fencelock.errors import LockLostError
+
+
+@event.listens_for(Engine, "commit")
+def _check_leases(connection: Connection) -> None:
+    try:
+        before_commit()
+    except LockLostError:
+        # After a failed commit, SQLAlchemy assumes that the database has ended the transaction.
+        connection.dialect.do_rollback(connection.connection)
+        raise

@@ -1,0 +1,254 @@
+"""The decorators with Django's views, and with the transactions of Django and SQLAlchemy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sqlite3
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import celery
+import django
+import pytest
+import redis
+import sqlalchemy
+from django.conf import settings
+from django.core.handlers.base import BaseHandler
+from django.db import connection, connections, transaction
+from django.http import FileResponse, HttpResponse, StreamingHttpResponse
+from django.test import RequestFactory, TestCase
+from django.utils.decorators import method_decorator
+from django.views import View
+from sqlalchemy.orm import Session
+
+import fencelock
+import fencelock.aio
+from conftest import HANG_LIMIT, eventually
+from fencelock.celery import LockedTask
+
+pytestmark = [pytest.mark.file, pytest.mark.unix("Celery does not support Windows")]
+
+INSERT = "INSERT INTO paid VALUES (1)"
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+
+@pytest.fixture(scope="module")
+def database(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("database")
+    engine = {"ENGINE": "django.db.backends.sqlite3"}
+    default = engine | {"NAME": folder / "default", "ATOMIC_REQUESTS": True}
+    settings.configure(DATABASES={"default": default, "other": engine | {"NAME": folder / "other"}})
+    django.setup()
+    return folder / "default"
+
+
+@pytest.fixture(autouse=True)
+def committed(database: Path) -> Iterator[Callable[[], int]]:
+    """Counts the committed rows."""
+    with contextlib.closing(sqlite3.connect(database, isolation_level=None)) as reader:
+        reader.executescript("DROP TABLE IF EXISTS paid; CREATE TABLE paid (id)")
+        yield lambda: len(reader.execute("SELECT * FROM paid").fetchall())
+    connections.close_all()
+
+
+@pytest.fixture(params=["locked", "lock", "LockedTask"])
+def locked(request: pytest.FixtureRequest, client: fencelock.Client) -> Decorator:
+    """Each decorator, for the lock `a`."""
+    app = celery.Celery(broker="memory://", set_as_current=False)
+    decorators: dict[str, Decorator] = {
+        "locked": client.locked("a", ttl=600),
+        "lock": client.lock("a", ttl=600),
+        "LockedTask": app.task(base=LockedTask, lock_name="a", lock_client=client, shared=False),
+    }
+    return decorators[request.param]
+
+
+def pay(*_request: object) -> int:
+    with connection.cursor() as cursor:
+        cursor.execute(INSERT)
+    return 1
+
+
+def lose(client: fencelock.Client, name: str = "a") -> None:
+    """Takes a lock away, and waits until its holder knows."""
+    leases = [one() for one in fencelock._ending.leases.copy()]
+    client.force_release(name)
+    eventually(lambda: not any(one and one.name == name and one.is_held() for one in leases))
+
+
+def is_taken(client: fencelock.Client) -> bool:
+    return bool(client.inspect("a").holders)
+
+
+@pytest.mark.parametrize("order", ["lock first", "transaction first"])
+def test_django_does_not_commit_after_a_loss(
+    client: fencelock.Client, locked: Decorator, committed: Callable[[], int], order: str
+) -> None:
+    hooks: list[bool] = []
+
+    def work(is_lost: bool) -> None:
+        pay()
+        transaction.on_commit(lambda: hooks.append(is_lost))
+        if is_lost:
+            lose(client)
+
+    if order == "lock first":
+        call = locked(transaction.atomic(work))
+    else:
+        inner = locked(work)
+        call = transaction.atomic(lambda is_lost: inner(is_lost))
+    with pytest.raises(fencelock.LockLostError):
+        call(True)
+    assert committed() == 0
+    call(False)
+    assert (committed(), hooks, is_taken(client)) == (1, [False], False)
+
+
+def test_a_job_does_not_commit_after_a_loss(
+    client: fencelock.Client, committed: Callable[[], int]
+) -> None:
+    def job(lease: fencelock.Lease) -> None:
+        pay()
+        lose(client, lease.name)
+
+    with pytest.raises(fencelock.LockLostError):
+        client.once("a", "tick", transaction.atomic(job))
+    assert committed() == 0
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback", "close", "loss"])
+def test_a_lock_outlasts_the_callers_transaction(
+    client: fencelock.Client, locked: Decorator, committed: Callable[[], int], end: str
+) -> None:
+    call = locked(transaction.atomic(pay))
+    with contextlib.ExitStack() as stack:
+        if end == "loss":
+            stack.enter_context(pytest.raises(fencelock.LockLostError))
+        stack.enter_context(transaction.atomic())
+        with transaction.atomic("other"):
+            assert call() == call() == 1
+        assert is_taken(client)
+        if end == "rollback":
+            transaction.set_rollback(True)
+        elif end == "close":
+            connection.close()
+        elif end == "loss":
+            lose(client)
+    assert (committed(), is_taken(client)) == (2 if end == "commit" else 0, False)
+
+
+def test_atomic_requests_commits_under_the_lock(client: fencelock.Client) -> None:
+    view = BaseHandler().make_view_atomic(client.locked("a")(pay))
+    held_at_commit: list[bool] = []
+    connection.ensure_connection()
+    connection.connection.set_trace_callback(
+        lambda sql: sql == "COMMIT" and held_at_commit.append(is_taken(client))  # type: ignore[func-returns-value]
+    )
+    view(None)
+    assert (held_at_commit, is_taken(client)) == ([True], False)
+
+
+def test_the_transaction_of_a_test_case_keeps_no_lock(client: fencelock.Client) -> None:
+    blocks = TestCase._enter_atomics()
+    try:
+        transaction.atomic(client.locked("a")(pay))()
+        assert not is_taken(client)
+    finally:
+        TestCase._rollback_atomics(blocks)
+
+
+def test_a_release_in_the_function_is_no_loss(
+    client: fencelock.Client, committed: Callable[[], int]
+) -> None:
+    def work() -> None:
+        pay()
+        fencelock.current_lease().release()
+
+    client.locked("a")(transaction.atomic(work))()
+    assert committed() == 1
+
+
+@pytest.mark.parametrize("method", ["lock", "locked"])
+def test_the_thread_of_a_cancelled_async_view_does_not_commit(
+    client: fencelock.Client, url: str, committed: Callable[[], int], method: str
+) -> None:
+    cancelled = threading.Event()
+
+    def work() -> None:
+        with contextlib.closing(connection), transaction.atomic():
+            pay()
+            client.force_release("a")
+            assert cancelled.wait(HANG_LIMIT)
+
+    async def view() -> None:
+        await asyncio.to_thread(work)
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as locks:
+            with pytest.raises(fencelock.LockLostError):
+                await getattr(locks, method)("a")(view)()
+            cancelled.set()
+
+    asyncio.run(main())
+    assert committed() == 0
+
+
+def test_sqlalchemy_does_not_commit_after_a_loss(
+    client: fencelock.Client, locked: Decorator, database: Path, committed: Callable[[], int]
+) -> None:
+    engine = sqlalchemy.create_engine(f"sqlite:///{database}")
+
+    @locked
+    def work(is_lost: bool) -> None:
+        with Session(engine) as session:
+            session.execute(sqlalchemy.text(INSERT))
+            if is_lost:
+                lose(client)
+            session.commit()
+
+    with pytest.raises(fencelock.LockLostError):
+        work(True)
+    # This call gets the same connection, which must not have the first row any more.
+    work(False)
+    engine.dispose()
+    assert committed() == 1
+
+
+def test_a_response_that_streams_a_generator_is_refused(client: fencelock.Client) -> None:
+    def rows() -> Iterator[str]:
+        yield "a"
+
+    async def stream() -> AsyncIterator[str]:
+        yield "a"
+
+    for decorate in (client.locked("a"), client.lock("a")):
+        for content in (rows, stream):
+            with pytest.raises(TypeError, match="take the lock in the generator"):
+                decorate(lambda content: StreamingHttpResponse(content()))(content)
+        assert list(decorate(lambda: StreamingHttpResponse(list(rows())))()) == [b"a"]
+        with open(os.devnull, "rb") as file:
+            decorate(FileResponse)(file)
+
+
+@pytest.mark.parametrize("method", ["post", "dispatch"])
+def test_a_class_based_view_names_its_lock(client: fencelock.Client, method: str) -> None:
+    @method_decorator(client.locked("invoice-{number}"), name=method)
+    class Pay(View):  # type: ignore[misc]
+        def post(self, request: object, number: int) -> Any:
+            return HttpResponse(fencelock.current_lease().name)
+
+    assert Pay.as_view()(RequestFactory().post("/"), number=17).content == b"invoice-17"
+
+
+def test_a_loss_that_only_the_server_knows_of_rolls_the_caller_back(
+    own_server: Any, committed: Callable[[], int]
+) -> None:
+    with fencelock.connect(own_server.url) as locks, redis.Redis.from_url(own_server.url) as raw:
+        work = locks.locked("a", ttl=600)(lambda: (pay(), raw.delete("a")))
+        with pytest.raises(fencelock.LockLostError), transaction.atomic():
+            work()
+    assert committed() == 0
