@@ -11,10 +11,14 @@ static ERROR_TABLES: PyOnceLock<(Py<PyDict>, Py<PyDict>)> = PyOnceLock::new();
 /// Registers the exception classes. `fencelock/errors.py` calls this when it is imported.
 #[pyfunction]
 #[pyo3(signature = (by_code, reasons, /))]
-pub(crate) fn use_errors(py: Python<'_>, by_code: Py<PyDict>, reasons: Py<PyDict>) {
-    // If a program removes the module from `sys.modules` and imports it again, the first classes
-    // stay in use.
-    let _ = ERROR_TABLES.set(py, (by_code, reasons));
+pub(crate) fn use_errors(by_code: &Bound<'_, PyDict>, reasons: &Bound<'_, PyDict>) -> PyResult<()> {
+    let py = by_code.py();
+    let tables =
+        ERROR_TABLES.get_or_init(py, || (PyDict::new(py).unbind(), PyDict::new(py).unbind()));
+    // Coverage tools import a package, remove it from `sys.modules`, and let the program import it
+    // again. The program's `except` then names the classes of the last import.
+    tables.0.bind(py).update(by_code.as_mapping())?;
+    tables.1.bind(py).update(reasons.as_mapping())
 }
 
 /// Makes the exception for an error of the core.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import pickle
 import threading
@@ -16,6 +17,7 @@ import anyio
 import pytest
 import redis
 import redis.asyncio
+import valkey.asyncio
 
 import fencelock
 import fencelock.aio
@@ -291,3 +293,61 @@ else:
 @pytest.mark.parametrize("setup", ["", "from gevent import monkey; monkey.patch_all()"])
 def test_a_forked_child_calls_the_function(program: Callable[[str], Program], setup: str) -> None:
     assert program(FORKS.format(setup=setup)).end() == (0, "True\n")
+
+
+class Streaming(redis.CredentialProvider):
+    """Like the provider for Entra ID, it starts its stream in the manner of its first call."""
+
+    def __init__(self, account: Account) -> None:
+        self.account, self.calls = account, set[str]()
+        self.stream: object = None
+
+    def is_streaming(self) -> bool:
+        return self.stream is not None
+
+    def get_credentials(self) -> tuple[str, str]:
+        self.calls.add("blocking")
+        self.stream = self.stream or "thread"
+        return self.account.get_credentials()
+
+    async def get_credentials_async(self) -> tuple[str, str]:
+        self.calls.add("awaited")
+        self.stream = self.stream or asyncio.get_running_loop()
+        return self.account.get_credentials()
+
+
+@pytest.mark.parametrize("ours", ["sync", "aio"])
+@pytest.mark.parametrize("kind", [redis.Redis, redis.asyncio.Redis, valkey.asyncio.Valkey])
+def test_a_provider_is_called_as_by_its_own_client(account: Account, kind: Any, ours: str) -> None:
+    provider = Streaming(account)
+
+    async def main() -> None:
+        theirs = kind(host=HOST, port=account.port, credential_provider=provider)
+        if ours == "sync":
+            fencelock.connect(theirs).close()
+        else:
+            await (await fencelock.aio.connect(theirs)).close()
+        if kind is redis.Redis:
+            with theirs:
+                theirs.ping()
+        else:
+            async with theirs:
+                await theirs.ping()
+        if kind is redis.asyncio.Redis:
+            assert (provider.calls, provider.stream) == ({"awaited"}, asyncio.get_running_loop())
+        else:
+            assert (provider.calls, provider.stream) == ({"blocking"}, "thread")
+
+    asyncio.run(main())
+
+
+def test_a_provider_that_needs_the_blocked_loop_is_called_without_it(account: Account) -> None:
+    class Bound(Fixed):
+        async def get_credentials_async(self) -> tuple[str, str]:
+            return await token
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        token: asyncio.Future[tuple[str, str]] = loop.create_future()
+        provider = Bound(account.password)
+        theirs = redis.asyncio.Redis(host=HOST, port=account.port, credential_provider=provider)
+        fencelock.connect(theirs).close()

@@ -43,7 +43,8 @@ live_clients: WeakSet[ClientBase] = WeakSet()
 class ClientBase(metaclass=_hints.HintedMeta):
     """The state and the non-waiting methods of both `Client` classes."""
 
-    __slots__ = ("__weakref__", "_credentials", "_grace_end", "_native", "_store")
+    # Here and in locks and leases, `__dict__` lets a test patch the methods of one object.
+    __slots__ = ("__dict__", "__weakref__", "_credentials", "_grace_end", "_native", "_store")
 
     _display_name: ClassVar[str]
     """The public name of the class, for `repr` and errors."""
@@ -75,7 +76,7 @@ class ClientBase(metaclass=_hints.HintedMeta):
         provider: Provider | None = None,
     ) -> Self:
         if credentials is None and provider is not None:
-            credentials = provider.function(prefers_async=cls._is_async)
+            credentials = provider.function(has_loop=cls._is_async)
         source = None
         if credentials is not None:
             source = CredentialSource(credentials, cls._coroutine_runner())
@@ -140,6 +141,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     """The options and the non-waiting methods of both `Lock` classes."""
 
     __slots__ = (
+        "__dict__",
         "__weakref__",
         "_client",
         "_confirm_release",
@@ -295,7 +297,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         lock = object.__new__(type(self))
         for known in type(self).__mro__:
             for slot in vars(known).get("__slots__", ()):
-                if slot != "__weakref__":
+                if slot not in ("__dict__", "__weakref__"):
                     setattr(lock, slot, getattr(self, slot))
         lock._native, lock._name = native, native.name
         lock._key = (*self._client._store, native.name)
@@ -349,7 +351,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 class LeaseBase(metaclass=_hints.HintedMeta):
     """The state and the non-waiting methods of both `Lease` classes."""
 
-    __slots__ = ("__weakref__", "_callbacks", "_lock", "_native")
+    __slots__ = ("__dict__", "__weakref__", "_callbacks", "_lock", "_native")
 
     _display_name: ClassVar[str]
 

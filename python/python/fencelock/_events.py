@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import sys
 import threading
 import traceback
 from collections import deque
@@ -132,6 +133,9 @@ def _notify_lost(callback_id: int) -> None:
     lease = _watched_leases.pop(callback_id, None)
     if lease is not None:
         lease._run_callback(callback_id)
+    elif (newer := sys.modules.get(__name__)) is not None and vars(newer) is not globals():
+        # Coverage tools import a package twice, and the threads of both copies read one queue.
+        newer._notify_lost(callback_id)
 
 
 def run_callback(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:

@@ -5,6 +5,7 @@ A wrong address or database would allow two holders, so any setting that can't b
 
 from __future__ import annotations
 
+import copy
 import functools
 import os
 from collections.abc import Callable, Iterable, Mapping
@@ -55,20 +56,27 @@ _UNSUPPORTED_SETTINGS: Final = {
 class Provider:
     """The `credential_provider` of a Redis client. Two are equal only if they wrap one object."""
 
-    __slots__ = ("_provider",)
+    __slots__ = ("_is_awaited", "_provider")
 
-    def __init__(self, provider: object) -> None:
-        self._provider = provider
+    def __init__(self, provider: object, is_awaited: bool = False) -> None:
+        """`is_awaited` says whether the provider's own client calls `get_credentials_async`."""
+        self._provider, self._is_awaited = provider, is_awaited
 
     @property
     def is_plain(self) -> bool:
         """Whether it is the library's own class, which only stores a user and a password."""
         return _is_plain_provider(self._provider)
 
-    def function(self, *, prefers_async: bool) -> Callable[[], Any]:
-        """Returns the method that gives the credentials."""
+    def function(self, *, has_loop: bool) -> Callable[[], Any]:
+        """Returns the method that the provider's own client calls.
+
+        The first call of a streaming provider decides how it notifies that client of new tokens.
+
+        Args:
+            has_loop: Whether a coroutine will run in the program's event loop.
+        """
         blocking, asynchronous = map(self._own_method, ("get_credentials", "get_credentials_async"))
-        if self.is_plain or not prefers_async:
+        if self.is_plain or not self._is_awaited:
             method = blocking or asynchronous
         else:
             method = asynchronous or blocking
@@ -76,7 +84,21 @@ class Provider:
             raise _unsupported_error(
                 "a credential_provider without get_credentials", "give it that method"
             )
-        return method
+        return self._await_in_own_loop if method is asynchronous and not has_loop else method
+
+    async def _await_in_own_loop(self) -> object:
+        """Calls `get_credentials_async` in an event loop that ends after the call."""
+        provider: Any = self._provider
+        if hasattr(provider, "is_streaming") and not provider.is_streaming():
+            # The stream would end with this loop. Leave its start to the provider's own client.
+            return await copy.copy(provider).get_credentials_async()
+        try:
+            return await provider.get_credentials_async()
+        except RuntimeError:
+            # asyncio raises this for an object of another loop, such as an HTTP session.
+            if (blocking := self._own_method("get_credentials")) is None:
+                raise
+        return blocking()
 
     def _own_method(self, name: str) -> Callable[[], Any] | None:
         """Returns a method, unless it is the placeholder of the library's base class."""
@@ -85,13 +107,18 @@ class Provider:
         return None if is_inherited and _package_of(method) in _LIBRARIES else method
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Provider) and other._provider is self._provider
+        return (
+            isinstance(other, Provider)
+            and other._provider is self._provider
+            and other._is_awaited == self._is_awaited
+        )
 
     def __hash__(self) -> int:
         return id(self._provider)
 
     def __reduce__(self) -> tuple[object, ...]:
-        return Provider, (self._provider,)
+        # Earlier releases read only the short form.
+        return Provider, (self._provider, True) if self._is_awaited else (self._provider,)
 
 
 @keep_setstate
@@ -343,7 +370,9 @@ def _read_provider(settings: Settings) -> Provider | None:
     provider: Any = settings.get("credential_provider")
     if provider is None or (_is_plain_provider(provider) and not provider.password):
         return None
-    return Provider(provider)
+    # valkey-py calls `get_credentials` also in asyncio.
+    module = getattr(settings.get("connection_class"), "__module__", "")
+    return Provider(provider, module.startswith("redis.asyncio"))
 
 
 def read_login(settings: Settings) -> tuple[object, object]:
