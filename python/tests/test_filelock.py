@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 import filelock
 import pytest
@@ -315,3 +317,15 @@ def test_without_threads_a_wait_for_an_own_lock_times_out_and_warns_once(
     code, output = program(f"PATH = {str(tmp_path / 'a')!r}\n{WITHOUT_PYTHON_THREADS}").end()
     assert (code, output.count("timeout\n")) == (0, 3), output
     assert output.count("can't start its thread") == 1, output
+
+
+@pytest.mark.unix("flock")
+def test_without_flock_the_error_is_what_programs_catch(
+    client: fencelock.Client, path: Path
+) -> None:
+    with mock.patch("fcntl.flock", side_effect=OSError(errno.ENOSYS, "Function not implemented")):
+        with pytest.raises(NotImplementedError, match="SoftFileLock") as caught:
+            FileLock(path).acquire()
+    assert isinstance(caught.value, OSError)
+    assert caught.value.errno == errno.ENOSYS
+    assert not client.inspect(name_of(path)).holders

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
+import importlib
 import re
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 from unittest import mock
 
 import pytest
@@ -288,13 +289,15 @@ def test_own_scripts_run(raw: Any, name: str, client: fencelock.Client) -> None:
     assert raw.get(f"{name}:count") == b"2"
 
 
-def test_a_client_that_may_change_keys_is_refused(url: str, raw: Any, name: str) -> None:
+def test_a_client_that_changes_keys_is_refused(url: str, raw: Any, name: str) -> None:
     class Tenant(redis.Redis):
         def set(self, name: Any, *args: Any, **options: Any) -> Any:
             return super().set(f"tenant:{name}", *args, **options)
 
     subclassed, patched = Tenant.from_url(url), redis.Redis.from_url(url)
-    vars(patched)["execute_command"] = subclassed.execute_command
+    vars(patched)["execute_command"] = lambda command, key, *args, **options: raw.execute_command(
+        command, f"tenant:{key}", *args, **options
+    )
     with subclassed, patched:
         for theirs, message in ((subclassed, "Tenant.set"), (patched, "execute_command")):
             with pytest.raises(fencelock.InvalidArgumentError, match=message):
@@ -302,6 +305,40 @@ def test_a_client_that_may_change_keys_is_refused(url: str, raw: Any, name: str)
         with fencelock.connect(subclassed, prefix="tenant:") as client:
             with fencelock.redis.Lock(subclassed, name, timeout=60, client=client):
                 assert not subclassed.lock(name).acquire(blocking=False)
+
+
+@pytest.mark.parametrize("method", ["set", "execute_command"])
+@pytest.mark.parametrize("place", ["object", "subclass"])
+@pytest.mark.parametrize("module", ["", ".asyncio"])
+def test_a_wrapper_is_accepted_while_it_keeps_the_keys(
+    url: str, raw: Any, name: str, method: str, place: str, module: str
+) -> None:
+    kind = importlib.import_module(f"redis{module}").Redis
+    original, prefix = getattr(kind, method), ""
+
+    def wrapper(self: object, *args: Any, **options: Any) -> Any:
+        words = [prefix + word if str(word).startswith(name) else word for word in args]
+        return original(self, *words, **options)
+
+    async def result(value: Any) -> Any:
+        return await value if module else value
+
+    async def main() -> None:
+        nonlocal prefix
+        members = {method: wrapper} if place == "subclass" else {}
+        theirs = cast("Any", type("Traced", (kind,), members)).from_url(url)
+        if place == "object":
+            setattr(theirs, method, functools.partial(wrapper, theirs))
+        lock = importlib.import_module(f"fencelock.redis{module}").Lock(theirs, name, timeout=600)
+        assert await result(lock.acquire())
+        assert raw.keys(f"{name}*") == [name.encode()]
+        await result(lock.release())
+        prefix = "tenant:"
+        with pytest.raises(fencelock.InvalidArgumentError, match=f"{method}, which changes"):
+            await result(lock.acquire())
+        await result(theirs.aclose() if module else theirs.close())
+
+    asyncio.run(main())
 
 
 def test_a_clients_own_evalsha_sees_the_release(url: str, raw: Any, name: str) -> None:

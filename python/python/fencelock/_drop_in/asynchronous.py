@@ -44,6 +44,8 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             return self._record_fake_acquire(
                 await super().acquire(blocking, blocking_timeout, token)
             )
+        if method := self._wrapped_method():
+            await self._check_keys_unchanged(method)
         try:
             lock = self._apply_expiry_and_token(
                 self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
@@ -122,6 +124,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         return self._check_owned(
             await self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
         )
+
+    async def _check_keys_unchanged(self, method: str) -> None:
+        """Raises unless the engine finds a key that the library's client has set."""
+        key, token = self._new_probe()
+        await self._library_client.set(key, token, nx=True, px=base.PROBE_EXPIRY_MS)
+        release = key, token, RELEASE, 0, None
+        if await self._call_engine(self._client._native.begin_token_action, *release) is None:
+            raise self._changed_key_error(method)
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""

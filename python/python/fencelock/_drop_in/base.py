@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import itertools
 import math
+import os
 import sys
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
@@ -24,6 +25,9 @@ RENEWED_TTL: Final = 30.0
 
 # The engine's codes for the actions of `token_action`.
 CHECK, RELEASE, SET, ADD, REPLACE = 0, 1, 2, 3, 6
+
+PROBE_EXPIRY_MS: Final = 60_000
+"""How long a probe's key stays if the Redis client has changed it, so that it can't be deleted."""
 
 _TOKEN_PREFIX: Final = b"fl1-"
 """The prefix of the owner tokens that the engine generates."""
@@ -158,10 +162,10 @@ class DropInBase(Generic[ClientT]):
                 )
 
     def _shared_client(self) -> ClientT:
+        # `connect` refuses a client with its own `execute_command`, while an acquire probes it.
+        source = getattr(self._library_client, "connection_pool", self._library_client)
         try:
-            return _servers.shared_client(
-                self._client_class, _servers.server_of(self._library_client)
-            )
+            return _servers.shared_client(self._client_class, _servers.server_of(source))
         except InvalidArgumentError as error:
             raise self._invalid_argument(
                 f"{error}. For a client of fencelock, write lock_class=functools.partial(Lock, "
@@ -273,18 +277,32 @@ class DropInBase(Generic[ClientT]):
             raise self._invalid_argument(
                 "tokens that begin with fl1- are fencelock's own; choose another"
             )
-        if self._is_fake:
-            return
-        if not self._has_explicit_client:
-            if method := find_replaced_method(self._library_client, "set", "execute_command"):
-                raise self._invalid_argument(
-                    f"the Redis client has its own {method}, which may change the key; write "
-                    "lock_class=functools.partial(Lock, client=client), with a client of fencelock "
-                    "that has the same prefix"
-                )
-        elif not self._client._store[0].startswith(("redis", "valkey")):
+        if self._has_explicit_client and not self._client._store[0].startswith(("redis", "valkey")):
             for action in filter(self._has_custom_script, _SCRIPTS):
                 raise self._invalid_argument(f"lua_{action} can't run, as the lock is not on Redis")
+
+    def _wrapped_method(self) -> str | None:
+        """Returns the method of the library's client that may change the lock's key, if any."""
+        if self._has_explicit_client:
+            return None
+        return find_replaced_method(self._library_client, "set", "execute_command")
+
+    def _new_probe(self) -> tuple[str, bytes]:
+        """Returns a key that begins like the lock's, and a token.
+
+        A wrapper may only trace, or it may add a prefix, so that the library's lock and this one
+        would have two keys. To tell them apart, the library's client sets the probe's key, and the
+        engine deletes it. Each acquire does so, as a prefix may depend on the request.
+        """
+        token = os.urandom(8).hex()
+        return f"{self._key()[:120]}:fl:probe:{token}", token.encode()
+
+    def _changed_key_error(self, method: str) -> InvalidArgumentError:
+        return self._invalid_argument(
+            f"the Redis client has its own {method}, which changes the key; write "
+            "lock_class=functools.partial(Lock, client=client), with a client of fencelock that "
+            "has the same prefix"
+        )
 
     def _apply_expiry_and_token(self, lock: LockT, token: object) -> LockT:
         """Applies this drop-in's expiry and token to a newly created fencelock lock."""

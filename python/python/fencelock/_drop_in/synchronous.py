@@ -43,8 +43,8 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
 
         Raises:
             ConnectionError: The library's error, if the server can't be reached.
-            InvalidArgumentError: The name, a time or the token can't be used, or `do_acquire` or
-                the client's `set` is replaced.
+            InvalidArgumentError: The name, a time or the token can't be used, `do_acquire` is
+                replaced, or the Redis client changes keys.
             UnsupportedError: The lock is not on Redis, and has a token or a timeout above 24 h.
         """
         self._check_acquire(token)
@@ -53,6 +53,8 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             return self._record_fake_acquire(
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
+        if method := self._wrapped_method():
+            self._check_keys_unchanged(method)
         try:
             lock = self._apply_expiry_and_token(
                 self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
@@ -132,6 +134,14 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         return self._check_owned(
             self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
         )
+
+    def _check_keys_unchanged(self, method: str) -> None:
+        """Raises unless the engine finds a key that the library's client has set."""
+        key, token = self._new_probe()
+        self._library_client.set(key, token, nx=True, px=base.PROBE_EXPIRY_MS)
+        native, release = self._client._native, (key, token, RELEASE, 0, None)
+        if self._call_engine(native.token_action, native.begin_token_action, *release) is None:
+            raise self._changed_key_error(method)
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""

@@ -116,7 +116,8 @@ class BaseFileLock(metaclass=_SingletonMeta):
         lifetime: Ignored with a warning, as in filelock's `FileLock`.
         context_error_policy: Only `"chain"`.
         close_error_policy: Only `"default"` or `"suppress"`.
-        fallback_to_soft: Ignored: a file system without locks raises an `OSError`.
+        fallback_to_soft: There is no fallback. A file system without locks raises an `OSError`
+            that is also a `NotImplementedError`.
         preserve_lock_file: Ignored: the file is always kept.
         on_acquired: A function that is called with the descriptor of the locked file.
         client: The client whose store provides the queue and the fencing tokens. Its errors are

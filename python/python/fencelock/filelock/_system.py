@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
+import errno
 import os
 import sys
 
@@ -31,11 +33,16 @@ else:
         fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
+class NotImplementedError(OSError, builtins.NotImplementedError):
+    """The error without `flock`. Programs catch either base, and then use `SoftFileLock`."""
+
+
 def try_lock(path: str, mode: int | None) -> int | None:
     """Returns the descriptor of the locked file; None if another holder has it.
 
     Raises:
-        OSError: The file can't be opened, or its file system has no locks.
+        OSError: The file can't be opened, or its file system has no locks. In that case, the
+            error is also a `NotImplementedError`.
     """
     descriptor = _open(path, mode)
     if descriptor is None:
@@ -46,6 +53,11 @@ def try_lock(path: str, mode: int | None) -> int | None:
             _lock(descriptor)
             # Some holders delete the file, and a lock on a deleted file excludes no other process.
             locked = os.fstat(descriptor).st_nlink > 0
+    except OSError as error:
+        if error.errno != errno.ENOSYS:
+            raise
+        advice = "the file system has no flock; use filelock's SoftFileLock, or another folder"
+        raise NotImplementedError(error.errno, advice, path) from error
     finally:
         if not locked:
             os.close(descriptor)
