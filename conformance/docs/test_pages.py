@@ -9,6 +9,7 @@ import test_c
 import test_go_excerpts
 import test_go_java_ruby
 import test_monitoring
+import test_passing
 import test_postgres
 import test_postgres_schema
 import test_ruby
@@ -21,6 +22,7 @@ MODULES = [
     test_go_excerpts,
     test_go_java_ruby,
     test_monitoring,
+    test_passing,
     test_postgres,
     test_postgres_schema,
     test_ruby,
