@@ -171,22 +171,6 @@ test("the timer of a using extends through an outage until the expiration, and o
     });
 });
 
-test("a client that overrides a method which may change the keys is refused", () => {
-    const options = { host: "127.0.0.1", port: server.port, lazyConnect: true };
-    const withOwn = (method: string) => {
-        class Own extends Redis {}
-        Object.assign(Own.prototype, { [method]: () => undefined });
-        return new Own(options);
-    };
-    for (const method of ["evalsha", "eval", "sendCommand"]) {
-        const refusal = { name: "InvalidArgumentError", message: new RegExp(`its own ${method}\\(`) };
-        assert.throws(() => new Redlock([withOwn(method)]), refusal);
-        assert.throws(() => new Redlock4([Object.assign(new Redis(options), { [method]: () => undefined })]), refusal);
-    }
-    assert.throws(() => new Mutex(withOwn("set"), "a"), /its own set/);
-    assert.doesNotThrow(() => [new Redlock([withOwn("set")]), new Mutex(withOwn("duplicate"), "a")]);
-});
-
 test("a test double fails only on first use", async (t) => {
     setUrl(t, server.url);
     const answersAll = new Proxy({}, { get: () => () => undefined });

@@ -40,6 +40,13 @@ class TestRedisClients < Minitest::Test
     assert_raises(Fencelock::DeniedError) { Fencelock.connect(Redis.new(url:, username: "an:n@", password: "no")) }
   end
 
+  def test_a_client_with_wrappers_for_tracing
+    tracing = Module.new { %i[call set evalsha].each { |method| define_method(method) { |*all, &b| super(*all, &b) } } }
+    redis = Class.new(Redis).prepend(tracing).new(url:, db: 3)
+    redis._client.singleton_class.prepend(tracing)
+    assert_same_server redis
+  end
+
   def test_a_unix_socket
     assert_same_server Redis.new(path: Redis.new(url:).call("CONFIG", "GET", "unixsocket").to_a.flatten.last, db: 2)
   end

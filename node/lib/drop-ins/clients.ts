@@ -11,9 +11,6 @@ export type AnyClient = RedisClient | Client;
 /** For how many ms a call is retried during an outage: as long as an acquire without a timeout. */
 const OUTAGE_RETRY_MS = 30_000;
 
-/** The methods through which all replaced libraries send their scripts. */
-const SCRIPT_METHODS = ["sendCommand", "eval", "evalsha"];
-
 /**
  * Returns for how many ms a call is retried during an outage. This mirrors the Redis client, which queues its commands while it
  * reconnects, unless it is configured to fail at once.
@@ -27,31 +24,6 @@ export function outageOf(given: AnyClient): number {
         options?.enable_offline_queue === false ||
         options?.disableOfflineQueue === true;
     return isRedisClient(given) && !failsAtOnce ? OUTAGE_RETRY_MS : 0;
-}
-
-/**
- * Refuses a client that overrides a method which the replaced library calls. The override may change the keys, and fencelock's
- * connections would bypass it. Tracing libraries patch the library's own class, which is allowed.
- *
- * @param more Further methods to check, besides `SCRIPT_METHODS`.
- * @internal
- */
-export function refuseOverrides(given: unknown, ...more: string[]): void {
-    // Skip node-redis 4 and later: each of its clients has a subclass of its own, and the replaced libraries don't support it.
-    if (!isKnownRedisClient(given) || !("defineCommand" in given || "connection_options" in given)) {
-        return;
-    }
-    let library: object = given;
-    for (let level: object | null = given; level !== null; level = Object.getPrototypeOf(level)) {
-        library = Object.hasOwn(level, "duplicate") ? level : library;
-    }
-    const own = [...SCRIPT_METHODS, ...more].find((name) => Reflect.get(given, name) !== Reflect.get(library, name));
-    if (own !== undefined) {
-        throw new InvalidArgumentError(
-            `the Redis client has its own ${own}(), which fencelock can't call; if that leaves the keys as they are, give ` +
-                "`await connect(redis)` instead, and if it adds a prefix, `await connect(redis, { prefix })`",
-        );
-    }
 }
 
 /** Returns the only client of a list. A test double is not refused until its first use, which the test may have mocked too. @internal */
@@ -91,7 +63,6 @@ function isTestDouble(given: unknown): boolean {
  */
 export function lockingClient(given: AnyClient, database?: number): Client {
     if (isRedisClient(given) || isOwnClient(given)) {
-        refuseOverrides(given);
         return clientOf(given, database);
     }
     const url = process.env[URL_VARIABLE];

@@ -9,8 +9,9 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { type Client, type DropInOptions, TokenAction } from "../client.js";
 import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../error.js";
+import { clearInterval, performance, setInterval } from "../globals.js";
 import type { Lease } from "../lease.js";
-import { type AnyClient, lockingClient, onlyClient, outageOf, refuseOverrides } from "./clients.js";
+import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {
     actByTokens,
@@ -27,6 +28,7 @@ import {
     UNLIMITED_WAIT_MS,
     type Untyped,
 } from "./common.js";
+import { checkWrappers, REDIS_SEMAPHORE } from "./wrappers.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. redis-semaphore's own type names only some methods. */
 export type RedisClient = AnyClient | { evalsha(...given: never[]): unknown };
@@ -164,7 +166,6 @@ export class Mutex implements AsyncDisposable {
         checkArgument(key, "key", "string");
         this._key = `mutex:${key}`;
         this._client = onlyClient([client]);
-        refuseOverrides(client, "set", "zrem");
         refuseInternalOverrides(this);
         const defaults = defaultTimeoutOptions;
         const attempts = options.acquireAttemptsLimit ?? defaults.acquireAttemptsLimit;
@@ -241,6 +242,10 @@ export class Mutex implements AsyncDisposable {
     }
 
     async #tryAcquire(client: Client, abortSignal?: AbortSignal): Promise<boolean> {
+        const check = checkWrappers(this._client, REDIS_SEMAPHORE, this._key, abortSignal);
+        if (check !== undefined) {
+            await check;
+        }
         if (this.#externalTokens !== undefined) {
             abortSignal?.throwIfAborted();
             return this.#takeOver(client, this.#externalTokens);

@@ -34,6 +34,7 @@ import {
     withNumbers,
 } from "./resources.js";
 import { extending, LockKeeper, renewing } from "./using.js";
+import { REDLOCK_5 } from "./wrappers.js";
 
 /** How to wait for a lock, and how long to trust it. */
 export interface Options {
@@ -252,7 +253,7 @@ export class Redlock5 extends EventEmitter {
 
     async #acquire(client: Client, resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
         try {
-            return await acquireAll(client, namesOf(resources), options, timing, closeSignalOf(this.#givenClient));
+            return await acquireAll(client, namesOf(resources), options, timing, this.#givenClient, REDLOCK_5);
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;

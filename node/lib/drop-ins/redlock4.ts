@@ -18,6 +18,7 @@ import {
     refuseScripts,
     withNumbers,
 } from "./resources.js";
+import { REDLOCK_4 } from "./wrappers.js";
 
 type Resource = string | string[];
 type Callback<T> = (error: Untyped, value?: T) => void;
@@ -173,16 +174,12 @@ class Redlock extends EventEmitter {
         };
         const client = this.#client;
         const options = expiringOptions(client, ttl, outageOf(this.#givenClient), chosenValue(this));
-        const leases = await acquireAll(
-            client,
-            namesOf(resource),
-            options,
-            timing,
-            closeSignalOf(this.#givenClient),
-        ).catch((error) => {
-            const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
-            throw this.#failure(error, message, attemptsOf(timing));
-        });
+        const leases = await acquireAll(client, namesOf(resource), options, timing, this.#givenClient, REDLOCK_4).catch(
+            (error) => {
+                const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
+                throw this.#failure(error, message, attemptsOf(timing));
+            },
+        );
         const expiration = expirationOf(Date.now(), remainingOf(leases), ttl, timing);
         const attempts = attemptsOf(timing, leases);
         const lock = new Lock(this, resource, tokensOf(leases), expiration, attempts, timing.retryCount - attempts);

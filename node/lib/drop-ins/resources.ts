@@ -4,7 +4,10 @@ import { isUtf8 } from "node:buffer";
 import { type Client, type DropInOptions, TokenAction } from "../client.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
+import type { AnyClient } from "./clients.js";
+import { closeSignalOf } from "./closing.js";
 import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
+import { type Caller, checkWrappers } from "./wrappers.js";
 
 /** @internal */
 export interface Timing {
@@ -77,8 +80,14 @@ export async function acquireAll(
     names: string[],
     options: DropInOptions,
     timing: Timing,
-    signal: AbortSignal | undefined,
+    given: AnyClient,
+    caller: Caller,
 ): Promise<Lease[]> {
+    const signal = closeSignalOf(given);
+    const check = checkWrappers(given, caller, names[0], signal);
+    if (check !== undefined) {
+        await check;
+    }
     const { retryCount } = timing;
     const timeout =
         retryCount === -1

@@ -1,0 +1,136 @@
+/**
+ * Checks a Redis client that has its own version of a method which the replaced library calls. fencelock's connections bypass that
+ * wrapper. This is harmless if it only traces, but if it changes the keys, old and new processes would not exclude each other.
+ * Only the server can tell which: a short-lived key is written through the wrapper, and fencelock has to find it.
+ */
+
+import { createHash, randomUUID } from "node:crypto";
+import { promisify } from "node:util";
+import { onAbort, reasonOf } from "../abort.js";
+import { TokenAction } from "../client.js";
+import { InvalidArgumentError, UnavailableError } from "../error.js";
+import { kindOf, type RedisClient, type UntypedFields } from "../redis-clients.js";
+import { clientOf } from "../shared-clients.js";
+import { quoted } from "../text.js";
+import { outageOf } from "./clients.js";
+
+/** How a replaced library calls its client. A wrapper may rely on the form of the arguments. @internal */
+export interface Caller {
+    /** The commands by which the library acquires a lock. `evalsha` follows `eval`, which loads its script. */
+    readonly commands: readonly ("eval" | "evalsha" | "set")[];
+    runScript(client: UntypedFields, command: string, script: string, key: string, value: string): unknown;
+}
+
+/** @internal */
+export const REDLOCK_4: Caller = {
+    commands: ["eval"],
+    runScript: (client, command, script, key, value) =>
+        promisify(client[command]).call(client, [script, 1, key, value]),
+};
+
+/** @internal */
+export const REDLOCK_5: Caller = {
+    commands: ["eval", "evalsha"],
+    runScript: (client, command, script, key, value) => client[command](script, 1, [key, value]),
+};
+
+/** @internal */
+export const REDIS_SEMAPHORE: Caller = {
+    commands: ["eval", "evalsha", "set"],
+    runScript: (client, command, script, key, value) => client[command](script, 1, key, value),
+};
+
+/** For how many ms a probe's key stays if fencelock does not find it. */
+const PROBE_TTL = 60_000;
+const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL})`;
+/** How many characters of the lock's name begin a probe's key, so that an ACL or a wrapper treats both alike. */
+const PROBE_NAME_LENGTH = 100;
+
+/** The checks that are running or have passed. */
+const checks = new WeakMap<RedisClient, Map<Caller, Promise<void>>>();
+
+/**
+ * Checks the wrappers of a client, unless they have passed before.
+ *
+ * @param name The name of the lock that is about to be acquired.
+ * @returns `undefined` for a client without a wrapper, whose acquire need not wait.
+ * @throws {InvalidArgumentError} A wrapper changes the keys.
+ * @throws {UnavailableError} The client could not send the probe.
+ * @internal
+ */
+export function checkWrappers(
+    given: unknown,
+    caller: Caller,
+    name: string | undefined,
+    signal: AbortSignal | undefined,
+): Promise<void> | undefined {
+    const wrapped = findWrappedMethod(given, caller);
+    if (wrapped === undefined || name === undefined || signal?.aborted) {
+        return undefined;
+    }
+    const client = given as RedisClient;
+    const ofClient = checks.get(client) ?? new Map<Caller, Promise<void>>();
+    checks.set(client, ofClient);
+    let check = ofClient.get(caller);
+    if (check === undefined) {
+        check = probe(client, caller, name, wrapped);
+        check.catch(() => ofClient.delete(caller));
+        ofClient.set(caller, check);
+    }
+    return signal === undefined ? check : untilAborted(check, signal);
+}
+
+/** Returns a method that differs from that of the client's library. Most tracing libraries patch the library's own class. */
+function findWrappedMethod(given: unknown, caller: Caller): string | undefined {
+    const kind = kindOf(given);
+    // The replaced libraries support no later node-redis than version 3, and only redlock 4 supports that.
+    if (!(kind?.startsWith("ioredis") || (kind === "node-redis-3" && caller === REDLOCK_4))) {
+        return undefined;
+    }
+    const client = given as object;
+    let library = client;
+    for (let level: object | null = client; level !== null; level = Object.getPrototypeOf(level)) {
+        library = Object.hasOwn(level, "duplicate") ? level : library;
+    }
+    return ["sendCommand", ...caller.commands].find((name) => Reflect.get(client, name) !== Reflect.get(library, name));
+}
+
+async function probe(client: RedisClient, caller: Caller, lock: string, wrapped: string): Promise<void> {
+    const refusal = (what: string, cause?: unknown) =>
+        new InvalidArgumentError(
+            `lock ${quoted(lock)}: the Redis client has its own ${wrapped}(), which ${what}; give ` +
+                "`await connect(redis)` instead, and if that method adds a prefix, `await connect(redis, { prefix })`",
+            { lock, cause },
+        );
+    for (const command of caller.commands) {
+        const token = randomUUID();
+        const key = `${[...lock].slice(0, PROBE_NAME_LENGTH).join("")}:probe-${token}`;
+        try {
+            await write(client, caller, command, key, token);
+        } catch (cause) {
+            if (cause instanceof TypeError) {
+                throw refusal("fails for fencelock's check of its keys", cause);
+            }
+            const message = `lock ${quoted(lock)}: the Redis client could not send the check of its own ${wrapped}()`;
+            throw new UnavailableError(`${message} (${String(cause)}); try again`, { lock, cause, retryable: true });
+        }
+        if ((await clientOf(client).tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
+            throw refusal("does not write the keys that it is given");
+        }
+    }
+}
+
+function write(client: UntypedFields, caller: Caller, command: string, key: string, token: string): unknown {
+    if (command === "set") {
+        return client.set(key, token, "PX", PROBE_TTL, "NX");
+    }
+    const script = command === "eval" ? PROBE_SCRIPT : createHash("sha1").update(PROBE_SCRIPT).digest("hex");
+    return caller.runScript(client, command, script, key, token);
+}
+
+function untilAborted(work: Promise<void>, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+        const removeListener = onAbort(signal, () => reject(reasonOf(signal)));
+        work.then(resolve, reject).finally(removeListener);
+    });
+}
