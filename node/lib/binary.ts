@@ -47,7 +47,7 @@ function chooseModule(): ChosenModule {
         try {
             return { native: loadNative(), module: "native" };
         } catch (error) {
-            if (wanted === "native" || !existsSync(join(__dirname, "fencelock.wasm"))) {
+            if (wanted === "native") {
                 throw error;
             }
         }
@@ -89,8 +89,8 @@ function loadNative(): typeof Native {
         return copied;
     }
     throw new Error(
-        `fencelock has no native module for ${name} (${String(failure).split("\n", 1)[0]}). Run \`npm install ` +
-            "--include=optional fencelock` on this system, or `make build-node` in a clone; in a bundle, make fencelock external",
+        `fencelock has no native module for ${name} (${String(failure).split("\n", 1)[0]}). Leave ${MODULE_VARIABLE} out, ` +
+            "or install fencelock again on this system, with Rust; in a bundle, make fencelock external",
         { cause: failure },
     );
 }

@@ -4,6 +4,7 @@
  * Every error is a {@link FencelockError}, and says what happened, to which lock, and what to do.
  */
 
+import { isError } from "./globals.js";
 import type { Failure } from "./native.js";
 
 /** Why a lease was lost. */
@@ -204,7 +205,7 @@ export function markAsTimeout(error: WouldDeadlockError): WouldDeadlockError {
  */
 export function lossWithCause(loss: LockLostError, cause: unknown): LockLostError {
     const error = new LockLostError(loss.message, { ...loss, cause });
-    if (cause instanceof Error && !(cause instanceof FencelockError)) {
+    if (isError(cause) && !(cause instanceof FencelockError)) {
         const own = Object.getOwnPropertyDescriptors(LockLostError.prototype);
         Object.setPrototypeOf(error, Object.create(Object.getPrototypeOf(cause), own));
         extraClasses.set(error, [LockLostError, FencelockError]);

@@ -2,6 +2,7 @@
 
 import { native } from "#binary";
 import { BackendError, InvalidArgumentError, toError, unwrap } from "./error.js";
+import { isBytes } from "./globals.js";
 import { Lease } from "./lease.js";
 import { checkFenced, checkFencedTarget, type FencedOptions, type FencedTarget } from "./options.js";
 import type { RedisClient } from "./redis-clients.js";
@@ -116,7 +117,7 @@ function toWords(command: FencedCommand, lock: string): (string | Uint8Array)[] 
     }
     const words: (string | Uint8Array)[] = [];
     for (const word of command) {
-        if (typeof word === "string" || word instanceof Uint8Array) {
+        if (typeof word === "string" || isBytes(word)) {
             words.push(word);
         } else if (typeof word === "number" || typeof word === "bigint") {
             words.push(String(word));

@@ -6,6 +6,7 @@ import { prepareStackCheck } from "./async-stack.js";
 import type { Client } from "./client.js";
 import { isObserved, observe } from "./diagnostics.js";
 import { AcquireTimeoutError, InvalidArgumentError, markAsTimeout, unwrap } from "./error.js";
+import { clearTimeout, setTimeout } from "./globals.js";
 import { Lease } from "./lease.js";
 import { warn } from "./log.js";
 import type { Lock as Native } from "./native.js";

@@ -3,6 +3,7 @@
 import { inspect } from "node:util";
 import { native } from "#binary";
 import { InvalidArgumentError } from "./error.js";
+import { nextTick } from "./globals.js";
 import type { RecordParts } from "./native.js";
 import { escapeControls, quoted } from "./text.js";
 
@@ -75,7 +76,7 @@ function emitSafely(record: LogRecord): void {
         emit(record);
     } catch (error) {
         // The listener's error is thrown later, so that the outcomes queued behind this record are still delivered.
-        process.nextTick(() => {
+        nextTick(() => {
             throw error;
         });
     }

@@ -2,6 +2,7 @@
 
 import { type CredentialsFunction, registerCredentials } from "./credentials.js";
 import { InvalidArgumentError } from "./error.js";
+import { isBytes } from "./globals.js";
 import type { ConnectParts, LockParts } from "./native.js";
 import { isRedisClient } from "./redis-clients.js";
 import { quoted } from "./text.js";
@@ -298,14 +299,14 @@ function checkInteger(value: unknown, what: string, least = 0): void {
 }
 
 function checkPem(value: unknown, what: string): void {
-    if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+    if (typeof value !== "string" && !isBytes(value)) {
         throwInvalid(`${what} is ${describeValue(value)}; give a path, or PEM as a string or Uint8Array`);
     }
 }
 
 /** Throws unless the value is a string or bytes. @internal */
 export function checkBytes(value: unknown, what: string): void {
-    if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+    if (typeof value !== "string" && !isBytes(value)) {
         throwInvalid(`${what} is ${describeValue(value)}; give a string or a Uint8Array`);
     }
 }

@@ -5,6 +5,7 @@
 
 import type { CredentialsFunction } from "./credentials.js";
 import { InvalidArgumentError } from "./error.js";
+import { URL } from "./globals.js";
 import { functionOf, isFixedLogin } from "./redis-credentials.js";
 
 /** A client of ioredis, iovalkey or node-redis: for one server, for Sentinels or for a cluster. */

@@ -1,6 +1,7 @@
 /** Converts the settings of another library's Redis client to a URL and options. */
 
 import { resolve } from "node:path";
+import { isBytes } from "./globals.js";
 import { type ConnectOptions, checkConnect } from "./options.js";
 import { type Host, refuseClient, type Settings } from "./redis-clients.js";
 
@@ -60,7 +61,7 @@ function asText(value: string | Uint8Array): string {
 /** Joins the forms of PEM that `tls.connect` takes (a string, bytes, or a list of them) into one string. */
 function joinPem(value: unknown, name: string): string | undefined {
     const parts = [value || []].flat();
-    if (!parts.every((part) => typeof part === "string" || part instanceof Uint8Array)) {
+    if (!parts.every((part) => typeof part === "string" || isBytes(part))) {
         refuseClient(
             `has a TLS option ${name} that is no PEM`,
             "give tlsCert and tlsKey: connect(redis, { tlsCert, tlsKey })",

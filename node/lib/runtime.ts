@@ -1,11 +1,14 @@
-/** The runtime services that measurements and traces use in Node, Bun and Deno. Edge workers get `wasm/edge-runtime.ts` instead. */
+/** The services that differ between runtimes, for Node, Bun and Deno. Edge workers get `wasm/edge-runtime.ts` instead. */
 
 import { AsyncResource } from "node:async_hooks";
 import * as diagnostics from "node:diagnostics_channel";
-import * as timers from "node:timers";
+import { runInThisContext } from "node:vm";
+
+/** The globals of the runtime's main context. Jest runs modules in another context, whose globals it replaces or omits. @internal */
+export const mainGlobals: typeof globalThis = runInThisContext("globalThis");
 
 // Captured at load, as test frameworks may install fake timers later.
-const { setInterval, clearInterval } = timers;
+const { setInterval, clearInterval } = mainGlobals;
 /** A context without leases. A timer that is created in a caller's context would keep that caller's leases from being collected. */
 const emptyContext = new AsyncResource("fencelock");
 

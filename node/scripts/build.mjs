@@ -1,11 +1,14 @@
 // Builds the native module with cargo, and compiles the TypeScript. `--native`, `--lib` or `--test` builds only that part.
 
 import { execFileSync } from "node:child_process";
-import { copyFileSync, readFileSync, rmSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { buildSync } from "esbuild";
 
 const here = fileURLToPath(new URL("..", import.meta.url));
+const dist = join(here, "dist");
+const modules = join(here, "..", "bindings", "wasm");
 const only = process.argv[2];
 
 /** Runs a tool from node_modules in the package's folder. The wrappers in `.bin` would need a shell on Windows. */
@@ -13,6 +16,28 @@ function run(program, ...args) {
     const folder = join(here, "node_modules", { napi: "@napi-rs/cli", tsc: "typescript" }[program]);
     const { bin } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
     execFileSync(process.execPath, [join(folder, bin[program]), ...args], { cwd: here, stdio: "inherit" });
+}
+
+/** Lets the compiled CommonJS load Node's own modules without `require`, which a bundle in the format of an ES module lacks. */
+function rewriteBuiltinRequires() {
+    for (const name of readdirSync(dist, { recursive: true }).filter((name) => name.endsWith(".js"))) {
+        const source = readFileSync(join(dist, name), "utf8");
+        // Node has `getBuiltinModule` from 20.16 and 22.3 on.
+        const rewritten = source.replaceAll(/require\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)");
+        writeFileSync(join(dist, name), rewritten);
+    }
+}
+
+/** Writes the file that `lib/wasm/embedded.d.ts` declares. */
+function writeEmbedded() {
+    const entryPoints = [join(dist, "wasm", "guard-thread.js")];
+    const options = { absWorkingDir: here, bundle: true, platform: "node", target: "node20", write: false };
+    const [guardThread] = buildSync({ entryPoints, ...options }).outputFiles;
+    const lines = [
+        `exports.MODULE_BASE64 = "${readFileSync(join(modules, "fencelock.wasm"), "base64")}";`,
+        `exports.GUARD_THREAD_SOURCE = ${JSON.stringify(guardThread.text)};`,
+    ];
+    writeFileSync(join(dist, "wasm", "embedded.js"), `${lines.join("\n")}\n`);
 }
 
 if (only === undefined || only === "--native") {
@@ -24,14 +49,14 @@ if (only === undefined || only === "--native") {
     run("napi", "build", ...choice, "--platform", ...declarations, "--", "--locked");
 }
 if (only === undefined || only === "--lib") {
-    rmSync(join(here, "dist"), { recursive: true, force: true });
+    rmSync(dist, { recursive: true, force: true });
     run("tsc", "-p", "tsconfig.build.json");
     for (const name of ["index.mjs", "index.d.mts", "native.d.ts", "drop-ins/redlock.mjs", "drop-ins/redlock.d.mts"]) {
-        copyFileSync(join(here, "lib", name), join(here, "dist", name));
+        copyFileSync(join(here, "lib", name), join(dist, name));
     }
-    for (const name of ["fencelock.wasm", "fencelock-redis.wasm"]) {
-        copyFileSync(join(here, "..", "bindings", "wasm", name), join(here, "dist", name));
-    }
+    copyFileSync(join(modules, "fencelock-redis.wasm"), join(dist, "fencelock-redis.wasm"));
+    rewriteBuiltinRequires();
+    writeEmbedded();
 }
 if (only === "--test") {
     rmSync(join(here, "build", "test"), { recursive: true, force: true });

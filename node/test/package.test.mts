@@ -77,7 +77,7 @@ test("the packed tarball has exactly the needed files, and works on its own", ()
     }
     assert.ok(names.includes("dist/index.d.mts"));
     const others = names.filter((name) => !/^(dist\/.*\.(js|mjs|ts|mts)|README\.md|package\.json)$/.test(name));
-    assert.deepEqual(others, ["dist/fencelock-redis.wasm", "dist/fencelock.wasm", ...native]);
+    assert.deepEqual(others, ["dist/fencelock-redis.wasm", ...native]);
     const fresh = project("tarball");
     npm(fresh, "install", join(folder, packed.filename));
     assertWorks(fresh);
@@ -109,8 +109,5 @@ test("the native module may come in the package of its platform", () => {
     const env = { ...process.env, FENCELOCK_MODULE: "native" };
     const failed = spawnSync(process.execPath, ["a.mjs", server.url], { cwd: fresh, encoding: "utf8", env });
     assert.equal(failed.status, 1);
-    assert.match(
-        failed.stderr,
-        /no native module for .*Cannot find module .*npm install --include=optional fencelock.*make build-node/,
-    );
+    assert.match(failed.stderr, /no native module for .*Cannot find module .*Leave FENCELOCK_MODULE out.*with Rust/);
 });

@@ -253,7 +253,7 @@ def test_late_providers_get_a_current_export_at_the_exit(program: Callable[[str]
 
 def test_a_missing_package_is_named(program: Callable[[str], Program]) -> None:
     code = "import sys\nsys.modules['opentelemetry'] = None\nimport fencelock.otel"
-    assert "pip install 'fencelock[otel]'" in program(code).end()[1].splitlines()[-1]
+    assert "pip install opentelemetry-api" in program(code).end()[1].splitlines()[-1]
 
 
 UNINSTRUMENTED = """

@@ -51,7 +51,7 @@ else
     # These hashes let lint and fmt see that the declarations are current, without a build.
     find src lib/native.d.ts -type f -print0 | sort -z | xargs -0 sha256sum >sources.sha256
 fi
-build lib dist/fencelock.wasm lib ../bindings/wasm/*.wasm
+build lib dist/wasm/embedded.js lib ../bindings/wasm/*.wasm
 # The package falls back to WebAssembly by itself, and no test may pass on a stale module.
-[[ -z "${FENCELOCK_PREBUILT:-}" ]] || ../scripts/build/wasm.sh --check 2>/dev/null || rm dist/*.wasm
+[[ -z "${FENCELOCK_PREBUILT:-}" ]] || ../scripts/build/wasm.sh --check 2>/dev/null || rm dist/*.wasm dist/wasm/embedded.js
 [[ "${1:-}" == lib ]] || build test build/test/server.mjs test lib

@@ -19,7 +19,7 @@ function find() {
             // Not installed; try the package for the other libc.
         }
     }
-    console.error(`fencelock: no program for ${platform}-${arch}; npm install --include=optional fencelock-cli`);
+    console.error(`fencelock: this install has no program for ${platform}-${arch}; build the command with Rust`);
     process.exit(69);
 }
 

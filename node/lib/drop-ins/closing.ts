@@ -5,6 +5,7 @@
 
 import { onAbort, reasonOf } from "../abort.js";
 import { ClosedError } from "../error.js";
+import { setTimeout } from "../globals.js";
 import { isKnownRedisClient } from "../redis-clients.js";
 
 /** The members of a Redis client that show its state. Each library has only some. */

@@ -3,6 +3,7 @@
 import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
+import { nextTick } from "../globals.js";
 import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import { actByTokens, expiringOptions, remainingOf, tokensOf, type Untyped } from "./common.js";
@@ -61,8 +62,8 @@ function withCallback<T>(work: Promise<T>, callback?: Callback<T>): Promise<T> {
     if (callback) {
         // An error of the callback is thrown outside of the promise, as in other callbacks of Node.
         promise.then(
-            (value) => process.nextTick(callback, null, value),
-            (error) => process.nextTick(callback, error),
+            (value) => nextTick(callback, null, value),
+            (error) => nextTick(callback, error),
         );
     }
     return promise;

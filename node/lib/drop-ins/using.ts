@@ -3,6 +3,7 @@
  * `acquire` recognizes a `using` by its settings object, and then has the engine renew the lock if it can. A timer extends any other.
  */
 
+import { clearTimeout, setTimeout } from "../globals.js";
 import type { Lease } from "../lease.js";
 import { MAX_TIMER_MS } from "./common.js";
 

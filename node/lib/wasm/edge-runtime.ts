@@ -2,6 +2,9 @@
 
 import type * as Runtime from "../runtime.js";
 
+/** @internal */
+export const mainGlobals: typeof Runtime.mainGlobals = globalThis;
+
 /** No diagnostics channels: an edge worker copies each message to another worker, and a lease can't be copied. @internal */
 export const channels: typeof Runtime.channels = undefined;
 

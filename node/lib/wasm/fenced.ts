@@ -1,5 +1,6 @@
 /** Implements the functions of `native.d.ts` for fenced writes on the WebAssembly module. */
 
+import { isBytes } from "../globals.js";
 import type * as Native from "../native.js";
 import { Field } from "./exports.js";
 import { withoutClient } from "./module.js";
@@ -33,7 +34,7 @@ export function fencedCall(
         const view = instance.viewRecord(at);
         const keyCount = view.getUint32(at + Field.DETAIL, true);
         const encoded = instance.copy(view.getUint32(at + Field.TEXT, true), view.getUint32(at + Field.LENGTH, true));
-        const isBinary = fields.some((field) => field instanceof Uint8Array);
+        const isBinary = fields.some(isBytes);
         const words = splitWords(Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length), isBinary);
         return { keys: words.slice(0, keyCount), args: words.slice(keyCount) };
     });

@@ -12,7 +12,7 @@ import { clockOffset, system } from "./system.js";
 
 const { port, closedFlag, bytes, programClockOffset } = workerData as GuardWorkerData;
 const clockSkew = programClockOffset - clockOffset();
-setPlatform({ ...system, clock: () => system.clock() + clockSkew, guard: undefined });
+setPlatform({ ...system, load: () => bytes, clock: () => system.clock() + clockSkew, guard: undefined });
 
 const compiled = new WebAssembly.Module(bytes);
 const NEVER = Number.POSITIVE_INFINITY;

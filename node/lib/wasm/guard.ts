@@ -3,8 +3,9 @@
  * The program's thread takes the client back with its next call.
  */
 
-import { join } from "node:path";
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
+import { queueMicrotask } from "../globals.js";
+import { GUARD_THREAD_SOURCE } from "./embedded.js";
 import { Kind } from "./exports.js";
 import { load } from "./module.js";
 import type { Guard } from "./platform.js";
@@ -94,7 +95,7 @@ export class ThreadGuard implements Guard {
         // `fs.writeSync` could then be cut short.
         const output = { stdout: true, stderr: true };
         const options = { workerData, transferList: [port2], execArgv: [], name: "fencelock", ...output };
-        const worker = new Worker(join(__dirname, "guard-thread.js"), options);
+        const worker = new Worker(GUARD_THREAD_SOURCE, { ...options, eval: true });
         worker.on("error", (error) => this.#warn(error));
         port1.on("message", (report: GuardReport) => this.#handleReport(report));
         // Neither the port nor the worker may keep the process alive.

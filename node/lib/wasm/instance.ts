@@ -1,12 +1,11 @@
 /** An instance of the module: its imports, its memory and its clock. This layer has no sockets and makes no decisions. */
 
+import { isError, randomBytes, TextDecoder, TextEncoder, wallClock } from "../globals.js";
 import type { Failure } from "../native.js";
 import { type Exports, Field, Kind, Stat, VERSION } from "./exports.js";
 import { platform } from "./platform.js";
 import { Mutex } from "./shared-state.js";
 
-// Captured at load, as the program's tests may install a fake clock.
-const wallClock = Date.now;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
@@ -40,7 +39,7 @@ const LOSSES = ["", "expired", "refused", "max_hold", "closed", "forked", "sessi
 export const lossName = (number: number): string => LOSSES[number] ?? "expired";
 
 /** Returns the message of anything that was thrown. */
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+export const messageOf = (error: unknown): string => (isError(error) ? error.message : String(error));
 
 /** Concatenates byte arrays. */
 export function concatBytes(parts: Uint8Array[]): Uint8Array {
@@ -226,7 +225,7 @@ export class Instance {
 
     #fillRandom(to: number, count: number): void {
         // `getRandomValues` refuses shared memory. Nothing is buffered, as a copy of this process would repeat the buffered bytes.
-        const bytes = crypto.getRandomValues(new Uint8Array(count));
+        const bytes = randomBytes(count);
         this.#refreshViews(to + count);
         this.#bytes.set(bytes, to);
     }

@@ -1,11 +1,17 @@
 /** The entry point of the WebAssembly host for Node, Bun and Deno. */
 
 import { onDenoCrash } from "./deno.js";
+import { MODULE_BASE64 } from "./embedded.js";
 import { ThreadGuard } from "./guard.js";
 import * as native from "./index.js";
 import { setPlatform } from "./platform.js";
 import { system } from "./system.js";
 
-setPlatform({ ...system, onCrash: onDenoCrash, guard: new ThreadGuard() });
+setPlatform({
+    ...system,
+    load: () => Buffer.from(MODULE_BASE64, "base64"),
+    onCrash: onDenoCrash,
+    guard: new ThreadGuard(),
+});
 
 export { native };

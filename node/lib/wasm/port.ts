@@ -1,5 +1,6 @@
 /** Implements `Port` of `native.d.ts`: tracks the pending operations and the leases of this thread's clients by number. */
 
+import { setInterval } from "../globals.js";
 import type * as Native from "../native.js";
 import { CredentialsRequest } from "./credentials.js";
 import { type Exports, Kind } from "./exports.js";
@@ -87,8 +88,6 @@ const LOST_BY_TRAP: Native.Failure = {
     ...bugFailure(LOST, "the lease was lost, since its client came to an end"),
     reason: "expired",
 };
-
-const { setInterval } = globalThis;
 
 export class Port implements Native.Port, SessionListener {
     readonly #outcomes: Outcomes;

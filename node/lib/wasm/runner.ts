@@ -1,5 +1,6 @@
 /** Drives a client on one thread: calls the module, opens its connections, writes its bytes, and wakes it at its timeout. */
 
+import { clearTimeout, queueMicrotask, setTimeout, TextEncoder } from "../globals.js";
 import { CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
@@ -92,8 +93,6 @@ const OVERLAP_MS = 1000;
 
 /** No runtime reveals whether a server has asked for the client's certificate. */
 const SENT_UNKNOWN = -1;
-
-const { setTimeout, clearTimeout } = globalThis;
 
 /** Returns the delay in ms of a timer that is due at this time. */
 export const delayUntil = (at: number, now: number): number => Math.min(Math.max(0, Math.ceil(at - now)), MAX_TIMER_MS);

@@ -3,6 +3,8 @@
  * only one thread calls it at a time.
  */
 
+import { TextEncoder } from "../globals.js";
+
 import { concatBytes } from "./instance.js";
 
 // Section IDs and flags of the WebAssembly binary format.

@@ -3,13 +3,11 @@
 import { AsyncResource } from "node:async_hooks";
 import { readFileSync, statSync } from "node:fs";
 import { homedir, hostname, userInfo } from "node:os";
-import { join } from "node:path";
+import { hrtime } from "../globals.js";
 import { readClocks } from "./instance.js";
 import type { Environment, Platform } from "./platform.js";
 import { checkTls, dial } from "./sockets.js";
 
-// Captured at load, as the program's tests may install a fake clock.
-const { hrtime } = process;
 const emptyContext = new AsyncResource("fencelock");
 
 const isWindows = process.platform === "win32";
@@ -64,12 +62,11 @@ const environment: Environment = {
     },
 };
 
-export const system: Omit<Platform, "guard"> = {
+export const system: Omit<Platform, "guard" | "load"> = {
     dial,
     checkTls,
     nativeAdvice:
-        "Only Node itself can load that: run `npm install --include=optional fencelock`, or `make build-node` in a clone",
-    load: () => readFileSync(join(__dirname, "..", "fencelock.wasm")),
+        "Only Node itself can load that: install fencelock again on a machine with Rust, and leave it out of any bundle",
     read: (path) => readFileSync(path),
     environment,
     runDetached: (run) => emptyContext.runInAsyncScope(run),

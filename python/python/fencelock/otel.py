@@ -1,4 +1,4 @@
-"""Metrics and traces for OpenTelemetry. It needs `pip install 'fencelock[otel]'`.
+"""Metrics and traces for OpenTelemetry. It needs `pip install opentelemetry-api`.
 
     >>> import fencelock.otel
     >>> fencelock.otel.instrument()
@@ -17,7 +17,7 @@ try:
     from opentelemetry import metrics, trace
 except ImportError as error:
     raise ModuleNotFoundError(
-        "fencelock.otel needs OpenTelemetry's API; run `pip install 'fencelock[otel]'`",
+        "fencelock.otel needs OpenTelemetry's API; run `pip install opentelemetry-api`",
         name="opentelemetry",
     ) from error
 
