@@ -103,6 +103,37 @@ class TestAdvisoryLocks < Minitest::Test
     assert_equal 0, Invoice.count
   end
 
+  def test_a_transaction_in_the_block_rolls_back_after_a_loss
+    before = Invoice.count
+    assert_raises(Fencelock::LockLostError) do
+      Invoice.with_advisory_lock(name) do |lease|
+        Invoice.transaction do
+          Invoice.create! && locks.force_release(name)
+          eventually { !lease.held? }
+        end
+      end
+    end
+    assert_equal [before, false], [Invoice.count, Invoice.connection.transaction_open?]
+  end
+
+  def test_a_transaction_commits_in_a_forked_child_and_after_a_release
+    commit = -> { Invoice.transaction { Invoice.create!.destroy! } }
+    Invoice.with_advisory_lock(name) do |lease|
+      child = fork do
+        exit!(0) if commit.call
+      ensure
+        exit!(1)
+      end
+      assert_predicate Process.wait2(child).last, :success?
+      lease.release
+      assert commit.call
+    end
+  end
+
+  def test_a_record_is_no_name
+    assert_raises(Fencelock::InvalidArgumentError) { Invoice.with_advisory_lock(Invoice.new) { flunk } }
+  end
+
   def test_an_error_releases_and_a_long_name_works
     assert_raises(IOError) { Invoice.with_advisory_lock("é" * 600) { raise IOError } }
     refute Invoice.advisory_lock_exists?("é" * 600)

@@ -221,6 +221,13 @@ class TestFencelock < Minitest::Test
     Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
   end
 
+  def test_a_name_with_the_address_of_an_object_is_bad_input
+    [Object.new, [Object.new], -> {}].each do |name|
+      assert_raises(Fencelock::InvalidArgumentError) { @client.lock(name) }
+    end
+    assert_equal ["17", "a", "#<A:0x1f>"], [17, :a, "#<A:0x1f>"].map { @client.lock(_1).name }
+  end
+
   def test_a_forked_child_may_inspect_and_connect
     pid = fork do
       free = @client.inspect_lock("a").holders.empty?

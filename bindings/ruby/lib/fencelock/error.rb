@@ -98,6 +98,7 @@ module Fencelock
   # @api private
   def self.utf8(name)
     text = name.to_s
+    refuse_address(name, text)
     text = text.b.force_encoding(Encoding::UTF_8) if text.encoding == Encoding::BINARY
     text = text.encode(Encoding::UTF_8)
     return text if text.valid_encoding? && !text.empty?
@@ -105,6 +106,15 @@ module Fencelock
     raise invalid("the name is #{name.inspect}; give a text")
   rescue EncodingError
     raise invalid("the name #{name.inspect} can't be written in UTF-8; give another text")
+  end
+
+  # Rejects a value for a lock's name if its text has the object's address, as Ruby's default `to_s` does. No other
+  # process would take the same lock.
+  # @api private
+  def self.refuse_address(value, text)
+    return if value.is_a?(String) || value.is_a?(Symbol) || !text.b.match?(/#<[^<>]*:0x\h+/n)
+
+    raise invalid("a #{value.class} can't name a lock, as its text differs between processes; give its id instead")
   end
 
   # Rejects a fencing token that C would read as another number. The library checks the others.

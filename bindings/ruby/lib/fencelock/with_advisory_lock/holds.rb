@@ -10,6 +10,12 @@ module Fencelock
       # A longer name is replaced by its hash, which leaves room for a client's prefix.
       MAX_NAME_BYTES = 400
 
+      # Rolls a transaction back if its thread has lost a lock. The database's own advisory locks end with their
+      # connection, so programs rely on this.
+      module CommitCheck
+        def before_commit_records = super.tap { Hold.all.each_value(&:raise_loss) }
+      end
+
       class << self
         def all = Thread.current[:fencelock_advisory_holds] ||= {}
 
@@ -57,6 +63,15 @@ module Fencelock
         true
       rescue AcquireTimeoutError
         false
+      end
+
+      def raise_loss
+        @lease.check
+      rescue NotHeldError
+        # The block has released or detached the lease on purpose.
+      rescue LockLostError => e
+        # A forked child inherits the holds, while its parent still has their locks.
+        raise unless e.reason == :forked
       end
 
       def leave(user, report_loss: false)

@@ -10,6 +10,7 @@ module Fencelock
         base.singleton_class.prepend(ClassMethods)
         base.include(self)
         ::ActiveRecord::ConnectionAdapters::TransactionManager.prepend(TransactionHold::Sweep)
+        ::ActiveRecord::ConnectionAdapters::Transaction.prepend(Hold::CommitCheck)
       end
 
       def with_advisory_lock(...) = self.class.with_advisory_lock(...)
@@ -28,7 +29,8 @@ module Fencelock
         # - `blocking`: no effect, as every waiter is notified.
         #
         # Raises ActiveRecord::ConnectionNotEstablished if the server can't be reached, {LockLostError} after the block
-        # if the lease was lost, and {WouldDeadlockError} for an exclusive lock inside the shared one.
+        # if the lease was lost, and {WouldDeadlockError} for an exclusive lock inside the shared one. After a loss,
+        # each transaction in the block raises that error too, and rolls back.
         def with_advisory_lock(name, options = {}, &)
           outcome = with_advisory_lock_result(name, options, &)
           outcome.lock_was_acquired? && outcome.result
@@ -71,6 +73,7 @@ module Fencelock
         @options = options.respond_to?(:fetch) ? options : {timeout_seconds: options}
         @options.assert_valid_keys(*OPTIONS)
         @model = model
+        Fencelock.refuse_address(name, name.to_s)
         @name = "#{ENV.fetch("WITH_ADVISORY_LOCK_PREFIX", nil)}#{name}"
         @client = AdvisoryLocks.client_for(model)
         @deadline = @options[:timeout_seconds]&.then { |seconds| now + seconds.to_f }
