@@ -114,6 +114,37 @@ class TestActiveJob < Minitest::Test
     assert ReportJob.perform_later(17)
   end
 
+  def test_a_subclass_and_its_callbacks_run_under_the_lock
+    held = []
+    record = -> { held << Fencelock.job_lease&.held? }
+    Object.const_set(:DailyJob, Class.new(job(:while_executing)))
+    DailyJob.around_perform { |_, perform| record.call && perform.call.then { record.call } }
+    DailyJob.define_method(:perform) { record.call }
+    DailyJob.prepend(Module.new { define_method(:perform) { record.call && super() } })
+    DailyJob.perform_now
+    DailyJob.perform_later && work_off
+    assert_equal [true] * 8, held
+  ensure
+    Object.send(:remove_const, :DailyJob)
+  end
+
+  def test_retry_on_sees_a_conflict
+    job(:while_executing, on_conflict: :raise) { flunk }.retry_on(ActiveJob::Uniqueness::JobNotUnique)
+    redis.set(key, "another job")
+    ReportJob.perform_now(17)
+    work_off
+    assert_equal([2], queue.map { _1["executions"] })
+  end
+
+  def test_retry_on_sees_an_outage
+    ActiveJob::Uniqueness.config.redlock_servers = [Servers::NOWHERE]
+    job(:while_executing) { flunk }.retry_on(Fencelock::UnavailableError)
+    ReportJob.perform_now(17)
+    assert_equal 1, queue.size
+  ensure
+    ActiveJob::Uniqueness.config.redlock_servers = [Servers.url]
+  end
+
   def test_a_job_of_activejob_uniqueness_frees_the_lock_of_that_gem
     job(:until_executed).perform_later(17)
     redis.set(key, "a-token-of-redlock", px: 600_000)

@@ -4,6 +4,7 @@ require "socket"
 require_relative "servers"
 ENV["REDIS_URL"] = Servers.url
 require_relative "sidekiq_jobs"
+require "active_support/core_ext/integer/time"
 
 # Unique jobs, enqueued here and run by real Sidekiq processes.
 class TestSidekiq < Minitest::Test
@@ -280,6 +281,47 @@ class TestSidekiq < Minitest::Test
     eventually { locks.inspect_lock("#{second.item["fencelock_lock"]}:run").holders.empty? }
     second.add_to_queue
     started && order("end")
+  end
+
+  def test_perform_inline_locks_a_subclass_with_a_prepended_module
+    held = []
+    record = -> { held << Fencelock.job_lease&.held? }
+    [Executed, Alone, Both].each do |parent|
+      job = Object.const_set("Inline#{parent}", Class.new(parent) { define_method(:perform) { |_| record.call } })
+      job.prepend(Module.new { define_method(:perform) { |key| record.call && super(key) } })
+      2.times { assert job.perform_inline(name) }
+    end
+    assert_equal [true] * 12, held
+  end
+
+  def test_a_job_of_another_application_is_pushed
+    job = {"class" => "Elsewhere", "queue" => name, "args" => []}
+    assert Sidekiq::Client.push(job.dup)
+    assert_equal [true, false], Array.new(2) { !Sidekiq::Client.push(job.merge("lock" => "until_executed")).nil? }
+  end
+
+  def test_equal_hashes_have_one_lock
+    assert parked.perform_async({"a" => 1, "b" => [{"c" => 2, "d" => 3}]})
+    refute parked.perform_async({"b" => [{"d" => 3, "c" => 2}], "a" => 1})
+    Wrapped.set(queue: name).perform_later(a: 1, b: :two)
+    Wrapped.set(queue: name).perform_later(b: :two, a: 1)
+    assert_equal 2, Sidekiq::Queue.new(name).size
+  end
+
+  def test_sorted_arguments_keep_the_lock_names_of_earlier_releases
+    parked.perform_async(17, "#<Text:0x1f>", {"a" => nil, "b" => 1.5})
+    Wrapped.set(queue: name).perform_later(1.year + 1.day, a: 1, b: :two)
+    digests = Sidekiq::Queue.new(name).map do |entry|
+      arguments = entry["wrapped"] ? entry.args.first["arguments"] : entry.args
+      [Digest::SHA256.hexdigest(JSON.generate([name, nil, arguments]))[0, 32], entry["fencelock_lock"][-32..]]
+    end
+    assert_equal [2, digests.map(&:first)], [digests.size, digests.map(&:last)]
+  end
+
+  def test_an_object_that_is_written_with_its_address_is_refused
+    job = Class.new(Executed) { def self.lock_args(_) = [{"user" => Object.new}] }
+    Object.const_set(:ByObject, job)
+    assert_match(/its id/, assert_raises(Fencelock::InvalidArgumentError) { parked(job).perform_async(1) }.message)
   end
 
   def test_actions_on_a_conflict

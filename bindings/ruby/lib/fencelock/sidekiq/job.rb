@@ -2,6 +2,7 @@
 
 require "digest"
 require "json"
+require_relative "arguments"
 
 module Fencelock
   module SidekiqLocks
@@ -35,7 +36,7 @@ module Fencelock
         @item = item
         @active_job = Job.active_job(item)
         @class = find_class(item["wrapped"] || job_class)
-        @options = @class.respond_to?(:get_sidekiq_options) ? @class.get_sidekiq_options : ::Sidekiq.default_job_options
+        @options = @class.respond_to?(:get_sidekiq_options) ? @class.get_sidekiq_options : default_options
       end
 
       def unique? = !kind.nil?
@@ -100,6 +101,11 @@ module Fencelock
 
       def config = SidekiqLocks.config
 
+      # Sidekiq 6.4.2 has renamed this method.
+      def default_options
+        ::Sidekiq.respond_to?(:default_job_options) ? ::Sidekiq.default_job_options : ::Sidekiq.default_worker_options
+      end
+
       # `lock: false` in a subclass turns the lock off.
       def kind = (option("lock", "unique") || nil)&.to_s&.to_sym
 
@@ -124,14 +130,24 @@ module Fencelock
       def class_part = option("unique_across_workers") ? "" : "#{class_name}:"
 
       # Returns the arguments as the worker gets them: the JSON round trip turns symbols into strings, for example.
-      def arguments = JSON.parse(JSON.generate(@active_job ? @active_job["arguments"] : @item["args"]))
+      def arguments = JSON.parse(JSON.generate(given_arguments))
+
+      def given_arguments = @active_job ? @active_job["arguments"] : @item["args"]
 
       def digest
+        queue = @item["queue"] unless option("unique_across_queues")
+        Digest::SHA256.hexdigest(JSON.generate([queue, @item["apartment"], lock_arguments]))[0, 32]
+      end
+
+      # Returns the arguments that make jobs equal.
+      def lock_arguments
         # A proc doesn't survive in the payload, so the class's option comes first.
         chooser = [@options, @item].flat_map { _1.values_at("lock_args_method", "unique_args_method") }.find(&:itself)
         chooser ||= %i[lock_args unique_args].find { |method| @class.respond_to?(method) }
-        queue = @item["queue"] unless option("unique_across_queues")
-        Digest::SHA256.hexdigest(JSON.generate([queue, @item["apartment"], chooser ? call(chooser) : arguments]))[0, 32]
+        return Arguments.normalize(call(chooser)) if chooser
+
+        # The first pass sees the objects that JSON turns into text, and the second the hashes that `to_json` makes.
+        Arguments.normalize(JSON.parse(JSON.generate(Arguments.normalize(given_arguments))))
       end
 
       def call(method)
