@@ -132,5 +132,10 @@ class TestCredentials < Minitest::Test
       config = RedisClient.config(url:, username: -> { name }, password: ->(user) { @password if user == name })
       assert_survives_rotation connect(config.new_pool)
     end
+
+    def test_a_callable_of_redis_client_may_have_no_password
+      client = connect(RedisClient.config(url: Servers.url, password: ->(_) {}))
+      assert(client.lock(name).synchronize(&:held?))
+    end
   end
 end

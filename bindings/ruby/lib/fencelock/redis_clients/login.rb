@@ -8,10 +8,12 @@ module Fencelock
     Login = Struct.new(:user, :password) do
       def computed? = any? { |part| part.respond_to?(:call) }
 
-      # As in redis-client, the password's callable gets the user's name.
+      # As in redis-client, the password's callable gets the user's name, and may return nil for no login.
       def call
         name = (user.respond_to?(:call) ? user.call : user) || "default"
-        [name.to_s, password.respond_to?(:call) ? password.call(name) : password]
+        secret = password.respond_to?(:call) ? password.call(name) : password
+        # A server without a password accepts an empty one for its default user.
+        secret ? [name.to_s, secret] : ["default", ""]
       end
 
       # Hides the members, as one of them may be the password.
