@@ -12,9 +12,22 @@ import io.github.fencelock.spring.boot.CurrentLease;
 import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
 import io.github.fencelock.spring.boot.Locked;
 import java.nio.file.Path;
+import java.sql.Timestamp;
+import java.time.DayOfWeek;
+import java.time.LocalDate;
 import java.util.Collections;
+import java.util.Date;
+import java.util.EnumSet;
+import java.util.HashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.UUID;
 import java.util.concurrent.Callable;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -28,12 +41,14 @@ import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.embedded.EmbeddedDatabase;
 import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseBuilder;
 import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseType;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -84,6 +99,17 @@ class LockedTest {
       });
     }
 
+    @Locked(value = "invoice-#{#id}", ttl = "30s")
+    @Transactional
+    public void addAfter(int id, Runnable before) {
+      before.run();
+      write(id);
+    }
+
+    public void write(int id) {
+      sql.update("UPDATE invoice SET total = total + 1 WHERE id = ?", id);
+    }
+
     public int total(int id) {
       return sql.queryForObject("SELECT total FROM invoice WHERE id = ?", Integer.class, id);
     }
@@ -99,18 +125,6 @@ class LockedTest {
       } catch (Exception failed) {
         throw new IllegalStateException(failed);
       }
-    }
-  }
-
-  static class WithPrivateMethod {
-    @Locked("a")
-    private void hidden() {}
-  }
-
-  static class WithFuture {
-    @Locked("a")
-    public CompletableFuture<String> later() {
-      return new CompletableFuture<>();
     }
   }
 
@@ -141,9 +155,35 @@ class LockedTest {
       return CurrentLease.get().getName();
     }
 
+    @Locked("a-#{#value}")
+    public String alone(Object value) {
+      return CurrentLease.get().getName();
+    }
+
+    @Locked("#{'a-' + #value}")
+    public String joined(Object value) {
+      return CurrentLease.get().getName();
+    }
+
     @Locked("length-#{#text.length()}#{'#'}")
     public String name(String text) {
       return CurrentLease.get().getName();
+    }
+  }
+
+  record Filter(int shop, Object tags) {}
+
+  record Order(int id, Set<String> tags) {
+    @Override
+    public String toString() {
+      return "id=" + id + ", tags=" + tags.size();
+    }
+  }
+
+  static class Labelled {
+    @Override
+    public String toString() {
+      return "order " + super.toString();
     }
   }
 
@@ -219,6 +259,66 @@ class LockedTest {
     });
   }
 
+  /** Takes the lock away from the thread's innermost locked method, and lets its lease learn of that. */
+  private void loseLease() {
+    Lease lease = CurrentLease.get();
+    redis.cli("del", lease.getName());
+    assertThatThrownBy(lease::renew).isInstanceOf(LockLostException.class);
+  }
+
+  @Test
+  void aLostLeaseRollsBackEachTransactionThatBeginsInTheMethod() {
+    shop.run(context -> {
+      Invoices invoices = context.getBean(Invoices.class);
+      TransactionTemplate separate = transaction(context);
+      separate.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+      Runnable inTheBody = () -> invoices.with(17, () -> {
+        loseLease();
+        return invoices.with("another lock", () -> separate.execute(status -> {
+          invoices.write(17);
+          return 0;
+        }));
+      });
+      for (Runnable call : List.<Runnable>of(
+          () -> invoices.addAfter(17, this::loseLease),
+          inTheBody,
+          () -> transaction(context).executeWithoutResult(status -> inTheBody.run()))) {
+        assertThatThrownBy(call::run).isInstanceOf(LockLostException.class);
+        assertThat(invoices.total(17)).as("[broken promise] a commit after the loss").isZero();
+      }
+      separate.executeWithoutResult(status -> invoices.write(17));
+      invoices.addAfter(17, () -> CurrentLease.get().detach());
+      assertThat(invoices.total(17)).as("commits without a loss").isEqualTo(2);
+    });
+  }
+
+  @Test
+  void equalArgumentsGiveOneNameOrAreRefused() {
+    starter.withBean(WithProperty.class).run(context -> {
+      WithProperty bean = context.getBean(WithProperty.class);
+      Set<String> set = Set.of("a", "b");
+      for (Object value : List.of(
+          set, new LinkedHashSet<>(set), new HashMap<>(Map.of(1, 2, 3, 4)), new HashMap<>(Map.of(1, 2, 3, 4)).values(),
+          List.of(set), Map.of("tags", set), Optional.of(set), new Filter(1, set), new Filter(1, new int[] {1}),
+          new Object(), List.of(new Object()), new Date(0), new Timestamp(0), new Object[] {set}, new Labelled())) {
+        assertThatThrownBy(() -> bean.alone(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
+            .hasMessageContaining("alone: #value prints a");
+        assertThatThrownBy(() -> bean.joined(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
+            .hasMessageContaining("joined: 'a-' + #value prints a");
+      }
+      for (Object value : List.of(
+          7, UUID.randomUUID(), LocalDate.EPOCH, java.sql.Date.valueOf("2020-01-01"), Path.of("a"), List.of(2, 1),
+          Set.of(1), Map.of(1, 2), Collections.unmodifiableSet(new TreeSet<>(set)), new TreeMap<>(Map.of(1, 2, 3, 4)),
+          EnumSet.allOf(DayOfWeek.class), new Filter(1, List.of(2, 1)), new Filter(1, null), new Order(1, set))) {
+        assertThat(bean.alone(value)).isEqualTo("a-" + value);
+        Object plain = new SpelExpressionParser().parseExpression("'a-' + #root").getValue(value);
+        assertThat(bean.joined(value)).isEqualTo(plain);
+      }
+      assertThat(bean.joined(new int[] {1, 2})).isEqualTo("a-1,2");
+      assertThat(bean.joined(null)).isEqualTo("a-null");
+    });
+  }
+
   @Test
   void theArgumentsNameTheLock() {
     shop.run(context -> {
@@ -254,13 +354,5 @@ class LockedTest {
       assertThat(bean.name("abc")).isEqualTo("length-3#");
       assertThatThrownBy(() -> bean.name(null)).hasMessageContaining("WithProperty.name: #text.length()");
     });
-  }
-
-  @Test
-  void aMethodThatWouldRunWithoutItsLockStopsTheStart() {
-    starter.withBean(WithPrivateMethod.class)
-        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("hidden is private"));
-    starter.withBean(WithFuture.class)
-        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("later returns before"));
   }
 }

@@ -138,10 +138,11 @@ class StarterTest {
   @Test
   void librariesThatAreMissingGetNoBeans() {
     var without = new FilteredClassLoader("net.javacrumbs", "org.springframework.integration", "io.micrometer",
-        "org.springframework.boot.actuate", "org.springframework.boot.health");
+        "org.springframework.boot.actuate", "org.springframework.boot.health", "org.springframework.transaction");
     alone.withClassLoader(without).withPropertyValues("fencelock.url=memory:").run(context ->
         assertThat(context.getBeanDefinitionNames()).filteredOn(name -> name.matches("fencelock\\w+"))
-            .containsExactlyInAnyOrder("fencelockClient", "fencelockManagedClient", "fencelockLockedAdvisor"));
+            .containsExactlyInAnyOrder(
+                "fencelockClient", "fencelockManagedClient", "fencelockLockedAdvisor", "fencelockLifecycleCheck"));
   }
 
   @Test

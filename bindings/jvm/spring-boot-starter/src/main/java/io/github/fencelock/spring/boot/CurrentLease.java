@@ -1,10 +1,14 @@
 package io.github.fencelock.spring.boot;
 
 import io.github.fencelock.Lease;
+import io.github.fencelock.NotHeldException;
 
 /** Gives a {@link Locked} method its lease. */
 public final class CurrentLease {
-  private static final ThreadLocal<Lease> INNERMOST = new ThreadLocal<>();
+  private static final ThreadLocal<Call> INNERMOST = new ThreadLocal<>();
+
+  /** A running call of a locked method. {@code outer} is the call around it, or null. */
+  private record Call(Lease lease, Call outer) {}
 
   private CurrentLease() {}
 
@@ -15,22 +19,35 @@ public final class CurrentLease {
    * @throws IllegalStateException outside of such a method
    */
   public static Lease get() {
-    Lease lease = INNERMOST.get();
-    if (lease == null) {
+    Call call = INNERMOST.get();
+    if (call == null) {
       throw new IllegalStateException(
           "this thread is in no @Locked method; call the method through its bean, not from within that bean");
     }
-    return lease;
+    return call.lease();
   }
 
-  /** Sets the thread's lease, which may be null, and returns the previous one. */
-  static Lease replace(Lease lease) {
-    Lease previous = INNERMOST.get();
-    if (lease == null) {
+  static void enter(Lease lease) {
+    INNERMOST.set(new Call(lease, INNERMOST.get()));
+  }
+
+  static void leave() {
+    Call outer = INNERMOST.get().outer();
+    if (outer == null) {
       INNERMOST.remove();
     } else {
-      INNERMOST.set(lease);
+      INNERMOST.set(outer);
     }
-    return previous;
+  }
+
+  /** Throws a {@code LockLostException} if any locked method that this thread is in has lost its lease. */
+  static void checkNoneIsLost() {
+    for (Call call = INNERMOST.get(); call != null; call = call.outer()) {
+      try {
+        call.lease().check();
+      } catch (NotHeldException givenUp) {
+        // The method has ended the lease itself, such as by detach. That is no loss.
+      }
+    }
   }
 }

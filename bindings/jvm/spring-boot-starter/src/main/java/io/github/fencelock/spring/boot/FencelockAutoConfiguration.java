@@ -20,6 +20,7 @@ import org.springframework.core.env.Environment;
 @ConditionalOnProperty(name = "fencelock.enabled", matchIfMissing = true)
 @EnableConfigurationProperties(FencelockProperties.class)
 @Import({
+  LockBeans.ForTransactions.class,
   LockBeans.ForShedLock.class,
   LockBeans.ForIntegration6.class,
   LockBeans.ForIntegration7.class,
@@ -51,5 +52,10 @@ public class FencelockAutoConfiguration {
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static LockedAdvisor fencelockLockedAdvisor(ConfigurableListableBeanFactory beans) {
     return new LockedAdvisor(beans);
+  }
+
+  @Bean
+  static LifecycleCheck fencelockLifecycleCheck() {
+    return new LifecycleCheck();
   }
 }

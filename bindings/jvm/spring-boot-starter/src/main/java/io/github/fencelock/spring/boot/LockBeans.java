@@ -10,7 +10,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClas
 import org.springframework.context.annotation.Bean;
 
 /**
- * The beans for the locks of other libraries. Each has a class of its own, which Spring loads only
+ * The beans that bring locks to other libraries. Each has a class of its own, which Spring loads only
  * if its library is there.
  */
 final class LockBeans {
@@ -19,6 +19,14 @@ final class LockBeans {
   private static final String INTEGRATION_7_CLASS = "org.springframework.integration.support.locks.DistributedLock";
 
   private LockBeans() {}
+
+  @ConditionalOnClass(name = "org.springframework.transaction.TransactionExecutionListener")
+  static class ForTransactions {
+    @Bean
+    static CommitCheck fencelockCommitCheck() {
+      return new CommitCheck();
+    }
+  }
 
   @ConditionalOnClass(name = PROVIDER)
   static class ForShedLock {

@@ -10,7 +10,8 @@ import java.lang.annotation.Target;
  * Makes each call of a bean's method hold a lock, which the method's arguments may name.
  *
  * <p>The lock is acquired before the method's transaction begins, and released after its end. If
- * the caller's transaction is already open, the lock is held until that one ends. A thread that
+ * the caller's transaction is already open, the lock is held until that one ends. After a loss of
+ * the lease, these transactions roll back, and so does each that begins in the method. A thread that
  * holds the lock by this annotation does not wait for it again. {@link CurrentLease} has the lease.
  *
  * <p>A call throws the exceptions of {@link io.github.fencelock.Lock#acquire}, and a {@link
@@ -24,7 +25,8 @@ import java.lang.annotation.Target;
 public @interface Locked {
   /**
    * The lock's name, with expressions for the arguments: {@code "invoice-#{#id}"}. A value must
-   * not be null, and its class needs a {@code toString} of its own.
+   * not be null, and equal values must print alike in every process. So an object without a {@code
+   * toString}, an unsorted set or map, and a {@code java.util.Date} are refused.
    *
    * @return the template of the name
    */

@@ -3,6 +3,7 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -22,8 +23,11 @@ import org.springframework.util.ClassUtils;
 /** Wraps the calls of {@link Locked} methods in their locks. */
 @SuppressWarnings("serial") // Spring's advisors are Serializable, but one with a bean factory is never serialized.
 final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
-  /** After Spring Security's checks of a method (up to 600), and before transactions, which are last. */
-  private static final int ORDER = 1000;
+  /**
+   * Before transactions, which are last, and after security and retries, which must see the lock's errors. Spring
+   * Retry has the same order, but wins the tie, as Spring lists its kind of advisor first.
+   */
+  private static final int ORDER = LOWEST_PRECEDENCE - 1;
   private static final boolean HAS_TRANSACTIONS = ClassUtils.isPresent(
       "org.springframework.transaction.support.TransactionSynchronizationManager",
       LockedAdvisor.class.getClassLoader());
@@ -48,7 +52,8 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
   }
 
   private LockedMethod find(Method method, Class<?> type) {
-    return methodsOf(type).get(AopUtils.getMostSpecificMethod(method, type));
+    // The annotations of a JDK proxy, such as a repository of Spring Data, are known by the interfaces' methods.
+    return methodsOf(type).get(Proxy.isProxyClass(type) ? method : AopUtils.getMostSpecificMethod(method, type));
   }
 
   /** Parses all annotations of a class when its bean is made, so that a mistake stops the service's start. */
@@ -56,22 +61,23 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     if (!AnnotationUtils.isCandidateClass(beanType, Locked.class)) {
       return Map.of();
     }
-    MethodIntrospector.MetadataLookup<LockedMethod> parse = method -> {
-      Locked locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
-      return locked == null ? null : new LockedMethod(method, locked, beans::resolveEmbeddedValue);
-    };
-    return methods.computeIfAbsent(
-        ClassUtils.getUserClass(beanType), type -> MethodIntrospector.selectMethods(type, parse));
+    return methods.computeIfAbsent(ClassUtils.getUserClass(beanType), type -> {
+      MethodIntrospector.MetadataLookup<LockedMethod> parse = method -> {
+        Locked locked = AnnotatedElementUtils.findMergedAnnotation(method, Locked.class);
+        return locked == null ? null : new LockedMethod(method, type, locked, beans::resolveEmbeddedValue);
+      };
+      return MethodIntrospector.selectMethods(type, parse);
+    });
   }
 
   private Object invoke(MethodInvocation call) throws Throwable {
     Object target = call.getThis();
-    LockedMethod method = find(call.getMethod(), AopUtils.getTargetClass(target));
+    LockedMethod method = find(call.getMethod(), target.getClass());
     String name = method.name(target, call.getArguments());
     Lease outer = held.get() == null ? null : held.get().get(name);
     if (outer != null) {
       outer.check();
-      return proceed(call, outer);
+      return proceed(call, method, outer);
     }
     Lease lease = method.acquire(client(), name);
     if (held.get() == null) {
@@ -88,10 +94,10 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
       lease.close();
     };
     if (HAS_TRANSACTIONS && OpenTransaction.holdUntilEnd(lease, release::close)) {
-      return proceed(call, lease);
+      return proceed(call, method, lease);
     }
     try (release) {
-      return proceed(call, lease);
+      return proceed(call, method, lease);
     }
   }
 
@@ -103,12 +109,14 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     return client;
   }
 
-  private static Object proceed(MethodInvocation call, Lease lease) throws Throwable {
-    Lease previous = CurrentLease.replace(lease);
+  private static Object proceed(MethodInvocation call, LockedMethod method, Lease lease) throws Throwable {
+    CurrentLease.enter(lease);
     try {
-      return call.proceed();
+      Object result = call.proceed();
+      method.awaitWork(result);
+      return result;
     } finally {
-      CurrentLease.replace(previous);
+      CurrentLease.leave();
     }
   }
 

@@ -4,33 +4,28 @@ import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Lock;
 import java.lang.reflect.Method;
-import java.lang.reflect.Modifier;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CancellationException;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Flow;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
-import org.springframework.core.KotlinDetector;
 import org.springframework.core.ParameterNameDiscoverer;
-import org.springframework.core.ReactiveAdapterRegistry;
-import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.EvaluationException;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParseException;
 import org.springframework.expression.ParserContext;
+import org.springframework.expression.TypeConverter;
 import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.common.LiteralExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
-import org.springframework.scheduling.annotation.Async;
-import org.springframework.util.ReflectionUtils;
+import org.springframework.expression.spel.support.StandardEvaluationContext;
 
 /** A method's {@link Locked} annotation, parsed and checked. */
 final class LockedMethod {
@@ -41,6 +36,7 @@ final class LockedMethod {
   private static final Pattern FIELD = Pattern.compile("\\{(\\p{javaJavaIdentifierPart}+)[.\\[}]");
 
   private final Method method;
+  private final boolean returnsAsyncFuture;
   private final List<String> parameterNames;
   private final List<Expression> nameParts;
   private final Duration timeout;
@@ -48,9 +44,10 @@ final class LockedMethod {
   private final String group;
 
   /** {@code resolve} replaces the placeholders of properties. */
-  LockedMethod(Method method, Locked locked, UnaryOperator<String> resolve) {
+  LockedMethod(Method method, Class<?> beanType, Locked locked, UnaryOperator<String> resolve) {
     this.method = method;
-    checkIsLockable();
+    Lockability.check(method, beanType);
+    this.returnsAsyncFuture = Lockability.returnsAsyncFuture(method);
     String[] names = PARAMETER_NAMES.getParameterNames(method);
     this.parameterNames = names == null ? List.of() : Arrays.asList(names);
     Expression name = parse(resolve.apply(locked.value()));
@@ -94,28 +91,9 @@ final class LockedMethod {
     return POSITION.matcher(variable).matches() && Integer.parseInt(variable.substring(1)) < method.getParameterCount();
   }
 
-  /** Refuses a method whose work would run without the lock. */
-  private void checkIsLockable() {
-    if ((method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL)) != 0) {
-      throw new IllegalStateException(this + " is private, static or final, so Spring can't lock it; remove that");
-    }
-    Class<?> result = method.getReturnType();
-    boolean isAsync = AnnotatedElementUtils.hasAnnotation(method, Async.class)
-        || AnnotatedElementUtils.hasAnnotation(method.getDeclaringClass(), Async.class);
-    // With @Async, the whole method runs on the executor's thread, and returns a completed future.
-    boolean endsLater = Future.class.isAssignableFrom(result) ? !isAsync
-        : Flow.Publisher.class.isAssignableFrom(result)
-            || CompletionStage.class.isAssignableFrom(result)
-            || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null;
-    if (endsLater || KotlinDetector.isSuspendingFunction(method)) {
-      throw new IllegalStateException(
-          this + " returns before its work is done, and would release the lock; use acquireAsync or withLock in it");
-    }
-  }
-
   /** Returns the lock's name for a call. */
   String name(Object target, Object[] arguments) {
-    EvaluationContext context = new MethodBasedEvaluationContext(target, method, arguments, PARAMETER_NAMES) {
+    StandardEvaluationContext context = new MethodBasedEvaluationContext(target, method, arguments, PARAMETER_NAMES) {
       @Override
       public Object lookupVariable(String variable) {
         Object value = super.lookupVariable(variable);
@@ -128,17 +106,18 @@ final class LockedMethod {
       }
     };
     StringBuilder name = new StringBuilder();
+    TypeConverter standard = context.getTypeConverter();
     for (Expression part : nameParts) {
+      NameValues values = new NameValues(problem -> {
+        throw new IllegalArgumentException(this + ": " + part.getExpressionString() + " " + problem);
+      });
+      context.setTypeConverter(values.checking(standard));
       Object value = evaluate(part, context);
       if (value == null) {
         throw new IllegalArgumentException(this + ": " + part.getExpressionString()
             + " is null; check the argument");
       }
-      Method toString = ReflectionUtils.findMethod(value.getClass(), "toString");
-      if (toString == null || toString.getDeclaringClass() == Object.class) {
-        throw new IllegalArgumentException(this + ": " + part.getExpressionString()
-            + " has no toString, so each object would get another lock; name its id instead");
-      }
+      values.check(value);
       name.append(value);
     }
     return name.toString();
@@ -168,8 +147,25 @@ final class LockedMethod {
     }
   }
 
+  /** Waits for the future of an {@code @Async} method, as Spring would do on this thread only after the release. */
+  void awaitWork(Object result) {
+    if (returnsAsyncFuture && result instanceof Future<?> work) {
+      try {
+        work.get();
+      } catch (ExecutionException | CancellationException failed) {
+        // The future reports its failure to the caller.
+      } catch (InterruptedException interrupted) {
+        Thread.currentThread().interrupt();
+      }
+    }
+  }
+
+  static String describe(Method method) {
+    return "@Locked method " + method.getDeclaringClass().getName() + "." + method.getName();
+  }
+
   @Override
   public String toString() {
-    return "@Locked method " + method.getDeclaringClass().getName() + "." + method.getName();
+    return describe(method);
   }
 }
