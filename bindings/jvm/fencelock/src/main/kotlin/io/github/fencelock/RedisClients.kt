@@ -7,6 +7,7 @@ import io.github.fencelock.clients.jedisServer
 import io.github.fencelock.clients.lettuceServer
 import io.github.fencelock.clients.redissonServer
 import io.github.fencelock.clients.springServer
+import io.github.fencelock.clients.withoutProxies
 import java.time.Duration
 import java.util.concurrent.ConcurrentHashMap
 
@@ -25,7 +26,7 @@ internal class Endpoint(val url: String, private val given: ClientOptions, priva
  */
 internal fun endpointOf(redis: Any?, options: ClientOptions, isShared: Boolean = false): Endpoint {
     if (redis is String) return Endpoint(redis, options)
-    val server = redis?.let(::serverOf) ?: throw InvalidArgumentException(
+    val server = redis?.withoutProxies()?.let(::serverOf) ?: throw InvalidArgumentException(
         "fencelock can't connect by ${redis?.javaClass?.name}; pass a URL, a client of Lettuce, Jedis or Redisson, " +
             "or Spring's RedisConnectionFactory",
     )

@@ -9,7 +9,7 @@ internal fun springServer(redis: Any): RedisServer? = when {
         if (redis.call("getKeySerializer")?.javaClass?.name != "$SPRING.serializer.StringRedisSerializer") {
             refuse("a RedisTemplate with another serializer of keys", "pass its factory, and the option prefix")
         }
-        springServer(redis.get("getConnectionFactory"))
+        springServer(redis.get<Any>("getConnectionFactory").withoutProxies())
     }
 
     redis.isA("$SPRING.connection.lettuce.LettuceConnectionFactory") -> serverOf(redis, tlsOfLettuce(redis))
@@ -20,6 +20,13 @@ internal fun springServer(redis: Any): RedisServer? = when {
         redissonServer(redis.field("redisson") ?: redis.requireField<Any>("config"), withPrefix = false)
 
     else -> null
+}
+
+/** Returns the client inside Spring's proxies, such as those of tracing. A proxy whose target may change stays. */
+internal fun Any.withoutProxies(): Any {
+    if (!isA("org.springframework.aop.framework.Advised")) return this
+    val source = get<Any>("getTargetSource")
+    return if (source.get("isStatic")) source.call("getTarget")?.withoutProxies() ?: this else this
 }
 
 private fun tlsOfLettuce(factory: Any): Tls? {

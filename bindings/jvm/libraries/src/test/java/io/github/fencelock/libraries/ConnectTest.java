@@ -18,6 +18,9 @@ import io.lettuce.core.RedisCredentialsProvider;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.SslOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
+import io.lettuce.core.resource.ClientResources;
+import io.lettuce.core.tracing.MicrometerTracing;
+import io.micrometer.observation.ObservationRegistry;
 import java.net.Socket;
 import java.net.URI;
 import java.net.URLEncoder;
@@ -35,6 +38,8 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 import javax.net.ssl.SSLContext;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.pool2.impl.GenericObjectPoolConfig;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -45,13 +50,17 @@ import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.redisson.config.SslVerificationMode;
 import org.redisson.spring.data.connection.RedissonConnectionFactory;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.aop.target.HotSwappableTargetSource;
 import org.springframework.data.redis.connection.RedisClusterConfiguration;
 import org.springframework.data.redis.connection.RedisConfiguration;
+import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.RedisSentinelConfiguration;
 import org.springframework.data.redis.connection.RedisSocketConfiguration;
 import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
 import org.springframework.data.redis.connection.RedisStaticMasterReplicaConfiguration;
 import org.springframework.data.redis.connection.jedis.JedisConnectionFactory;
+import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.RedisTemplate;
 import org.springframework.data.redis.core.StringRedisTemplate;
@@ -344,5 +353,29 @@ class ConnectTest {
     reaches(new StringRedisTemplate(new LettuceConnectionFactory(one)), plain, 3);
     isRefused(new RedisTemplate<>(), "serializer");
     isRefused(new LettuceConnectionFactory(new RedisStaticMasterReplicaConfiguration(HOST, plain.port)), "primary");
+  }
+
+  /** Wraps a client as an aspect for tracing does. */
+  private static ProxyFactory traced(Object client, boolean isSubclass) {
+    ProxyFactory proxies = new ProxyFactory(client);
+    proxies.setProxyTargetClass(isSubclass);
+    proxies.addAdvice((MethodInterceptor) MethodInvocation::proceed);
+    return proxies;
+  }
+
+  @Test
+  void readsSettingsThroughTracing() throws Exception {
+    var one = loggedIn(new RedisStandaloneConfiguration(HOST, plain.port), 3);
+    ClientResources resources =
+        ClientResources.builder().tracing(new MicrometerTracing(ObservationRegistry.create(), "redis")).build();
+    var factory =
+        new LettuceConnectionFactory(one, LettuceClientConfiguration.builder().clientResources(resources).build());
+    reaches(factory, plain, 3);
+    resources.shutdown();
+    reaches(traced(traced(factory, true).getProxy(), false).getProxy(), plain, 3);
+    reaches(new StringRedisTemplate((RedisConnectionFactory) traced(factory, false).getProxy()), plain, 3);
+    ProxyFactory swappable = traced(factory, true);
+    swappable.setTargetSource(new HotSwappableTargetSource(factory));
+    isRefused(swappable.getProxy(), "pass a URL");
   }
 }

@@ -13,11 +13,13 @@ import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.Lease;
 import io.github.fencelock.UnavailableException;
+import io.lettuce.authx.TokenBasedRedisCredentialsProvider;
 import io.lettuce.core.RedisCredentials;
 import io.lettuce.core.RedisCredentialsProvider;
 import io.lettuce.core.RedisURI;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
@@ -30,11 +32,15 @@ import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.connection.lettuce.RedisCredentialsProviderFactory;
+import redis.clients.authentication.core.IdentityProvider;
+import redis.clients.authentication.core.SimpleToken;
+import redis.clients.authentication.core.TokenAuthConfig;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.DefaultRedisCredentials;
 import redis.clients.jedis.DefaultRedisCredentialsProvider;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.JedisPool;
+import redis.clients.jedis.authentication.AuthXManager;
 
 /** Each library's provider of credentials, on a server whose password rotates. */
 @SuppressWarnings("deprecation") // Both versions of each library have these calls.
@@ -96,6 +102,33 @@ class CredentialsTest {
   @Test
   void followsLettuce() throws Exception {
     survivesARotation(uriWith(lettuceProvider()));
+  }
+
+  /** Returns the settings for the managers of tokens that both libraries use for Entra ID. A token lasts 0.4 s. */
+  private TokenAuthConfig shortTokens() {
+    IdentityProvider identities = () -> {
+      long now = System.currentTimeMillis();
+      return new SimpleToken(USER, password, now + 400, now, Map.of());
+    };
+    return TokenAuthConfig.builder().identityProviderConfig(() -> identities).expirationRefreshRatio(0.5f)
+        .tokenRequestExecTimeoutInMs((int) Redis.HANG_LIMIT.toMillis()).build();
+  }
+
+  @Test
+  void followsTheStreamingProviderOfLettuce() throws Exception {
+    try (var provider = TokenBasedRedisCredentialsProvider.create(shortTokens())) {
+      survivesARotation(uriWith(provider));
+    }
+  }
+
+  @Test
+  void followsTheTokenManagerOfJedis() throws Exception {
+    AuthXManager tokens = new AuthXManager(shortTokens());
+    try (JedisPool pool = poolWith(DefaultJedisClientConfig.builder().authXManager(tokens))) {
+      survivesARotation(pool);
+    } finally {
+      tokens.stop();
+    }
   }
 
   @Test
