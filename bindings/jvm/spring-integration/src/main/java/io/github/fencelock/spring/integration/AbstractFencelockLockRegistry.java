@@ -23,7 +23,8 @@ import org.springframework.util.Assert;
  *
  * <p>With an {@code expireAfter}, or with a time in the call, a lock expires after that time, which
  * restarts when its thread locks again. Without either, or with a scheduler for renewal, it is
- * renewed until it is unlocked. An expiry of more than 24 h needs Redis.
+ * renewed until it is unlocked, or until a garbage collection after the end of its thread. An
+ * expiry of more than 24 h needs Redis.
  */
 public abstract class AbstractFencelockLockRegistry {
   /** The default expiry of {@code RedisLockRegistry}. */

@@ -1,6 +1,7 @@
 package io.github.fencelock.spring.integration;
 
 import io.github.fencelock.Hold;
+import java.lang.ref.WeakReference;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
@@ -13,14 +14,33 @@ final class LocalLocks {
   static final class Entry {
     final ReentrantLock mutex = new ReentrantLock(true);
 
-    /** The owning thread's hold on the server; null if it has none, or has been notified of its loss. */
-    volatile Hold hold;
+    /** Keeps the hold alive only as long as its thread, so that the lease of an ended thread is not renewed forever. */
+    private final ThreadLocal<Hold> ownedHold = new ThreadLocal<>();
+
+    /** The same hold, for other threads. */
+    private volatile WeakReference<Hold> visibleHold;
 
     /** The mutex's hold count when {@link #hold} was acquired. Only the owner uses it. */
     int depth;
 
     /** The reference count of {@link #retain} and {@link #release}. Only the map's compute calls change it. */
     private int users;
+
+    /** Returns the owning thread's hold on the server; null if it has none, or has been notified of its loss. */
+    Hold hold() {
+      WeakReference<Hold> visible = visibleHold;
+      return visible == null ? null : visible.get();
+    }
+
+    void setHold(Hold hold) {
+      ownedHold.set(hold);
+      visibleHold = new WeakReference<>(hold);
+    }
+
+    void clearHold() {
+      visibleHold = null;
+      ownedHold.remove();
+    }
   }
 
   private final Map<String, Entry> entries = new ConcurrentHashMap<>();
@@ -46,6 +66,6 @@ final class LocalLocks {
   /** Returns the hold of the thread that owns this lock, which may be another thread; null if none. */
   Hold holdOf(String name) {
     Entry entry = entries.get(name);
-    return entry == null ? null : entry.hold;
+    return entry == null ? null : entry.hold();
   }
 }

@@ -73,12 +73,12 @@ class RegistryLock implements Lock {
       throw new IllegalStateException("this thread does not own " + defaultLock);
     }
     try {
-      if (local.hold == null) {
+      if (local.hold() == null) {
         throw new ConcurrentModificationException(
             "this thread has lost " + defaultLock + ", and another may have held it");
       }
       if (local.mutex.getHoldCount() == local.depth) {
-        local.hold = null;
+        local.clearHold();
         defaultLock.unlock();
       }
     } catch (IllegalMonitorStateException lost) {
@@ -126,12 +126,12 @@ class RegistryLock implements Lock {
     boolean hasEntered = false;
     try {
       hasMutex = attempt.on(local.mutex);
-      if (hasMutex && local.hold != null) {
+      if (hasMutex && local.hold() != null) {
         reenter(local, ttl);
         hasEntered = true;
       } else if (hasMutex && attempt.on(remote)) {
         local.depth = local.mutex.getHoldCount();
-        local.hold = remote.getHold();
+        local.setHold(remote.getHold());
         hasEntered = true;
       }
       return hasEntered;
@@ -150,9 +150,9 @@ class RegistryLock implements Lock {
   /** Renews the hold, and throws if it was lost. A new grant would hide the gap from a leader that checks this way. */
   private void reenter(LocalLocks.Entry local, Duration ttl) {
     try {
-      local.hold.expireAfter(ttl);
+      local.hold().expireAfter(ttl);
     } catch (LockLostException lost) {
-      local.hold = null;
+      local.clearHold();
       try {
         defaultLock.unlock();
       } catch (IllegalMonitorStateException sameLoss) {
