@@ -152,6 +152,7 @@ public class Lease internal constructor(
 
     /**
      * Stops the renewal without a release. The lock stays taken until the lease expires, even if the process exits.
+     * On ZooKeeper, it also ends when the client is closed.
      */
     public fun abandon() {
         Native.fencelock_lease_abandon(state.handle, null)
@@ -159,7 +160,8 @@ public class Lease internal constructor(
 
     /**
      * Ends the lease, and keeps the lock taken for this time, 24 h at most, even if the process exits. Use it for a job
-     * that must not start again sooner. The lock stays taken at least until the lease would have expired.
+     * that must not start again sooner. The lock stays taken at least until the lease would have expired. On
+     * ZooKeeper, it also ends with the client's session.
      *
      * @throws LockLostException if the lease was lost
      * @throws NotHeldException if the lease was released

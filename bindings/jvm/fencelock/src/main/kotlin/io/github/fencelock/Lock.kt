@@ -168,6 +168,15 @@ public class Lock private constructor(
     @JvmSynthetic
     public fun canExpire(): Boolean = !client.isOnZooKeeper
 
+    /** Throws an [UnsupportedException] with this advice unless [canExpire]. */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun checkCanExpire(advice: String) {
+        if (canExpire()) return
+        val what = "ZooKeeper can't keep the lock ${printable(name)} for a fixed time, as it ends with its session"
+        throw UnsupportedException("$what; $advice").forLock(name)
+    }
+
     /** Returns a lock whose acquire also acquires the others. [Lease.next] returns their leases. */
     internal fun combinedWith(others: List<Lock>): Lock = Lock(client, name, options) {
         others.fold(NativeOptions(options)) { all, other -> all.set(other::addTo) }

@@ -163,9 +163,7 @@ public class ThreadLock internal constructor(
 
     @OptIn(InternalFencelockApi::class)
     private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): ThreadHold? {
-        if (expiry != null && !lock.canExpire()) {
-            throw UnsupportedException("ZooKeeper has no locks that expire at a fixed time; use the option maxHold")
-        }
+        if (expiry != null) lock.checkCanExpire("use the option maxHold")
         val wanted = if (expiry == null) lock.withFullFirstAttempt else lock.expireAfter(expiry)
         val lease = try {
             if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)

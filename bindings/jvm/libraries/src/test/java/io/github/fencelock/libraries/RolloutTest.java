@@ -172,6 +172,21 @@ class RolloutTest {
   }
 
   @Test
+  void theLockOfAnEndedThreadExpiresAndThatOfALivingOneStays() throws Exception {
+    var registry = Version.registry(factory, Duration.ofSeconds(4));
+    registry.setRenewalTaskScheduler(new SimpleAsyncTaskScheduler());
+    registry.obtain("living").lock();
+    assertThat(CompletableFuture.supplyAsync(registry.obtain("ended")::tryLock, work -> new Thread(work).start()).get())
+        .isTrue();
+    await().atMost(Redis.HANG_LIMIT).pollInterval(Duration.ofSeconds(1)).until(() -> {
+      System.gc();
+      return secondsOf("shop:ended") == -2;
+    });
+    CompletableFuture.runAsync(() -> registry.renewLock("living")).join();
+    registry.obtain("living").unlock();
+  }
+
+  @Test
   void aLeaderLearnsOfItsLossAndAnotherFollows() throws Exception {
     for (var registry : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
       BlockingQueue<String> events = new LinkedBlockingQueue<>();
@@ -269,14 +284,25 @@ class RolloutTest {
   }
 
   @Test
+  void aJobMayKeepItsResultUnderItsOwnName() {
+    var ours = new FencelockLockProvider(factory);
+    SimpleLock running = ours.lock(job("rates", Duration.ZERO)).orElseThrow();
+    assertThat(redis.cli("get", "rates")).isEmpty();
+    redis.cli("set", "rates", "1.08", "ex", "86400");
+    running.unlock();
+    assertThat(ours.lock(job("rates", Duration.ZERO))).isPresent();
+  }
+
+  @Test
   void aJobRunsIfItsBareNameIsNotALockOrIsForbidden() {
     redis.cli("set", "text", "data");
     redis.cli("hset", "hash", "field", "data");
     redis.cli("acl", "setuser", "jobs", "on", ">word", "~*job-lock:*", "&*", "+@all");
     for (String name : List.of("text", "hash")) {
-      excludes(new FencelockLockProvider(factory), new RedisLockProvider(factory), name);
+      excludes(new FencelockLockProvider(Fencelock.shared(factory)), new RedisLockProvider(factory), name);
     }
-    excludes(new FencelockLockProvider("redis://jobs:word@" + redis.address()), new RedisLockProvider(factory), "a");
+    Client limited = Fencelock.shared("redis://jobs:word@" + redis.address());
+    excludes(new FencelockLockProvider(limited), new RedisLockProvider(factory), "a");
     assertThat(List.of(redis.cli("get", "text"), redis.cli("hget", "hash", "field"))).containsOnly("data");
   }
 
@@ -285,7 +311,7 @@ class RolloutTest {
     redis.cli("acl", "setuser", "shop", "on", ">word", "~shop:*", "~{shop:*", "&*", "+@all");
     try (Client client = Fencelock.connect("redis://shop:word@" + redis.address())) {
       var limited = new FencelockLockProvider(client);
-      excludes(limited, new FencelockLockProvider(factory), "shop:a");
+      excludes(limited, new FencelockLockProvider(Fencelock.shared(factory)), "shop:a");
       assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class)
           .hasMessageContaining("job-lock:default:other");
       // This constructor promises to exclude ShedLock's provider, which needs the prefixed key.

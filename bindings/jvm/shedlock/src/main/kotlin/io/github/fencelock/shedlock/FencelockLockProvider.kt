@@ -63,10 +63,10 @@ private const val AUX_GROUP = "lockAtLeastFor"
  *
  * Two locks keep `lockAtLeastFor`: the job's own lock, `job-lock:default:<name>`, which ShedLock's provider for Redis
  * checks, and a guard, `job-lock:default:<name>:lockAtLeastFor`, which also outlasts a crash. More than 24 h needs
- * Redis. Elsewhere [lock] throws an [UnsupportedException] before the job runs.
+ * Redis, and ZooKeeper and Kubernetes keep none. [lock] then throws an [UnsupportedException] before the job runs.
  *
- * With the default prefix and environment, the provider also takes both locks under the job's bare name. Earlier
- * versions used these keys if they were given only a [Client].
+ * A provider that is given only a [Client], with or without a `ttl`, also takes both locks under the job's bare name,
+ * as these were its keys in earlier versions. Any other provider leaves that name to the program.
  *
  * A job's lock is measured in a group with the job's name, and all further locks in the group `lockAtLeastFor`.
  */
@@ -75,18 +75,18 @@ public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration?,
     private val client: Client,
-    private val mayOmitPrefix: Boolean,
+    private val usesBareName: Boolean,
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
-     * Makes a provider with the default keys. If the server forbids `job-lock:default:<name>`, it locks only the job's
-     * bare name, as earlier versions did.
+     * Makes a provider that locks `job-lock:default:<name>` and the job's bare name. If the server forbids the first,
+     * it locks only the bare name, as earlier versions did.
      *
      * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default: the job's
      * `lockAtMostFor`.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client, mayOmitPrefix = true)
+    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client, usesBareName = true)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
@@ -101,7 +101,7 @@ public class FencelockLockProvider private constructor(
         environment: String = "default",
         keyPrefix: String = "job-lock",
         ttl: Duration? = null,
-    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), mayOmitPrefix = false)
+    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), usesBareName = false)
 
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
@@ -120,11 +120,19 @@ public class FencelockLockProvider private constructor(
     private val warnedJobs = ConcurrentHashMap.newKeySet<String>()
 
     override fun lock(configuration: LockConfiguration): Optional<SimpleLock> = try {
+        checkKeepsLockAtLeastFor(configuration)
         Optional.ofNullable(if (ttl == null) acquireFixed(configuration) else acquire(configuration, ttl))
     } catch (_: InterruptedException) {
         // The service is being stopped, so another host runs the job.
         Thread.currentThread().interrupt()
         Optional.empty()
+    }
+
+    /** Refuses a `lockAtLeastFor` whose guard would end when this host stops, so that another host repeats the job. */
+    private fun checkKeepsLockAtLeastFor(configuration: LockConfiguration) {
+        if (configuration.lockAtLeastFor.isZero) return
+        client.lock(prefix + configuration.name)
+            .checkCanExpire("remove the job's lockAtLeastFor, or give the provider a client of Redis or PostgreSQL")
     }
 
     private fun acquireFixed(configuration: LockConfiguration): JobLock? {
@@ -157,7 +165,7 @@ public class FencelockLockProvider private constructor(
         try {
             leases += acquireJobKey(name) { describe(it, groupOf(name)) } ?: return null
             val jobKey = leases.first().name
-            if (jobKey == DEFAULT_PREFIX + name && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
+            if (usesBareName && jobKey != name && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
             // Check all lockAtLeastFor guard locks before taking any. A guard taken before this host gives up
             // would block the job, although the job never ran.
             if (leases.any { isGuarded(it.name) }) return null
@@ -178,7 +186,7 @@ public class FencelockLockProvider private constructor(
     private fun acquireJobKey(name: String, describe: (String) -> Lock): Lease? = try {
         describe(prefix + name).tryAcquireBlocking().orElse(null)
     } catch (denied: DeniedException) {
-        if (!mayOmitPrefix) throw denied
+        if (!usesBareName) throw denied
         try {
             describe(name).tryAcquireBlocking().orElse(null)
         } catch (alsoDenied: DeniedException) {
@@ -293,6 +301,7 @@ public class FencelockLockProvider private constructor(
         }
 
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
+            checkKeepsLockAtLeastFor(newConfiguration)
             if (!hasExpired && run.keys.all { it.extend(timeUntil(newConfiguration.lockAtMostUntil)) }) {
                 val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
                 expiryTimer.cancel(false)

@@ -14,6 +14,8 @@ import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.assertThrows
 import org.junit.jupiter.api.io.TempDir
+import java.net.InetAddress
+import java.net.ServerSocket
 import java.nio.file.Path
 import java.time.Clock
 import java.time.Duration
@@ -156,21 +158,40 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     }
 
     @Test
-    fun `both forms of key are taken and respected, whichever constructor is used`() {
-        for (ours in listOf(provider, FencelockLockProvider(client, "default"))) {
-            for (key in listOf("report", "job-lock:default:report")) {
-                for (taken in listOf(key, "$key:lockAtLeastFor")) {
-                    client.lock(taken).acquireBlocking().use {
-                        assertTrue(ours.lock(job(Duration.ofHours(1))).isEmpty, "[broken promise] beside $taken")
-                    }
+    fun `a provider with only a client takes and respects both forms of key`() {
+        for (key in listOf("report", "job-lock:default:report")) {
+            for (taken in listOf(key, "$key:lockAtLeastFor")) {
+                client.lock(taken).acquireBlocking().use {
+                    assertTrue(provider.lock(job(Duration.ofHours(1))).isEmpty, "[broken promise] beside $taken")
                 }
-                val running = ours.lock(job()).orElseThrow()
-                assertTrue(client.lock(key).tryAcquireBlocking().isEmpty, "[broken promise] $key is free")
-                running.unlock()
             }
+            val running = provider.lock(job()).orElseThrow()
+            assertTrue(client.lock(key).tryAcquireBlocking().isEmpty, "[broken promise] $key is free")
+            running.unlock()
         }
         provider.lock(job()).orElseThrow()
         assertTrue(FencelockLockProvider(client, "staging").lock(job()).isPresent)
+    }
+
+    @Test
+    fun `a provider with an environment leaves the bare name to the program, and still excludes the other`() {
+        val prefixed = FencelockLockProvider(client, "default")
+        client.lock("report").acquireBlocking().use { prefixed.lock(job()).orElseThrow().unlock() }
+        provider.lock(job()).orElseThrow().also { assertTrue(prefixed.lock(job()).isEmpty) }.unlock()
+        prefixed.lock(job(least = Duration.ofHours(1))).orElseThrow()
+        assertTrue(provider.lock(job()).isEmpty, "[broken promise] the job runs twice")
+        assertEquals(0, listOf("report", "report:lockAtLeastFor").sumOf { client.inspectBlocking(it).holders.size })
+    }
+
+    @Test
+    fun `ZooKeeper refuses a lockAtLeastFor before it connects`() {
+        ServerSocket(0, 1, InetAddress.getByName("127.0.0.1")).use { silent ->
+            for (ttl in listOf(null, Duration.ofMinutes(1))) {
+                val there = FencelockLockProvider("zookeeper://127.0.0.1:${silent.localPort}", ttl = ttl)
+                val refused = assertThrows<UnsupportedException> { there.lock(job(least = Duration.ofSeconds(20))) }
+                assertTrue("lockAtLeastFor" in refused.message.orEmpty(), refused.message)
+            }
+        }
     }
 
     @Test
