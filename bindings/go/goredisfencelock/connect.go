@@ -4,7 +4,7 @@
 //	client, err := goredisfencelock.Connect(ctx, rdb)
 //
 // Address, credentials or their provider, database, Sentinels and the tls.Config are copied from the go-redis client.
-// fencelock opens its own connections, so go-redis' hooks, pools and timeouts have no effect on them.
+// fencelock opens its own connections, so go-redis' hooks, wrappers, pools and timeouts have no effect on them.
 //
 // [Fenced] runs commands by the go-redis client, and only while a lease holds.
 package goredisfencelock
@@ -20,10 +20,11 @@ import (
 
 // Connect is [fencelock.Connect] for a *redis.Client or *redis.ClusterClient, or for *redis.Options,
 // *redis.FailoverOptions, *redis.ClusterOptions or *redis.UniversalOptions. options override the settings of from.
-// A CredentialsProvider or CredentialsProviderContext becomes the client's [fencelock.Credentials].
+// from may also be a struct that embeds such a client. Each of go-redis' three kinds of credentials provider becomes the
+// client's [fencelock.Credentials].
 //
 // Connect fails with ErrInvalidArgument if a setting could lead to another server or database, and can't be read: a
-// Dialer, OnConnect, a StreamingCredentialsProvider, a Ring. A failover client hides its Sentinels, so pass its options.
+// Dialer, OnConnect, a Ring. A failover client hides its Sentinels, so pass its options.
 func Connect(ctx context.Context, from any, options ...fencelock.ClientOption) (*fencelock.Client, error) {
 	read, err := readSettings(from)
 	if err != nil {

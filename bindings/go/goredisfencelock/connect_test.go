@@ -22,7 +22,6 @@ import (
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/auth"
 )
 
 const password = "p@ss:/?#%&=+ wörd"
@@ -73,6 +72,32 @@ func TestAddressDatabaseAndLoginAreReadFromGoRedis(t *testing.T) {
 	expectRefused(t, fencelock.ErrDenied, "", &redis.Options{Addr: server.Address, Password: password})
 }
 
+type tracedClient struct{ *redis.Client }
+
+type tracedUniversalClient struct {
+	redis.UniversalClient
+	tags []string
+}
+
+// tracingHook passes every call on.
+type tracingHook struct{}
+
+func (tracingHook) DialHook(next redis.DialHook) redis.DialHook          { return next }
+func (tracingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+func (tracingHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func TestAClientWithAHookOrInAWrapperIsAccepted(t *testing.T) {
+	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address, DB: 3})
+	rdb.AddHook(tracingHook{})
+	for _, from := range []any{
+		rdb, tracedClient{rdb}, &tracedUniversalClient{tracedClient{rdb}, []string{"shop"}}, struct{ tracedClient }{tracedClient{rdb}},
+	} {
+		expectLockVisible(t, rdb, from)
+	}
+}
+
 func TestAUserWithoutAPasswordIsTheDefaultUser(t *testing.T) {
 	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address, Username: "unknown"})
 	expectLockVisible(t, rdb, rdb)
@@ -99,9 +124,10 @@ func TestWhatCannotBeReadIsRefused(t *testing.T) {
 		{"Dialer", open(t, &redis.Options{Addr: at, Dialer: NewDialer()})},
 		{"Dialer", &redis.UniversalOptions{Addrs: all, MasterName: "locks", Dialer: NewDialer()}},
 		{"OnConnect", &redis.Options{Addr: at, OnConnect: func(context.Context, *redis.Conn) error { return nil }}},
-		{"StreamingCredentialsProvider", &redis.Options{Addr: at, StreamingCredentialsProvider: struct {
-			auth.StreamingCredentialsProvider
-		}{}}},
+		{"nil", tracedClient{}},
+		{"Ring", tracedUniversalClient{UniversalClient: &redis.Ring{}}},
+		{"Dialer", tracedClient{open(t, &redis.Options{Addr: at, Dialer: NewDialer()})}},
+		{"can't be read", struct{ Primary *redis.Client }{open(t, &redis.Options{Addr: at})}},
 		{"NewClient", &redis.ClusterOptions{Addrs: all, NewClient: func(*redis.Options) *redis.Client { return nil }}},
 		{"FailoverOptions", redis.NewFailoverClient(failover)},
 		{"FailoverOptions", redis.NewFailoverClusterClient(failover)},

@@ -3,26 +3,33 @@ package goredisfencelock
 import (
 	"context"
 	"reflect"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9/auth"
 )
 
 // provider is the credentials provider of a go-redis client. The zero value stands for none.
 type provider struct {
-	// original is the program's function, which identifies the provider.
+	// original is the program's function or streaming provider, which identifies the provider.
 	original    reflect.Value
 	credentials func(context.Context) (user, password string, err error)
 }
 
 // readProvider returns the provider that go-redis would use with these options.
 func readProvider(options any) provider {
-	original := field(options, "CredentialsProviderContext")
-	if !isSet(original) {
-		original = field(options, "CredentialsProvider")
+	var original reflect.Value
+	for _, name := range []string{"StreamingCredentialsProvider", "CredentialsProviderContext", "CredentialsProvider"} {
+		if original = field(options, name); isSet(original) {
+			break
+		}
 	}
 	if !isSet(original) {
 		return provider{}
 	}
 	var call func(context.Context) (string, string, error)
 	switch function := original.Interface().(type) {
+	case auth.StreamingCredentialsProvider:
+		call = (&subscriber{source: function}).subscribe
 	case func(context.Context) (string, string, error):
 		call = function
 	case func() (string, string):
@@ -43,6 +50,41 @@ func readProvider(options any) provider {
 	return provider{original: reflect.ValueOf(original.Interface()), credentials: credentials}
 }
 
-// isSame reports whether both providers are the same closure. Their Values hold the closure's address, while Pointer
-// returns that of its code, which closures with different secrets share.
+// isSame reports whether both providers are the same object or closure. Their Values hold the closure's address, while
+// Pointer returns that of its code, which closures with different secrets share.
 func (p provider) isSame(other provider) bool { return p.original == other.original }
+
+// subscriber gets the logins of one client from a streaming provider.
+type subscriber struct {
+	source auth.StreamingCredentialsProvider
+	// endLatest ends the latest subscription.
+	endLatest atomic.Pointer[context.CancelFunc]
+}
+
+// subscribe returns the current login by a new subscription, as go-redis does for each connection. The subscription
+// lasts until the next one, or until ctx ends with the client: a provider that loses its last listener may stop renewing
+// tokens, also for go-redis.
+func (s *subscriber) subscribe(ctx context.Context) (user, password string, err error) {
+	login, unsubscribe, err := s.source.Subscribe(&idleListener{})
+	if err != nil {
+		return "", "", err
+	}
+	subscription, end := context.WithCancel(ctx)
+	if unsubscribe != nil {
+		// The error is dropped, as no call waits for it, and the listener does nothing.
+		context.AfterFunc(subscription, func() { _ = unsubscribe() })
+	}
+	if endPrevious := s.endLatest.Swap(&end); endPrevious != nil {
+		(*endPrevious)()
+	}
+	user, password = login.BasicAuth()
+	return user, password, nil
+}
+
+// idleListener ignores updates, as fencelock reconnects when the server ends a login. Providers tell listeners apart by
+// their addresses, which may be equal for structs without a size.
+type idleListener struct{ _ byte }
+
+func (*idleListener) OnNext(auth.Credentials) {}
+
+func (*idleListener) OnError(error) {}

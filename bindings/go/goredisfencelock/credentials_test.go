@@ -3,6 +3,7 @@ package goredisfencelock
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,7 +11,42 @@ import (
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 )
+
+// stream is a streaming provider that, like the one for Entra ID, stops when it loses its last listener.
+type stream struct {
+	login     func() (string, string)
+	mutex     sync.Mutex
+	listeners map[auth.CredentialsListener]bool
+	isStopped bool
+}
+
+func newStream(login func() (string, string)) *stream {
+	return &stream{login: login, listeners: map[auth.CredentialsListener]bool{}}
+}
+
+func (s *stream) Subscribe(listener auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.isStopped {
+		return nil, nil, errors.New("the stream has stopped")
+	}
+	s.listeners[listener] = true
+	return auth.NewBasicCredentials(s.login()), func() error {
+		s.mutex.Lock()
+		defer s.mutex.Unlock()
+		delete(s.listeners, listener)
+		s.isStopped = len(s.listeners) == 0
+		return nil
+	}, nil
+}
+
+func (s *stream) hasStopped() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.isStopped
+}
 
 func TestALeaseSurvivesTheRotationOfAProvidersPassword(t *testing.T) {
 	var current atomic.Value
@@ -20,6 +56,7 @@ func TestALeaseSurvivesTheRotationOfAProvidersPassword(t *testing.T) {
 	for _, options := range []*redis.Options{
 		{CredentialsProvider: plain, Username: "ignored", Password: "ignored"},
 		{CredentialsProviderContext: withContext, CredentialsProvider: wrong},
+		{StreamingCredentialsProvider: newStream(plain), CredentialsProvider: wrong},
 	} {
 		options.Addr = testredis.Start(t, "requirepass admin", "user app on >first ~* &* +@all").Address
 		admin := open(t, &redis.Options{Addr: options.Addr, Password: "admin"})
@@ -38,6 +75,17 @@ func TestALeaseSurvivesTheRotationOfAProvidersPassword(t *testing.T) {
 		testredis.Eventually(t, "a renewal succeeds", func() bool { return lease.Renew(t.Context()) == nil })
 		must(t, lease.Unlock(t.Context()))
 	}
+}
+
+func TestAStreamingProviderRunsUntilTheClientIsClosed(t *testing.T) {
+	provider := newStream(func() (string, string) { return "", "servers" })
+	at := testredis.Start(t, "requirepass servers").Address
+	client, err := Connect(t.Context(), &redis.UniversalOptions{Addrs: []string{at}, StreamingCredentialsProvider: provider})
+	must(t, err)
+	rdb := open(t, &redis.Options{Addr: at, StreamingCredentialsProvider: provider})
+	must(t, errors.Join(rdb.Ping(t.Context()).Err(), rdb.Close(), client.Close()))
+	testredis.Eventually(t, "the last subscription ends", provider.hasStopped)
+	expectRefused(t, fencelock.ErrUnavailable, "has stopped", rdb)
 }
 
 func TestAProviderIsUsedBehindSentinels(t *testing.T) {
@@ -62,13 +110,15 @@ func TestTheErrorOfAProviderIsReported(t *testing.T) {
 
 func TestClientsAreSharedOnlyForOneProvider(t *testing.T) {
 	at := testredis.Start(t).Address
-	providers := []func() (string, string){nil}
+	providers := []redis.Options{{Addr: at}}
 	for _, secret := range []string{"one", "two"} {
-		providers = append(providers, func() (string, string) { return "app", secret })
+		login := func() (string, string) { return "app", secret }
+		providers = append(providers,
+			redis.Options{Addr: at, CredentialsProvider: login}, redis.Options{Addr: at, StreamingCredentialsProvider: newStream(login)})
 	}
 	clients := map[*fencelock.Client]bool{}
 	for _, provider := range append(providers, providers...) {
-		client, err := Shared(open(t, &redis.Options{Addr: at, CredentialsProvider: provider}))
+		client, err := Shared(open(t, &provider))
 		must(t, err)
 		clients[client] = true
 	}

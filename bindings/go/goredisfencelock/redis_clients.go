@@ -52,8 +52,30 @@ func readSettings(from any) (settings, error) {
 		return settings{}, dropin.Invalid("a Ring moves keys when a shard fails, so two clients could hold a lock; " +
 			"pass the redis.Options of one server")
 	}
+	if embedded := embeddedClient(from); embedded != nil {
+		return readSettings(embedded)
+	}
 	return settings{}, dropin.Invalid(fmt.Sprintf("the settings of a %T can't be read; pass a *redis.Client or "+
 		"*redis.ClusterClient of go-redis v9, or a pointer to its options", from))
+}
+
+// embeddedClient returns the go-redis client that a wrapper embeds, such as one for tracing; nil if it has none.
+func embeddedClient(wrapper any) redis.UniversalClient {
+	value := reflect.Indirect(reflect.ValueOf(wrapper))
+	if value.Kind() != reflect.Struct {
+		return nil
+	}
+	for _, member := range reflect.VisibleFields(value.Type()) {
+		if !member.Anonymous || !member.IsExported() {
+			continue
+		}
+		if inner, err := value.FieldByIndexErr(member.Index); err == nil {
+			if client, isClient := inner.Interface().(redis.UniversalClient); isClient {
+				return client
+			}
+		}
+	}
+	return nil
 }
 
 // readUniversal picks the topology as redis.NewUniversalClient does. It takes the options by value, as go-redis writes
@@ -197,7 +219,7 @@ func sendsLogin(options any, flag, username, password string) bool {
 func refuseCallbacks(options any) error {
 	// go-redis sets these two callbacks by default, so only other values count as custom.
 	defaults := map[string]any{"Dialer": redis.NewDialer(&redis.Options{}), "NewClient": redis.NewClient}
-	for _, name := range []string{"Dialer", "NewClient", "ClusterSlots", "OnConnect", "StreamingCredentialsProvider"} {
+	for _, name := range []string{"Dialer", "NewClient", "ClusterSlots", "OnConnect"} {
 		callback := field(options, name)
 		if !isSet(callback) || defaults[name] != nil && sourcePosition(callback) == sourcePosition(reflect.ValueOf(defaults[name])) {
 			continue

@@ -25,25 +25,22 @@ type companion struct {
 
 var (
 	companionsMutex sync.Mutex
-	companions      = map[redis.UniversalClient]*companion{}
+	// companions has the Value of each client as its key, as the type of a wrapper may be unhashable.
+	companions = map[reflect.Value]*companion{}
 )
 
 // borrow returns the companion's client, which stays open until done is called.
 func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func(), err error) {
 	companionsMutex.Lock()
 	defer companionsMutex.Unlock()
-	var c *companion
-	// A non-pointer type might be unhashable, and panic as a map key. Connect rejects such types below.
-	if reflect.ValueOf(delegate).Kind() == reflect.Pointer {
-		c = companions[delegate]
-	}
+	c := companions[reflect.ValueOf(delegate)]
 	if c == nil {
 		client, err := goredisfencelock.Connect(context.Background(), delegate, fencelock.Lazy())
 		if err != nil {
 			return nil, nil, err
 		}
 		c = &companion{delegate: delegate, client: client}
-		companions[delegate] = c
+		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
 	}
 	c.calls++
@@ -73,7 +70,7 @@ func (c *companion) removeIfUnused() bool {
 	companionsMutex.Lock()
 	defer companionsMutex.Unlock()
 	if c.calls == 0 {
-		delete(companions, c.delegate)
+		delete(companions, reflect.ValueOf(c.delegate))
 	}
 	return c.calls == 0
 }
