@@ -50,7 +50,9 @@ func (e *Elector) acquireCallSlot(ctx context.Context) error {
 
 // IsLeader returns nil if this host should run a job. A new leader runs no job within the time of [WithClockSkew] after
 // the old leader last started one. IsLeader fails with [ErrElsewhere], or as [fencelock.Client.TryLock] does.
-func (e *Elector) IsLeader(ctx context.Context) error {
+// Errors other than ErrElsewhere are also logged.
+func (e *Elector) IsLeader(ctx context.Context) (err error) {
+	defer func() { warnIfSkipped(ctx, e.name, err) }()
 	if err := e.acquireCallSlot(ctx); err != nil {
 		return err
 	}

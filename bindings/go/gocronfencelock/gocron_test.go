@@ -3,6 +3,7 @@ package gocronfencelock
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -164,6 +165,67 @@ func TestNoJobRunsWithoutAServerOrWithAWrongSkew(t *testing.T) {
 		if !errors.Is(err, fencelock.ErrUnavailable) {
 			t.Fatal(err)
 		}
+	}
+}
+
+// logLines receives each line of a log. It drops lines while it is full.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	select {
+	case l <- string(line):
+	default:
+	}
+	return len(line), nil
+}
+
+// captureLog is for tests that are not parallel, as the logger belongs to the process.
+func captureLog(t *testing.T) logLines {
+	lines := make(logLines, 100)
+	fencelock.SetLogger(slog.New(slog.NewTextHandler(lines, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	t.Cleanup(func() { fencelock.SetLogger(slog.Default()) })
+	return lines
+}
+
+// count returns how many of the lines since the last call contain this text.
+func (l logLines) count(text string) (found int) {
+	for len(l) > 0 {
+		if strings.Contains(<-l, text) {
+			found++
+		}
+	}
+	return found
+}
+
+func TestARunThatIsSkippedForAFailureIsLogged(t *testing.T) {
+	lines, client := captureLog(t), connect(t, testredis.Start(t))
+	must(t, runOnce(t, NewLocker(client, WithClockSkew(time.Hour))))
+	expectSkipped(t, runOnce(t, NewLocker(client)))
+	if found := lines.count("WARN"); found != 0 {
+		t.Fatalf("%d warnings for a job that another host has run", found)
+	}
+	wrong := WithLockOptions(fencelock.TTL(time.Nanosecond))
+	_, _ = NewLocker(client, wrong).Lock(t.Context(), "cleanup")
+	_ = NewElector(client, "leader", wrong).IsLeader(t.Context())
+	if found := lines.count("is skipped"); found != 2 {
+		t.Fatalf("%d warnings for two skipped runs", found)
+	}
+}
+
+func TestZooKeepersLimitOfTheSkewIsLoggedOnce(t *testing.T) {
+	lines := captureLog(t)
+	// The warning comes before any request, so the server need not be ZooKeeper, and the context may be done.
+	client, err := fencelock.Connect(t.Context(), "zookeeper://"+testredis.Start(t).Address, fencelock.Lazy())
+	must(t, err)
+	defer client.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	locker := NewLocker(client)
+	for _, one := range []*Locker{locker, locker, NewLocker(client, WithClockSkew(0))} {
+		_, _ = one.Lock(ctx, "report")
+	}
+	if found := lines.count("WithClockSkew(0)"); found != 1 {
+		t.Fatalf("%d warnings", found)
 	}
 }
 

@@ -51,8 +51,10 @@ func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, err
 }
 
 // Lock acquires the lock of a job, and never waits: a waiter would run the job a second time. It fails with
-// [ErrElsewhere], or as [fencelock.Client.TryLock] does. The scheduler then skips this run.
-func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+// [ErrElsewhere], or as [fencelock.Client.TryLock] does. The scheduler then skips this run. Errors other than
+// ErrElsewhere are also logged.
+func (l *Locker) Lock(ctx context.Context, job string) (_ gocron.Lock, err error) {
+	defer func() { warnIfSkipped(ctx, job, err) }()
 	if err := l.recentStarts.claim(ctx, job); err != nil {
 		return nil, err
 	}

@@ -26,6 +26,8 @@ func settingsOf(options []Option) settings {
 //
 // For this time after a host has started a job, no other host starts it. So a host that is late doesn't repeat a short
 // job. The first host itself may start the job again, so a shorter interval loses no run while that host lives.
+//
+// On ZooKeeper, the protection ends when the host's client is closed, and a shorter interval loses runs. A warning is logged.
 func WithClockSkew(skew time.Duration) Option { return func(s *settings) { s.skew = skew } }
 
 // WithLockOptions sets options for the lock of each job, or for that of the leader, such as [fencelock.TTL].

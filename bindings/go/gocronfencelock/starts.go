@@ -18,6 +18,8 @@ type recentStarts struct {
 	skew   time.Duration
 	// tokens maps a job's name to the owner token (*string) of the marker lock that this host may still hold.
 	tokens sync.Map
+	// backendCheck runs warnIfMarkersEndEarly for the first marker.
+	backendCheck sync.Once
 }
 
 func newRecentStarts(client *fencelock.Client, skew time.Duration) *recentStarts {
@@ -33,6 +35,7 @@ func (s *recentStarts) claim(ctx context.Context, job string) error {
 		return dropin.Invalid("WithClockSkew is " + s.skew.String() + "; give 50 ms to 24 h, or 0")
 	}
 	name := job + "@started"
+	s.backendCheck.Do(func() { s.warnIfMarkersEndEarly(ctx, name) })
 	if known, isKnown := s.tokens.Load(job); isKnown {
 		token := *known.(*string)
 		wasHeld, err := dropin.Renew(ctx, s.client, name, token, s.skew)
@@ -53,6 +56,15 @@ func (s *recentStarts) claim(ctx context.Context, job string) error {
 	// The lock must outlast this process, which may be stopped right after the job.
 	dropin.Abandon(lease)
 	return nil
+}
+
+// warnIfMarkersEndEarly warns on ZooKeeper, where a marker belongs to its session. An error would stop all jobs, also of
+// programs that have not chosen a skew. No request is sent for an empty token.
+func (s *recentStarts) warnIfMarkersEndEarly(ctx context.Context, name string) {
+	if _, err := dropin.Renew(context.WithoutCancel(ctx), s.client, name, "", s.skew); errors.Is(err, fencelock.ErrUnsupported) {
+		warn("this server keeps the clock skew only while the host's client is open, so a late host may repeat the job "+
+			"of one that has stopped; give WithClockSkew(0) to do without it, or use Redis or PostgreSQL", name)
+	}
 }
 
 // remember stores a token, and drops it once its lock has expired, so that the map doesn't grow with every job name.
