@@ -16,7 +16,7 @@ pub(crate) const STRAGGLER_WAIT: Duration = Duration::from_millis(250);
 pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long after a fail-over a majority of the Sentinels may still name the old primary. They tell
 /// each other every 2 s. A lower epoch after this time means that they were configured anew.
-const MAJORITY_LAG: Duration = Duration::from_secs(5);
+pub(crate) const MAJORITY_LAG: Duration = Duration::from_secs(5);
 /// As [`MAJORITY_LAG`], for fewer Sentinels, which may be cut off from the others.
 const MINORITY_LAG: Duration = Duration::from_secs(60);
 /// The pause before we connect again to a Sentinel that can't be reached.

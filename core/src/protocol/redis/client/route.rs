@@ -78,14 +78,14 @@ pub(super) enum Topology {
         failure: Option<Error>,
     },
     /// A primary that Sentinels name. Its number is 0.
-    Sentinels(Sentinels),
+    Sentinels(Box<Sentinels>),
     Cluster(Box<Cluster>),
 }
 
 impl Topology {
     pub(super) fn new(config: &Arc<Config>) -> Self {
         if config.url.sentinel.is_some() {
-            Self::Sentinels(Sentinels::new(config))
+            Self::Sentinels(Box::new(Sentinels::new(config)))
         } else if config.url.cluster {
             Self::Cluster(Box::new(Cluster::new(config.clone())))
         } else if config.hosts().len() > 1 {
@@ -254,7 +254,7 @@ impl RedisProtocol {
     }
 
     fn note_sentinels(&mut self) {
-        self.topology = Topology::Sentinels(Sentinels::new(&self.servers.config));
+        self.topology = Topology::Sentinels(Box::new(Sentinels::new(&self.servers.config)));
         self.servers.has_sentinels = true;
     }
 

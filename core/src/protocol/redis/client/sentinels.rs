@@ -8,8 +8,8 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::sentinel::{
-    KnownPrimary, Name, Primary, REFRESH_TIMEOUT, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT, group_names,
-    several_groups,
+    KnownPrimary, MAJORITY_LAG, Name, Primary, REFRESH_TIMEOUT, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT,
+    group_names, several_groups,
 };
 use crate::protocol::redis::server_info;
 
@@ -28,8 +28,9 @@ pub(super) struct Sentinels {
     is_watching: bool,
     /// When to query all Sentinels again, as their last replies may be outdated.
     refresh_at: Moment,
-    /// Whether the Sentinels contradicted each other in the last round.
-    has_conflict: bool,
+    /// Set while the Sentinels contradict each other: when to warn of that, or `NEVER` once it is
+    /// logged.
+    conflict_warning_at: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -63,7 +64,7 @@ impl Sentinels {
             unsubscribed,
             is_watching: false,
             refresh_at: Moment::NEVER,
-            has_conflict: false,
+            conflict_warning_at: None,
         }
     }
 
@@ -194,7 +195,7 @@ impl Sentinels {
         }
         let moved = match (self.known.choose(&reported), &self.known.primary) {
             (Some((chosen, agree)), _) => {
-                self.warn_of_conflict(chosen, &reported);
+                self.warn_of_conflict(chosen, &reported, now);
                 let trusted_from = self.known.trusts_from(chosen, agree > self.hosts.len() / 2);
                 if now < trusted_from {
                     self.refresh_at = self.refresh_at.min(trusted_from);
@@ -215,21 +216,27 @@ impl Sentinels {
         if moved { SentinelOutcome::Moved } else { SentinelOutcome::Primary }
     }
 
-    /// Warns when Sentinels of the same epoch begin to name different primaries.
-    fn warn_of_conflict(&mut self, chosen: &Primary, reported: &[Primary]) {
-        let other =
-            reported.iter().find(|other| other.epoch == chosen.epoch && !other.is_same(chosen));
-        if let (Some(other), false) = (other, self.has_conflict) {
+    /// Warns once if Sentinels of the same epoch keep naming different primaries. They do so for a
+    /// moment in any fail-over or reconfiguration.
+    fn warn_of_conflict(&mut self, chosen: &Primary, reported: &[Primary], now: Moment) {
+        let contradicts = |other: &&Primary| other.epoch == chosen.epoch && !other.is_same(chosen);
+        let Some(other) = reported.iter().find(contradicts) else {
+            self.conflict_warning_at = None;
+            return;
+        };
+        let warning_at = self.conflict_warning_at.get_or_insert(now + MAJORITY_LAG);
+        if now >= *warning_at {
+            *warning_at = Moment::NEVER;
             log!(
                 warn,
-                "the Sentinels name different primaries of {}: {} and {}; unless they are being \
-                 reconfigured, name only Sentinels of one deployment in the URL",
+                "the Sentinels name different primaries of {}: {} and {}; configure them alike, and \
+                 name only Sentinels of one deployment in the URL",
                 chosen.group,
                 server_info::Name(&chosen.host),
                 server_info::Name(&other.host)
             );
         }
-        self.has_conflict = other.is_some();
+        self.refresh_at = self.refresh_at.min(*warning_at);
     }
 
     /// Restores missing subscriptions, and begins or finishes a refresh that is due.

@@ -142,5 +142,13 @@ fn sentinels_with_different_settings_agree_and_the_slowest_counts() {
         (client.sentinels.down_after_ms(), client.sentinels.next()),
         (Some(30), Moment::NEVER)
     );
-    assert!(!client.sentinels.has_conflict);
+}
+
+#[test]
+fn sentinels_that_disagree_are_asked_once_more() {
+    let mut client = Client::new();
+    client.ask([names(1, 0), names(2, 0), names(1, 0)], 0);
+    assert_eq!((client.port(), client.sentinels.next()), (Some(1), at(5)));
+    client.ask([names(1, 0), names(2, 0), names(1, 0)], 5);
+    assert_eq!(client.sentinels.next(), Moment::NEVER);
 }
