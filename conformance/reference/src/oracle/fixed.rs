@@ -103,7 +103,7 @@ impl Oracle {
         if known.is_some_and(|fixed| fixed.additions & addition != 0) {
             return remaining;
         }
-        let (left, stamp) = match change {
+        let (mut left, stamp) = match change {
             Change::Check => {
                 let capped = |ttl: i64| if remaining == -1 { ttl } else { remaining.min(ttl) };
                 return self.holder_record().map_or(remaining, |lease| capped(lease.ttl));
@@ -130,6 +130,9 @@ impl Oracle {
                     return remaining;
                 }
                 fixed.stamp = Stamp::Set(client, number);
+            }
+            if value == Owner::Foreign {
+                left = left.map(|left| left - i64::from(stamp.is_some() && left > 1));
             }
             fixed.additions |= addition;
             self.write_fixed_record(&record, fixed, left);

@@ -52,7 +52,7 @@ end
 
 local left = action == 'add' and remaining + ms or ms
 if is_lease or is_fixed(last, value) then
-  local attempt, stamp = string.match(last.token, '^~%x+~([^~]*)~(.*)')
+  local attempt, stamp = string.match(last.token, '^~%x+~([^~]*)~([^~]*)')
   local receipts = is_lease and '' or string.match(last.token, '^%x*', 42)
   if action == 'add' and number ~= '0' then
     -- A retried addition counts once. The record keeps the last 8 receipts.
@@ -68,6 +68,17 @@ if is_lease or is_fixed(last, value) then
   end
   -- Start with a write that a full server allows: it then allows the others, too.
   call('ZREM', Q, '')
+  if is_chosen_value(value) then
+    -- fenced.lua knows such a lock by its expiry, so the record ends with the new one. If the old one is not the
+    -- recorded one, another library may have taken the lock, and the recorded fence must stay refused.
+    local recorded = string.match(last.token, '~(@%d*)$')
+    local is_same_lock = recorded and recorded == expiry_stamp() and (remaining ~= -1 or call('PTTL', F) == -1)
+    -- One millisecond less, as in acquire_fixed.lua.
+    if action == 'set' and left > 1 then left = left - 1 end
+    local reply = expire_in(left)
+    record_fixed(last, value, attempt or '', (stamp or '') .. '~' .. (is_same_lock and expiry_stamp() or ''), left, receipts)
+    return reply
+  end
   record_fixed(last, value, attempt or '', stamp or '', left, receipts)
 end
 return expire_in(left)

@@ -1,6 +1,7 @@
 -- The functions for locks with a fixed expiry, spliced in after common.lua at a script's line `--@fixed`.
 -- In place of a token, the record of such a lock has `~<SHA-1 of L><receipts>~<attempt>~<stamp>`: the receipts of the
 -- last additions, the token of the attempt that took the lock, and the stamp of the last request that set its expiry.
+-- Once the expiry of a chosen value has changed, expire.lua appends `~` and that expiry.
 -- The record never names the value of L, so no version of cap_and_read_ttl() cuts the expiry.
 
 local function format_integer(number) return string.format('%.0f', number) end
@@ -33,7 +34,7 @@ end
 local function fence_of_attempt(token, holder, is_release)
   local last = last_grant()
   if not (holder and is_fixed(last, holder)) then return nil end
-  local attempt, stamp = string.match(last.token, '^~%x+~([^~]*)~(.*)')
+  local attempt, stamp = string.match(last.token, '^~%x+~([^~]*)~([^~]*)')
   if attempt ~= token then return nil end
   if not is_chosen_value(holder) or stamp == expiry_stamp() and (stamp ~= '@' or is_release) then return last.fence end
 end
