@@ -40,9 +40,9 @@ func (c *FencedClient) WithMark(key string) *FencedClient {
 // Run fails with ErrLost if the token is refused, and with ErrBackend if a command has failed while the others have run.
 // [fencelock.Fenced.ScriptCall] lists what is checked first. A Ring is refused with ErrInvalidArgument.
 //
-// Errors of go-redis are returned unchanged. After a broken connection, a timeout or the end of ctx, the commands may have
-// run. Run never lets go-redis repeat them, whatever its MaxRetries is. go-redis hides the error of an attempt that it
-// wants to repeat on one server, so Run then fails with an ambiguous ErrUnavailable.
+// Errors of go-redis are returned unchanged, such as READONLY from a server that refuses writes. After a broken connection,
+// a timeout or the end of ctx, the commands may have run. Run never lets go-redis repeat them, whatever its MaxRetries is.
+// If go-redis wants to repeat them on one server, Run fails with an ambiguous ErrUnavailable.
 func (c *FencedClient) Run(ctx context.Context, commands ...fencelock.Command) ([]any, error) {
 	switch c.rdb.(type) {
 	case nil:
@@ -77,7 +77,13 @@ func (c *FencedClient) send(ctx context.Context, name, script string, call *fenc
 	}
 	guard.cmd = redis.NewCmd(ctx, args...)
 	guard.cmd.SetFirstKeyPos(3)
-	err := c.rdb.Process(ctx, guard.cmd)
+	var err error
+	if _, guard.isSingleServer = c.rdb.(*redis.Client); guard.isSingleServer {
+		// Only in a pipeline does this client show the guard an error that it wants to retry, such as READONLY.
+		_, err = c.rdb.Pipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Process(ctx, guard.cmd) })
+	} else {
+		err = c.rdb.Process(ctx, guard.cmd)
+	}
 	if guard.failure != nil {
 		return nil, guard.failure
 	}

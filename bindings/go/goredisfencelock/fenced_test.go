@@ -101,6 +101,18 @@ func TestARingIsRefusedAndErrorsOfGoRedisPassThrough(t *testing.T) {
 	}
 }
 
+func TestAReplicasRefusalIsReturnedAlthoughGoRedisRetriesIt(t *testing.T) {
+	silentPrimary, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer silentPrimary.Close()
+	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address, MaxRetries: 3})
+	must(t, rdb.Do(t.Context(), "REPLICAOF", "127.0.0.1", silentPrimary.Addr().(*net.TCPAddr).Port).Err())
+	_, err = FencedWithFence(rdb, "a", 7).WithMark("mark").Run(t.Context(), fencelock.Command{"INCR", "count"})
+	if !redis.HasErrorPrefix(err, "READONLY ") {
+		t.Fatalf("a write to a replica gave %v", err)
+	}
+}
+
 // lossyConn loses the reply to an EVALSHA if isArmed is set, and clears it.
 type lossyConn struct {
 	net.Conn

@@ -19,14 +19,19 @@ type resendGuard struct {
 	script  string
 	cmd     *redis.Cmd
 	wasSent bool
+	// isSingleServer is true for a client without a cluster, which follows no redirects.
+	isSingleServer bool
 	// failure is the error for the caller, once an attempt was prevented.
 	failure error
 }
 
 // MarshalBinary returns the argument, unless an earlier attempt may have run.
 func (g *resendGuard) MarshalBinary() ([]byte, error) {
-	if last := g.cmd.Err(); g.wasSent && !isRefusedByCluster(last) {
-		// Only a cluster client stores the error of each attempt in the command.
+	if last := g.cmd.Err(); g.wasSent && (g.isSingleServer || !isRefusedByCluster(last)) {
+		var reply redis.Error
+		if g.isSingleServer && !errors.As(last, &reply) {
+			last = unknownOutcomeError()
+		}
 		g.failure = cmp.Or(g.failure, last, unknownOutcomeError())
 		return nil, errNotResent
 	}
