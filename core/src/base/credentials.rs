@@ -3,6 +3,9 @@
 //!
 //! Before each new connection, a driver calls [`CredentialCache::prepare`]. It runs the function
 //! away from the engine, and passes the result to [`CredentialCache::store`].
+//!
+//! While the function is slow, a connection tries the last credentials. If the server refuses them,
+//! the protocol tells the cache, and connects again. That connection waits for the function.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -17,7 +20,8 @@ use crate::base::sync::Mutex;
 
 /// How long a result also serves further connections, which often open together.
 const FRESH_FOR: Duration = Duration::from_millis(250);
-/// How long a connection waits for the function if earlier credentials may still work.
+/// How long a connection waits for the function before it tries earlier credentials, which may
+/// still work. A longer wait would let a function that hangs cost short leases.
 const WAIT_FOR_NEWER: Duration = Duration::from_millis(500);
 /// After this time, a call that has not returned no longer prevents another one. It is short enough
 /// for a lease to survive one call that hangs.
@@ -75,7 +79,8 @@ impl ClientOptions {
     ///
     /// The function is called before new connections are opened, on a thread of its own, and may
     /// block. Let it cache a token for as long as that is valid. If it fails, or takes more than
-    /// 500 ms, its last result is used. A refused login is retried, so leases survive a rotation.
+    /// 500 ms, its last result is used. If the server refuses that, the client waits for the
+    /// function within its time limits. A refused login is retried, so leases survive a rotation.
     ///
     /// ```
     /// use fencelock::{ClientOptions, Credentials};
@@ -131,6 +136,17 @@ struct State {
     last_call: u32,
     /// When the last call began, while it runs.
     running_since: Option<Moment>,
+    /// Whether the last login got its credentials while a call was running.
+    was_login_early: bool,
+    /// Whether a server has refused `credentials`, so that trying them again is a last resort.
+    is_refused: bool,
+}
+
+impl State {
+    /// How long the last call may run before another one begins beside it.
+    fn call_timeout(&self) -> Duration {
+        (CALL_TIMEOUT * (self.last_call - self.stored_call)).min(MAX_CALL_TIMEOUT)
+    }
 }
 
 /// What a driver does before it opens a connection.
@@ -140,6 +156,9 @@ pub(crate) struct Refresh {
     pub(crate) call: Option<u32>,
     /// Until when the connection waits for a result.
     pub(crate) until: Moment,
+    /// Whether the connection is opened at `until`. Otherwise it is prepared again then, which
+    /// replaces a call that hangs.
+    pub(crate) is_last_wait: bool,
 }
 
 impl CredentialCache {
@@ -149,19 +168,39 @@ impl CredentialCache {
         if state.stored_at.is_some_and(|at| now.since(at) < FRESH_FOR) {
             return None;
         }
-        let timeout = (CALL_TIMEOUT * (state.last_call - state.stored_call)).min(MAX_CALL_TIMEOUT);
+        let timeout = state.call_timeout();
         let is_running = state.running_since.is_some_and(|since| now.since(since) < timeout);
         if !is_running {
             (state.last_call, state.running_since) = (state.last_call + 1, Some(now));
         }
-        let left = deadline.since(now);
-        let until = match (&state.credentials, state.running_since) {
+        let (left, since) = (deadline.since(now), state.running_since.unwrap_or(now));
+        // Leave time for the login, or for an error that names the function, and not the server.
+        let latest = now + left / 10 * 9;
+        let (until, is_last_wait) = if state.credentials.is_none() {
+            (latest, true)
+        } else if state.is_refused {
+            let next_call = since + state.call_timeout();
+            (latest.min(next_call), latest <= next_call)
+        } else {
             // The wait counts from the call, so that a function that hangs delays no retry.
-            (Some(_), Some(since)) => (since + WAIT_FOR_NEWER).min(now + left / 2),
-            // Leave time for the error to name the function, and not the server.
-            _ => now + left / 10 * 9,
+            ((since + WAIT_FOR_NEWER).min(now + left / 2), true)
         };
-        Some(Refresh { call: (!is_running).then_some(state.last_call), until })
+        Some(Refresh { call: (!is_running).then_some(state.last_call), until, is_last_wait })
+    }
+
+    /// Notes that a server has refused a login. Returns whether that login did not wait for the
+    /// function, so that another connection may succeed.
+    pub(crate) fn note_refusal(&self) -> bool {
+        let mut state = self.0.lock();
+        let has_newer =
+            state.was_login_early && state.running_since.is_none() && state.failure.is_none();
+        state.is_refused = !has_newer;
+        state.was_login_early
+    }
+
+    /// As [`note_refusal`](Self::note_refusal), if a connection's error is a refused login.
+    pub(crate) fn note_login_error(&self, error: &Error) -> bool {
+        error.kind() == ErrorKind::Denied && error.is_retryable() && self.note_refusal()
     }
 
     /// Stores the result of a call, unless a later call has returned first.
@@ -181,7 +220,9 @@ impl CredentialCache {
             state.running_since = None;
         }
         match result {
-            Ok(new) => (state.credentials, state.failure) = (Some(new), None),
+            Ok(new) => {
+                (state.credentials, state.failure, state.is_refused) = (Some(new), None, false);
+            }
             Err(why) => {
                 let is_news = state.failure.replace(why.clone()).is_none();
                 let has_fallback = state.credentials.is_some();
@@ -196,13 +237,14 @@ impl CredentialCache {
         }
     }
 
-    /// Returns the newest credentials.
+    /// Returns the newest credentials, for a login.
     ///
     /// # Errors
     ///
     /// `Unavailable` if the function has never returned any.
     pub(crate) fn get(&self) -> Result<Credentials> {
-        let state = self.0.lock();
+        let mut state = self.0.lock();
+        state.was_login_early = state.running_since.is_some();
         state.credentials.clone().ok_or_else(|| {
             let what = match &state.failure {
                 Some(why) => format!("the credentials function failed: {why}"),
@@ -230,7 +272,7 @@ mod tests {
         let cache = CredentialCache::default();
         assert_eq!(
             cache.prepare(at(5000), at(0)),
-            Some(Refresh { call: Some(1), until: at(4500) })
+            Some(Refresh { call: Some(1), until: at(4500), is_last_wait: true })
         );
         assert_eq!(cache.prepare(at(5000), at(0)).unwrap().call, None);
         assert!(cache.get().unwrap_err().to_string().contains("did not return in time"));
@@ -238,8 +280,42 @@ mod tests {
         assert_eq!(cache.prepare(at(5000), at(200)), None);
         assert_eq!(
             cache.prepare(at(5300), at(300)),
-            Some(Refresh { call: Some(2), until: at(800) })
+            Some(Refresh { call: Some(2), until: at(800), is_last_wait: true })
         );
+    }
+
+    #[test]
+    fn a_connection_waits_for_a_slow_call_only_while_the_last_result_is_refused() {
+        let cache = CredentialCache::default();
+        let wait = |deadline, now| {
+            let Refresh { call, until, is_last_wait } =
+                cache.prepare(at(deadline), at(now)).unwrap();
+            (call, until, is_last_wait)
+        };
+        wait(5000, 0);
+        cache.store(1, Ok(Credentials::new("", "old")), at(0));
+        assert_eq!(wait(6000, 1000), (Some(2), at(1500), true));
+        assert_eq!(password(&cache), "old");
+        assert!(cache.note_refusal());
+        assert_eq!(wait(6000, 1500), (None, at(3000), false));
+        assert_eq!(wait(6000, 3000), (Some(3), at(5700), true));
+        cache.store(2, Ok(Credentials::new("", "new")), at(4000));
+        assert_eq!(wait(10_000, 5000), (Some(4), at(5500), true));
+    }
+
+    #[test]
+    fn a_refused_login_is_worth_repeating_only_if_it_did_not_wait_for_the_function() {
+        let cache = CredentialCache::default();
+        cache.prepare(at(5000), at(0));
+        cache.store(1, Ok(Credentials::new("", "wrong")), at(0));
+        password(&cache);
+        assert!(!cache.note_refusal());
+        // The call returns between the login and its refusal, which is not about the new result.
+        cache.prepare(at(6000), at(1000));
+        password(&cache);
+        cache.store(2, Ok(Credentials::new("", "right")), at(1600));
+        assert!(cache.note_refusal());
+        assert_eq!(cache.prepare(at(7000), at(2000)).unwrap().until, at(2500));
     }
 
     #[test]

@@ -35,22 +35,29 @@ impl Refresher {
 
     /// Waits for current credentials, for as long as a connection with this deadline can afford.
     pub(super) async fn refresh(self: &Arc<Self>, deadline: Moment) {
-        // Created first, so that it sees the result of a call that is already running.
-        let stored = self.stored.notified();
-        let Some(Refresh { call, until }) = self.cache.prepare(deadline, Moment::now()) else {
-            return;
-        };
-        if let Some(call) = call {
-            let (refresher, name) = (self.clone(), "fencelock-login".to_owned());
-            if let Err(error) =
-                std::thread::Builder::new().name(name).spawn(move || refresher.run(call))
-            {
-                let why = format!("no thread could be started for it: {error}");
-                return self.cache.store(call, Err(why), Moment::now());
+        loop {
+            // Created first, so that it sees the result of a call that is already running.
+            let stored = self.stored.notified();
+            let Some(Refresh { call, until, is_last_wait }) =
+                self.cache.prepare(deadline, Moment::now())
+            else {
+                return;
+            };
+            if let Some(call) = call {
+                let (refresher, name) = (self.clone(), "fencelock-login".to_owned());
+                if let Err(error) =
+                    std::thread::Builder::new().name(name).spawn(move || refresher.run(call))
+                {
+                    let why = format!("no thread could be started for it: {error}");
+                    return self.cache.store(call, Err(why), Moment::now());
+                }
+            }
+            // After the last wait, the login uses the last credentials, or fails with the reason.
+            let waited = tokio::time::timeout_at(until.to_tokio_instant(), stored).await;
+            if waited.is_ok() || is_last_wait {
+                return;
             }
         }
-        // After a timeout, the login uses the last credentials, or fails with the reason.
-        let _ = tokio::time::timeout_at(until.to_tokio_instant(), stored).await;
     }
 
     fn run(&self, call: u32) {

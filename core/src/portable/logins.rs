@@ -19,9 +19,8 @@ pub(super) struct Logins {
     platform: Platform,
     pub(super) tls: Option<HostTls>,
     credentials: Option<Arc<CredentialCache>>,
-    /// The connections that wait for credentials, each until its moment. The host does not know
-    /// them yet.
-    delayed: Vec<(u32, Dial, Moment)>,
+    /// The connections that wait for credentials. The host does not know them yet.
+    delayed: Vec<(u32, Dial, Refresh)>,
 }
 
 impl Logins {
@@ -43,9 +42,9 @@ impl Logins {
         }
     }
 
-    /// When a delayed connection is opened even without new credentials.
+    /// When the next wait of a delayed connection ends, even without new credentials.
     pub(super) fn next_deadline(&self) -> Moment {
-        self.delayed.iter().map(|(.., until)| *until).min().unwrap_or(Moment::NEVER)
+        self.delayed.iter().map(|(.., wait)| wait.until).min().unwrap_or(Moment::NEVER)
     }
 
     /// Forgets a delayed connection, and returns whether it was one.
@@ -61,26 +60,36 @@ impl Client {
         if let Some(cache) = &self.logins.credentials {
             cache.store(call, result, now);
         }
-        self.open_delayed(Moment::NEVER);
+        for (connection, dial, _) in std::mem::take(&mut self.logins.delayed) {
+            self.open_now(connection, dial);
+        }
     }
 
     /// Has the host open a connection, once the credentials for its login are current.
     pub(super) fn open(&mut self, connection: u32, dial: Dial) {
+        self.open_or_delay(connection, dial, self.now);
+    }
+
+    fn open_or_delay(&mut self, connection: u32, dial: Dial, now: Moment) {
         let cache = self.logins.credentials.as_ref();
-        match cache.and_then(|cache| cache.prepare(dial.deadline, self.now)) {
-            Some(Refresh { call, until }) => {
-                self.events.extend(call.map(|call| Event::CredentialsWanted { call }));
-                self.logins.delayed.push((connection, dial, until));
+        match cache.and_then(|cache| cache.prepare(dial.deadline, now)) {
+            Some(wait) => {
+                self.events.extend(wait.call.map(|call| Event::CredentialsWanted { call }));
+                self.logins.delayed.push((connection, dial, wait));
             }
             None => self.open_now(connection, dial),
         }
     }
 
-    /// Opens the delayed connections that are due by `moment`.
-    pub(super) fn open_delayed(&mut self, moment: Moment) {
-        let due = self.logins.delayed.extract_if(.., |(.., until)| *until <= moment);
-        for (connection, dial, _) in due.collect::<Vec<_>>() {
-            self.open_now(connection, dial);
+    /// Continues with the delayed connections whose wait has ended.
+    pub(super) fn open_delayed(&mut self, now: Moment) {
+        let due = self.logins.delayed.extract_if(.., |(.., wait)| wait.until <= now);
+        for (connection, dial, wait) in due.collect::<Vec<_>>() {
+            if wait.is_last_wait {
+                self.open_now(connection, dial);
+            } else {
+                self.open_or_delay(connection, dial, now);
+            }
         }
     }
 

@@ -238,6 +238,9 @@ impl Api {
             // The next request reads the file, or opens a connection and so calls the function.
             state.token.iter_mut().for_each(|(_, until)| *until = Moment::PAST);
             state.idle.clear();
+            if let Some(credentials) = &self.credentials {
+                credentials.note_refusal();
+            }
         }
     }
 

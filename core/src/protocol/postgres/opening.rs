@@ -99,7 +99,14 @@ pub(super) async fn open(
 async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, ConnectionInfo)> {
     let deadline = now() + context.connect_timeout;
     let timeout = context.connect_timeout.max(context.response_timeout);
-    let primary = find_primary(context, deadline, timeout).await?;
+    let was_login_early = |error: &Error| {
+        context.credentials.as_ref().is_some_and(|cache| cache.note_login_error(error))
+    };
+    let primary = match find_primary(context, deadline, timeout).await {
+        // The second connection waits for the credentials function.
+        Err(error) if was_login_early(&error) => find_primary(context, deadline, timeout).await,
+        found => found,
+    }?;
     let LoggedIn { mut connection, encrypted, .. } = primary.logged_in;
     let schema = schema::ensure(&mut connection, &context.database, primary.has_schema).await?;
     let (client, session) = (context.database.random_id()?, primary.session);

@@ -104,6 +104,12 @@ impl Config {
         self.url.login.password_file.is_some() || self.credentials.is_some()
     }
 
+    /// Notes why a connection could not be opened. Returns whether its login was refused while the
+    /// credentials function was still running, so that another connection may succeed.
+    pub(super) fn note_login_error(&self, error: &Error) -> bool {
+        self.credentials.as_ref().is_some_and(|cache| cache.note_login_error(error))
+    }
+
     /// The command that logs in to a Sentinel, if Sentinels have a login of their own.
     pub(super) fn sentinel_login(&self) -> Result<Option<Command>> {
         let sentinel = self.url.sentinel.as_ref();

@@ -103,6 +103,8 @@ struct RunningQuery {
     deadline: Moment,
     tls_mode: TlsMode,
     is_open: bool,
+    /// Whether the query is repeated, because its login did not wait for the credentials function.
+    is_second_try: bool,
     awaiting: Awaiting,
     decoder: Decoder,
     unsent: Vec<u8>,
@@ -167,6 +169,7 @@ impl Discovery {
             deadline,
             tls_mode,
             is_open: false,
+            is_second_try: false,
             awaiting: Awaiting::Ping,
             decoder: Decoder::default(),
             unsent: Vec::new(),
@@ -224,9 +227,22 @@ impl Discovery {
                 });
             }
             Ok(NextStep::Finish(result)) => Ok(result),
+            Err(error) if self.config.note_login_error(&error) && !running.is_second_try => {
+                return self.repeat(connection);
+            }
             Err(error) => Err(error),
         };
         self.end(connection, result);
+    }
+
+    /// Starts a query again on a new connection, which waits for new credentials.
+    fn repeat(&mut self, connection: u32) {
+        let Some(running) = self.all.remove(&connection) else { return };
+        self.events.push_back(DiscoveryEvent::Close(connection));
+        self.connect(running.query, running.host, running.deadline, running.tls_mode);
+        if let Some(repeated) = self.all.get_mut(&self.last) {
+            repeated.is_second_try = true;
+        }
     }
 
     fn end(&mut self, connection: u32, result: Result<QueryResult>) {

@@ -343,8 +343,10 @@ impl Servers {
                 self.close_connection(other, why.clone(), now);
             }
         }
+        let was_login_early = self.config.note_login_error(why);
         // A reconnect gets a second try, as what broke the old connection may have broken this one.
-        let is_worth_retrying = why.is_retryable() && has_second_try && !opening.is_second_try;
+        let is_worth_retrying =
+            why.is_retryable() && (has_second_try || was_login_early) && !opening.is_second_try;
         if now < opening.deadline && (should_retry_opening || is_worth_retrying) {
             let retry = Some((opening.deadline, opening.is_second_try || !should_retry_opening));
             if let Some(server) = self.all.get_mut(&server_id) {
