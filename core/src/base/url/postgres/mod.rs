@@ -7,7 +7,7 @@ mod table;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 
 pub(crate) use self::environment::Environment;
@@ -220,6 +220,9 @@ fn read_hosts(text: &str, escaped: bool) -> Result<Vec<Host>> {
     }
     check_host_count(text.split(',').count())?;
     let read = |host: &str| {
+        if !escaped && let Some(address) = read_bare_ipv6(host) {
+            return Ok((address?.to_string(), 0));
+        }
         let is_socket = host.starts_with('/') || host.to_ascii_lowercase().starts_with("%2f");
         if !is_socket && !host.starts_with(':') {
             return parse_host(host, 0, SYNTAX_ADVICE);
@@ -233,6 +236,17 @@ fn read_hosts(text: &str, escaped: bool) -> Result<Vec<Host>> {
         Ok((decode(directory)?, read_port(port)?))
     };
     text.split(',').map(read).collect()
+}
+
+/// Parses an IPv6 address as libpq's `host` takes it, without `[ ]`; `None` for another host.
+fn read_bare_ipv6(host: &str) -> Option<Result<Ipv6Addr>> {
+    let (address, zone) = host.split_once('%').unwrap_or((host, ""));
+    let address = address.parse().ok()?;
+    Some(if zone.is_empty() {
+        Ok(address)
+    } else {
+        Err(Error::invalid("its IPv6 address has a zone", "give a name, or an address without %"))
+    })
 }
 
 fn read_port(text: &str) -> Result<u16> {
@@ -258,8 +272,10 @@ impl PostgresUrl {
         if is_flag_off {
             self.ssl_mode = None;
         }
+        let has_all_ports = !self.hosts.is_empty() && self.hosts.iter().all(|(_, port)| *port != 0);
         for &(name, variable, rule) in LIBPQ {
-            let is_replaced = name == "password" && self.password_file.is_some();
+            let is_replaced = name == "password" && self.password_file.is_some()
+                || name == "port" && has_all_ports;
             if self.has(name) || is_replaced || matches!(rule, Rule::Harmless) {
                 continue;
             }

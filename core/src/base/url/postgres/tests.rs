@@ -72,6 +72,28 @@ fn hosts_have_their_ports_and_sockets_their_case() {
 }
 
 #[test]
+fn a_host_outside_the_authority_may_be_an_ipv6_address_without_brackets() {
+    let hosts = "2001:DB8:0::1,0:0:0:0:0:0:0:1,db,[2001:db8::2]:7";
+    for read in [
+        read(&format!("postgres:///d?host={hosts}")),
+        read_with("postgres:///d", &[("PGHOST", hosts)]),
+        try_service("postgres:///d", &format!("host={hosts}"), &[]).unwrap(),
+    ] {
+        let shown = "postgres://[2001:db8::1]:5432,[::1]:5432,db:5432,[2001:db8::2]:7/d";
+        assert_eq!(read.to_string(), shown);
+    }
+    assert!(parse("postgres://2001:db8::1/d").unwrap_err().to_string().contains("without [ ]"));
+    let zoned = try_read("postgres:///d", &[("PGHOST", "fe80::1%eth0")]).unwrap_err().to_string();
+    assert!(zoned.contains("PGHOST") && zoned.contains("zone"), "{zoned}");
+}
+
+#[test]
+fn a_variable_that_the_url_replaces_is_not_read() {
+    let unusable = [("PGHOST", "a b"), ("PGPORT", "tcp://db:5432")];
+    assert_eq!(read_with("postgres://a:1,b:2/d", &unusable).to_string(), "postgres://a:1,b:2/d");
+}
+
+#[test]
 fn variables_fill_in_only_what_the_url_leaves_out() {
     let variables = [
         ("PGHOST", "there"),
