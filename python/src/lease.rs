@@ -4,12 +4,13 @@ use std::ffi::c_ulong;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fencelock::{LossReason, blocking};
-use fencelock_bridge::{Event, Outcome, queue};
+use fencelock_bridge::{Event, Outcome, log, queue};
 use pyo3::exceptions::PyResourceWarning;
 use pyo3::prelude::*;
 
 use crate::calls::{run_detached, run_wait, with_signal_checks};
 use crate::error::to_exception;
+use crate::events::to_python;
 use crate::interpreter::Thread;
 use crate::options::from_seconds;
 use crate::port::{Custom, Operation, Port, begin_operation};
@@ -114,8 +115,21 @@ impl Lease {
         run_wait(py, |interrupt| self.inner.renew_with(interrupt))
     }
 
-    fn release(&self, py: Python<'_>) -> PyResult<()> {
-        with_signal_checks(py, |interrupt| run_detached(py, || self.inner.release_with(interrupt)))
+    /// Releases the lease. If that succeeds, it returns the log events that the caller has to write.
+    fn release(&self, py: Python<'_>) -> PyResult<Option<Vec<Py<PyAny>>>> {
+        let (released, records) = log::collect(|| {
+            with_signal_checks(py, |interrupt| {
+                run_detached(py, || self.inner.release_with(interrupt))
+            })
+        });
+        if released.is_ok() && !records.is_empty() {
+            let events = records.into_iter().map(|record| to_python(py, Event::Log(record)));
+            return events.collect::<PyResult<_>>().map(Some);
+        }
+        for record in records {
+            queue().push(Event::Log(record));
+        }
+        released.map(|()| None)
     }
 
     /// Ends the lease, and returns the text that adopts it within `keep` seconds.

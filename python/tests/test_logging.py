@@ -1,7 +1,11 @@
 from __future__ import annotations
 
+import contextlib
 import logging
 import queue
+import socket
+import socketserver
+import threading
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -59,6 +63,42 @@ def test_lost_lease_is_a_warning(
     assert record.getMessage() == (
         f"lease lost (lock={name!r}, reason='refused', fence={lease.fence}, held_ms={held})"
     )
+
+
+@contextlib.contextmanager
+def proxy_to(port: int, cut: threading.Event) -> Iterator[str]:
+    """Yields the URL of a proxy. If `cut` is set, it closes a connection instead of one reply."""
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with socket.create_connection(("127.0.0.1", port)) as server:
+                threading.Thread(target=self.pass_replies, args=(server,), daemon=True).start()
+                with contextlib.suppress(OSError):
+                    while request := self.request.recv(65536):
+                        server.sendall(request)
+
+        def pass_replies(self, server: socket.socket) -> None:
+            with contextlib.suppress(OSError):
+                while (reply := server.recv(65536)) and not cut.is_set():
+                    self.request.sendall(reply)
+                cut.clear()
+                self.request.shutdown(socket.SHUT_RDWR)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"redis://127.0.0.1:{proxy.server_address[1]}"
+        finally:
+            proxy.shutdown()
+
+
+def test_a_release_logs_before_it_returns(own_server: Server, records: Records) -> None:
+    cut = threading.Event()
+    with proxy_to(own_server.port, cut) as url, fencelock.connect(url) as client:
+        with client.lock("doubtful", ttl=600):
+            cut.set()
+        assert records.wait_for("may have been lost").thread == threading.get_ident()
 
 
 def test_a_failed_callback_is_logged_with_its_lock(

@@ -1,5 +1,6 @@
 //! Forwards the log records that fencelock writes through `tracing` to the host language.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +19,29 @@ static MAX_RANK: AtomicUsize = AtomicUsize::new(0);
 type Sink = Box<dyn Fn(Record) + Send + Sync>;
 
 static SINK: OnceLock<Sink> = OnceLock::new();
+
+thread_local! {
+    /// The records that this thread has written within [`collect`].
+    static COLLECTED: RefCell<Option<Vec<Record>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, and returns the records that it wrote on this thread instead of forwarding them. The
+/// caller can then log them before it goes on, as the process may end before the queue is read.
+pub fn collect<T>(work: impl FnOnce() -> T) -> (T, Vec<Record>) {
+    /// Restores the outer collection, also after a panic. A signal handler can nest calls.
+    struct Outer(Option<Vec<Record>>);
+    impl Drop for Outer {
+        fn drop(&mut self) {
+            let _ = COLLECTED.try_with(|collected| collected.replace(self.0.take()));
+        }
+    }
+    // The thread's storage is gone while the thread ends.
+    let Ok(_outer) = COLLECTED.try_with(|collected| Outer(collected.replace(Some(Vec::new()))))
+    else {
+        return (work(), Vec::new());
+    };
+    (work(), COLLECTED.take().unwrap_or_default())
+}
 
 /// Sends records to a function instead of the queue. Only the first call has an effect. The
 /// function runs on the thread that writes the record, and must not block.
@@ -70,7 +94,12 @@ impl Subscriber for Forwarder {
             Record { level: *event.metadata().level(), message: String::new(), fields: Vec::new() };
         event.record(&mut FieldCollector(&mut record));
         record.message = escape_controls(record.message);
+        let is_collecting = COLLECTED.try_with(|collected| collected.borrow().is_some());
         match SINK.get() {
+            _ if is_collecting == Ok(true) => {
+                COLLECTED
+                    .with_borrow_mut(|collected| collected.get_or_insert_default().push(record));
+            }
             Some(sink) => sink(record),
             None => queue().push(Event::Log(record)),
         }

@@ -169,6 +169,19 @@ def _log(level: int, message: str, raw_fields: list[tuple[str, str]]) -> None:
     _sync_log_level()
 
 
+def log_now(events: list[_native._LogEvent]) -> None:
+    """Logs the records of a release on the caller's thread.
+
+    A worker's child, as in RQ, calls `os._exit` right after its job, before the event thread runs.
+    """
+    for event in events:
+        try:
+            _log(*event[1:])
+        except Exception:
+            # One of the program's log handlers raised, but the release has succeeded.
+            traceback.print_exc()
+
+
 def _sync_log_level() -> None:
     """Sets the engine's log level to that of the logger."""
     level = logger.getEffectiveLevel()

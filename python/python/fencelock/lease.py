@@ -87,10 +87,10 @@ class Lease(LeaseBase):
             if self._lock._linger is not None and self._native.hand_on():
                 return
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
-            if hub is None:
-                self._native.release()
-            else:
+            if hub is not None:
                 hub.run(self._native.begin_release)
+            elif warnings := self._native.release():
+                _events.log_now(warnings)
         except LockLostError:
             self._keep_until_notified()
             raise

@@ -107,7 +107,7 @@ def free(holds: set[Hold], *, of_live_threads: bool) -> None:
                 if hold.count:
                     hold.unlock()
                     if hold.lease is not None:
-                        hold.lease._native.release()
+                        _events.log_now(hold.lease._native.release() or [])
 
 
 def _after_fork() -> None:
