@@ -66,6 +66,12 @@ impl LifetimeLock {
     fn take_uninherited(path: &Path, file: File) -> io::Result<Self> {
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         let mapping = Mapping::of(&file);
+        // The test below can't be trusted here: a child that another thread has just forked holds
+        // the lock, too, but only until its `exec`.
+        if mapping.is_none() {
+            let inherited = Inherited::register(file.as_raw_fd());
+            return Ok(Self { _mapping: None, kept: Some((file, inherited)) });
+        }
         drop(file);
         let file = File::open(path)?;
         let kept = match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -112,6 +118,10 @@ const LENGTH: usize = 1;
 impl Mapping {
     #[cfg(target_os = "linux")]
     fn of(file: &File) -> Option<Self> {
+        // On an overlay file system, a mapping refers to the file below, and keeps no lock.
+        if rustix::fs::fstatfs(file).is_ok_and(|system| system.f_type == 0x794c_7630) {
+            return None;
+        }
         let (none, shared) = (libc::PROT_NONE, libc::MAP_SHARED);
         // SAFETY: a new mapping at an address that the kernel chooses affects no existing memory.
         let address =
@@ -148,10 +158,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_forked_childs_descriptor_is_not_taken_for_a_mapping() {
+        let path = std::env::temp_dir().join(format!("fl-unmapped-{}", std::process::id()));
+        // A file that is open only for writing can't be mapped.
+        let file = File::create(&path).unwrap();
+        let of_child = file.try_clone().unwrap();
+        let _lock = LifetimeLock::take(&path, file).unwrap();
+        drop(of_child);
+        assert!(is_locked(&File::open(&path).unwrap()).unwrap());
+        fs::remove_file(path).unwrap();
+    }
+
+    #[test]
     fn the_lock_needs_no_descriptor_and_ends_on_drop() {
         let path = std::env::temp_dir().join(format!("fl-presence-{}", std::process::id()));
         let locked = || is_locked(&File::open(&path).unwrap()).unwrap();
-        let lock = LifetimeLock::take(&path, File::create(&path).unwrap()).unwrap();
+        fs::write(&path, "").unwrap();
+        let lock = LifetimeLock::take(&path, File::open(&path).unwrap()).unwrap();
         assert!(locked() && locked(), "a check does not change the lock");
         let open = fs::read_dir("/proc/self/fd").unwrap().flatten();
         let to_it = open.filter(|fd| fs::read_link(fd.path()).is_ok_and(|to| to == path)).count();
