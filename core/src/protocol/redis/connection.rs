@@ -60,6 +60,7 @@ pub struct ConnectionState<T> {
     login_error: Option<Error>,
     /// The error that the login's HELLO or INFO returned. The server may hang up after it.
     hello_error: Option<Error>,
+    is_server_full: bool,
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
     expected_server: ExpectedServer,
@@ -141,7 +142,7 @@ pub enum Event<T> {
     NotSubscribed(Error),
     /// In a cluster, a slot has gone to another server.
     SlotMoved,
-    /// A database of the server was emptied. Only a connection with `CLIENT TRACKING` is told.
+    /// A database of the server was emptied. Only a connection with `CLIENT TRACKING` is notified.
     Flushed,
 }
 
@@ -164,6 +165,7 @@ impl<T> ConnectionState<T> {
             ended: None,
             login_error: None,
             hello_error: None,
+            is_server_full: false,
             password_may_change: false,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
@@ -492,6 +494,7 @@ impl<T> ConnectionState<T> {
             self.is_logged_in = !matches!(reply, Reply::Error(_));
         }
         for error in reply.errors() {
+            self.is_server_full |= error.is_server_full();
             let (reason, cause) = if error.is_wrong_server() {
                 (UnusableReason::WrongServer, errors::read(error))
             } else if self.is_logged_in && error.is_auth_error() {
@@ -787,6 +790,11 @@ impl<T> ConnectionState<T> {
         if self.unusable_reason.is_none() {
             (self.unusable_reason, self.unusable_cause) = (Some(reason), Some(why));
         }
+    }
+
+    /// Whether the server has refused this connection at `maxclients`.
+    pub(crate) fn is_server_full(&self) -> bool {
+        self.is_server_full
     }
 
     /// Whether the server has replied at all.

@@ -112,8 +112,12 @@ impl ServerError {
     /// ways, so any error counts that is not about the user or the server's state.
     pub(super) fn refuses_resp3(&self) -> bool {
         let others = DENIED.iter().chain(&UNAVAILABLE).chain(&["NOPERM", "CLUSTERDOWN", "DENIED"]);
-        !others.into_iter().any(|code| self.code == *code)
-            && !self.detail.contains(TOO_MANY_CLIENTS)
+        !others.into_iter().any(|code| self.code == *code) && !self.is_server_full()
+    }
+
+    /// Whether the server has refused the connection at `maxclients`.
+    pub(super) fn is_server_full(&self) -> bool {
+        self.detail.contains(TOO_MANY_CLIENTS)
     }
 
     /// Whether the error is about a missing permission or command, but does not name it.

@@ -8,6 +8,7 @@
 //! meanwhile form the next round, so any number of callers needs only one connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::route::MigrationFlags;
 use super::servers::{Connection, Sent, ServerEvent, Servers, is_same_server, moved};
@@ -83,6 +84,9 @@ pub(super) struct Replicating {
     waiting: Vec<Job>,
     /// The connections that no round uses, and when to close each.
     idle: Vec<(u32, Moment)>,
+    /// Until when a lease with a long TTL needs a connection for its next renewal. A full server
+    /// would refuse a new one.
+    needed_until: Option<Moment>,
 }
 
 impl Replicating {
@@ -141,6 +145,12 @@ impl Servers {
         times: Times,
         now: Moment,
     ) {
+        let longest_ttl = claims.iter().map(|claim| claim.ttl_ms).max().unwrap_or(0);
+        let until_renewal = Duration::from_millis(longest_ttl / 3) + IDLE_TIME / 3;
+        if until_renewal > IDLE_TIME {
+            let needed_until = &mut self.replicating.needed_until;
+            *needed_until = (*needed_until).max(Some(now + until_renewal));
+        }
         // A renewal keeps this result if the WAIT behind it times out first.
         let unknown = || Err(Error::unavailable("the server did not answer in time"));
         let (renewed, unreliable) = (claims.iter().map(|_| unknown()).collect(), Vec::new());
@@ -359,7 +369,8 @@ impl Servers {
         if count.is_err() || round.is_outdated {
             self.close_connection(number, broken("it is no longer needed"), now);
         } else {
-            self.replicating.idle.push((number, now + IDLE_TIME));
+            let until = self.replicating.needed_until.unwrap_or(now).max(now + IDLE_TIME);
+            self.replicating.idle.push((number, until));
         }
         self.begin_rounds(now);
     }
@@ -420,7 +431,7 @@ impl Servers {
 
     /// When to call [`expire_replication`](Self::expire_replication).
     pub(super) fn replication_timeout(&self) -> Moment {
-        let Replicating { rounds, waiting, idle } = &self.replicating;
+        let Replicating { rounds, waiting, idle, .. } = &self.replicating;
         let in_rounds = rounds.values().flat_map(Round::early_deadlines).map(|(_, at)| at);
         let waiting = waiting.iter().map(|job| job.times.deadline);
         let idle = idle.iter().map(|(_, until)| *until);

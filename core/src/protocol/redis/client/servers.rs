@@ -122,7 +122,7 @@ pub(super) enum Sent {
     Probe,
     /// Tests whether further connections can recognize the server.
     Identity,
-    /// Asks to be told of a flush.
+    /// Asks for a notification of each flush.
     Tracking,
     /// The operation with this number.
     Request(u64),
@@ -255,6 +255,15 @@ impl Server {
             why_unlinked: None,
             pacing: Pacing::default(),
         }
+    }
+
+    /// Notes what the end of a connection says about the server.
+    fn note_unusable(&mut self, reason: Option<UnusableReason>) {
+        self.resp2 |= reason == Some(UnusableReason::NoResp3);
+        self.is_sentinel |= reason == Some(UnusableReason::Sentinel);
+        // The host name may resolve to another server by now, so check its kind again.
+        self.is_known &=
+            !matches!(reason, Some(UnusableReason::Silent | UnusableReason::WrongServer));
     }
 }
 
@@ -501,6 +510,12 @@ impl Servers {
         if matches!(failure, Failure::Broken(_)) && self.note_hang_up(number) {
             self.all.get_mut(&0).into_iter().for_each(|server| server.should_retry_opening = true);
         }
+        // With TLS, a full server hangs up in the handshake, and can't say why.
+        if let (Failure::Tls(_), Some(connection)) = (&failure, self.connections.get(&number))
+            && now < connection.deadline
+        {
+            self.close_retired_of(connection.server);
+        }
         let Some(connection) = self.connections.get(&number) else { return };
         let server = self.all.get(&connection.server);
         let name = server.map_or("the server", |server| &server.name);
@@ -548,11 +563,15 @@ impl Servers {
         if state.needs_round_trip() {
             state.measure_round_trip(now);
         }
-        let reason = state.unusable_reason();
+        let (reason, is_server_full) = (state.unusable_reason(), state.is_server_full());
         let retires =
             state.why_ended().is_none() && reason.is_some_and(UnusableReason::keeps_subscription);
         let unusable =
             (!state.is_usable()).then(|| state.why_unusable().unwrap_or_else(unexpected_reply));
+        // A retired socket may take the last place, which its replacement needs.
+        if is_server_full {
+            self.close_retired_of(server);
+        }
         // Unlink before any reply is delivered, so that retries use another connection.
         let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
         // The next shared connection may lead to another server, so no other connection outlasts
@@ -600,11 +619,7 @@ impl Servers {
         }
         let Some(why) = unusable else { return };
         if let Some(server) = self.all.get_mut(&server) {
-            server.resp2 |= reason == Some(UnusableReason::NoResp3);
-            server.is_sentinel |= reason == Some(UnusableReason::Sentinel);
-            // The host name may resolve to another server by now, so check its kind again.
-            server.is_known &=
-                !matches!(reason, Some(UnusableReason::Silent | UnusableReason::WrongServer));
+            server.note_unusable(reason);
         }
         let is_over = |connection: &Connection| {
             connection.state.as_ref().is_none_or(|state| !state.is_awaited())

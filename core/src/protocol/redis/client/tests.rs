@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::base::options::ClientOptions;
+use crate::base::token::Token;
 use crate::base::url::{self, Url};
 use crate::protocol::lane::{Closing, LaneEnd, LaneReport, LaneSource};
 use crate::protocol::redis::resp::{Received, decode};
-use crate::protocol::{Failure, Input, Protocol, Scope, Signal};
+use crate::protocol::{Claim, Failure, Input, Protocol, Scope, Signal};
 
 /// A client with a fake driver and server, and the events that these did not consume.
 struct TestDriver {
@@ -16,6 +17,8 @@ struct TestDriver {
     /// How many more times the server hangs up at `HELLO`.
     hang_ups: u32,
     hangs_up_at_client: bool,
+    /// How many connections the server accepts.
+    max_clients: usize,
     commands: Vec<String>,
 }
 
@@ -31,6 +34,7 @@ impl TestDriver {
             open: vec![],
             hang_ups: 0,
             hangs_up_at_client: false,
+            max_clients: usize::MAX,
             commands: vec![],
         }
     }
@@ -75,6 +79,13 @@ impl TestDriver {
     }
 
     fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        if self.open.iter().skip(self.max_clients).any(|open| *open == connection) {
+            let full = b"-ERR max number of clients reached\r\n";
+            self.client.handle(Input::Received(connection, full), self.now);
+            self.open.retain(|open| *open != connection);
+            let failure = Failure::Broken("it hung up".to_owned());
+            return self.client.handle(Input::Broken(connection, failure), self.now);
+        }
         for received in decode(bytes, bytes.len()) {
             let Ok(Received::Reply(command)) = received else { panic!("{received:?}") };
             let name = command.list().unwrap()[0].text().unwrap();
@@ -88,6 +99,9 @@ impl TestDriver {
                 "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
                 "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
                 "EVALSHA" => "-ERR the test runs no scripts\r\n",
+                "EVAL" if command.list().unwrap()[1].text().unwrap().contains("-- extend") => {
+                    "-ERR the test runs no scripts\r\n"
+                }
                 _ => ":1\r\n",
             };
             self.client.handle(Input::Received(connection, reply.as_bytes()), self.now);
@@ -146,6 +160,35 @@ fn a_silent_lane_has_the_shared_connection_replaced() {
     assert_eq!(driver.signals(), [suspect.clone(), Signal::Reconnected, suspect]);
     assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
     assert!(driver.client.group(None).is_some_and(|new| new != group));
+}
+
+#[test]
+fn a_retired_connection_makes_way_on_a_full_server() {
+    let mut driver = TestDriver { max_clients: 1, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    let (group, first) = (driver.client.group(None).unwrap(), driver.open.clone());
+    let end = LaneEnd { why: connection::timed_out(), how: Closing::KeepSubscription };
+    driver.client.report(group, LaneReport::Unusable(end), driver.now);
+    driver.settle();
+    driver.advance(1);
+    assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
+    assert!(driver.client.status("a").is_listening);
+}
+
+#[test]
+fn a_replication_connection_stays_until_the_next_renewal() {
+    for (ttl_ms, open_seconds) in [(10_000, 30), (300_000, 110)] {
+        let mut driver = TestDriver::new("redis://h:1");
+        driver.connect();
+        let claim = Claim::new("a".into(), Token::from_bits(1), ttl_ms, "".into());
+        let request = Request::Replicate { claims: vec![claim.into()], wanted: 1 };
+        driver.client.submit(100, request, driver.now + Duration::from_secs(5), driver.now);
+        driver.settle();
+        driver.advance(open_seconds - 1);
+        assert_eq!(driver.open.len(), 2, "{:?}", driver.events);
+        driver.advance(1);
+        assert_eq!(driver.open.len(), 1);
+    }
 }
 
 #[test]
