@@ -80,9 +80,16 @@ impl Outages {
                 is_same_server(outage) && (contact.is_acquire || !outage.refuses_acquires)
             };
             let logged = self.failing.extract_if(.., is_over).filter(|outage| outage.is_logged);
+            if logged.count() == 0 {
+                return None;
+            }
+            let others = self.failing.iter().filter(|other| !is_same_server(other));
+            let text = match others.filter(|other| other.is_logged).count() {
+                0 => format!("{} is available again", self.url),
+                count => format!("a node of {} is back; not yet seen back: {count}", self.url),
+            };
             // This is a warning, too, so that it reaches every log that has the first line.
-            return (logged.count() > 0)
-                .then(|| LogRecord::warning(format!("{} is available again", self.url)));
+            return Some(LogRecord::warning(text));
         };
         let at = self.failing.iter().position(is_same_server).unwrap_or_else(|| {
             let (lock, since) = (lock.into(), now);
@@ -179,6 +186,16 @@ mod tests {
         assert_eq!(log.note("aa", &busy(), ACQUIRE, 0), "");
         assert_eq!(log.note("a", &no_connection(), ACQUIRE, 0), "");
         assert_ne!(log.note("a", &busy(), ACQUIRE, 0), "");
+    }
+
+    #[test]
+    fn a_cluster_is_available_again_only_with_its_last_node() {
+        let mut log = Log::new();
+        for lock in ["a", "aa"] {
+            assert_ne!(log.note(lock, &no_connection(), ACQUIRE, 0), "");
+        }
+        assert!(log.note("a", &busy(), ACQUIRE, 0).contains("a node of redis://h is back"));
+        assert!(log.note("aa", &busy(), ACQUIRE, 0).contains("redis://h is available again"));
     }
 
     #[test]

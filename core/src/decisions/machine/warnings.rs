@@ -49,9 +49,8 @@ impl Warnings {
     /// Returns the warning about a release that can't tell a loss from its own earlier try, or `None`
     /// if it goes into the next summary.
     pub(super) fn possibly_lost(&mut self, lock: &Arc<str>, now: Moment) -> Option<LogRecord> {
-        let text = "a lease may have been lost before its release: the release was retried after a \
-                    failure, and found the lease gone. If the server has restarted or failed over, \
-                    another client may have held the lock meanwhile";
+        let text = "a lease may have been lost before its release: a retry of the release found it \
+                    gone. After a restart or a fail-over, another client may have held the lock";
         should_log_now(&mut self.possibly_lost, lock, now)
             .then(|| LogRecord::warning(text).of(lock))
     }

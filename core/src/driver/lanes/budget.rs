@@ -19,7 +19,7 @@ const MISSES_FOR_FURTHER: u32 = 100;
 /// must cause a flood of connections.
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Who uses a lane.
+/// The kind of caller that uses a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneUser {
     Thread,
