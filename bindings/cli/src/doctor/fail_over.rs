@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, Info, ok_finding, warning};
+use super::{Finding, Info, Level, ok_finding, warning};
 use crate::duration::format_exact;
 
 /// The time that a fail-over takes besides detecting the failure: to elect and promote a replica,
@@ -31,7 +31,15 @@ pub(super) fn check(reports: &[Info<'_>], ttl: Duration) -> Option<Finding> {
         let values = reports.iter().filter_map(|info| info.get(setting.name));
         let values: Vec<Option<u64>> = values.map(|ms| ms.parse().ok()).collect();
         Some(match values.into_iter().max()? {
-            Some(ms) => setting.compare(Duration::from_millis(ms), ttl),
+            Some(ms) => {
+                let finding = setting.compare(Duration::from_millis(ms), ttl);
+                let is_alone = |info: &Info<'_>| info.get("connected_slaves") == Some("0");
+                if finding.level == Level::Ok && reports.iter().any(is_alone) {
+                    let what = "a primary has no replica, so its leases end if it fails";
+                    return Some(warning(what.to_owned(), "add a replica to each primary"));
+                }
+                finding
+            }
             None => setting.unreadable(ttl),
         })
     })
@@ -50,7 +58,11 @@ impl Setting {
         );
         let shown_ttl = format_exact(ttl);
         if ttl >= shortest_ttl {
-            return ok_finding(format!("{facts}: a lease with a TTL of {shown_ttl} outlasts it"));
+            return ok_finding(format!(
+                "{facts}: a lease with a TTL of {shown_ttl} outlasts it, if every {} has that \
+                 setting",
+                self.servers
+            ));
         }
         let outcome = if value >= ttl { "ends" } else { "may end" };
         let longer_ttl = format!(
@@ -90,7 +102,6 @@ impl Setting {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
     use super::*;
 
     fn finding(reports: &[&str], ttl_ms: u64) -> Option<Finding> {
@@ -124,6 +135,12 @@ mod tests {
     fn a_very_short_ttl_gets_no_advice_to_lower_the_setting() {
         let found = finding(&["down-after-milliseconds:500"], 2_000).unwrap();
         assert!(found.remedy.starts_with("use a TTL of 3.75 s "), "{found:?}");
+    }
+
+    #[test]
+    fn a_primary_without_a_replica_gets_a_warning() {
+        let found = finding(&["cluster-node-timeout:900\r\nconnected_slaves:0"], 10_000).unwrap();
+        assert!(found.level == Level::Warning && found.what.contains("no replica"), "{found:?}");
     }
 
     #[test]
