@@ -29,7 +29,7 @@ func readProvider(options any) provider {
 	var call func(context.Context) (string, string, error)
 	switch function := original.Interface().(type) {
 	case auth.StreamingCredentialsProvider:
-		call = (&subscriber{source: function}).subscribe
+		call = (&subscriber{source: function}).login
 	case func(context.Context) (string, string, error):
 		call = function
 	case func() (string, string):
@@ -59,19 +59,32 @@ type subscriber struct {
 	source auth.StreamingCredentialsProvider
 	// endLatest ends the latest subscription.
 	endLatest atomic.Pointer[context.CancelFunc]
+	// pushed is the login that the provider has sent since the last call, if any.
+	pushed atomic.Pointer[auth.Credentials]
+}
+
+// login returns a pushed login once, as a subscription may be slow. If fencelock asks again, the server may have refused it.
+func (s *subscriber) login(ctx context.Context) (user, password string, err error) {
+	if pushed := s.pushed.Swap(nil); pushed != nil {
+		user, password = (*pushed).BasicAuth()
+		return user, password, nil
+	}
+	return s.subscribe(ctx)
 }
 
 // subscribe returns the current login by a new subscription, as go-redis does for each connection. The subscription
 // lasts until the next one, or until ctx ends with the client: a provider that loses its last listener may stop renewing
 // tokens, also for go-redis.
 func (s *subscriber) subscribe(ctx context.Context) (user, password string, err error) {
-	login, unsubscribe, err := s.source.Subscribe(&idleListener{})
+	login, unsubscribe, err := s.source.Subscribe(&listener{pushed: &s.pushed})
 	if err != nil {
 		return "", "", err
 	}
+	// A login that was pushed meanwhile may be older than this one.
+	s.pushed.Store(nil)
 	subscription, end := context.WithCancel(ctx)
 	if unsubscribe != nil {
-		// The error is dropped, as no call waits for it, and the listener does nothing.
+		// The error is dropped, as no call waits for it.
 		context.AfterFunc(subscription, func() { _ = unsubscribe() })
 	}
 	if endPrevious := s.endLatest.Swap(&end); endPrevious != nil {
@@ -81,10 +94,11 @@ func (s *subscriber) subscribe(ctx context.Context) (user, password string, err 
 	return user, password, nil
 }
 
-// idleListener ignores updates, as fencelock reconnects when the server ends a login. Providers tell listeners apart by
-// their addresses, which may be equal for structs without a size.
-type idleListener struct{ _ byte }
+// listener keeps the latest login for the next connection, which fencelock opens when the server ends the old login.
+type listener struct {
+	pushed *atomic.Pointer[auth.Credentials]
+}
 
-func (*idleListener) OnNext(auth.Credentials) {}
+func (l *listener) OnNext(login auth.Credentials) { l.pushed.Store(&login) }
 
-func (*idleListener) OnError(error) {}
+func (l *listener) OnError(error) { l.pushed.Store(nil) }

@@ -88,6 +88,23 @@ func TestAStreamingProviderRunsUntilTheClientIsClosed(t *testing.T) {
 	expectRefused(t, fencelock.ErrUnavailable, "has stopped", rdb)
 }
 
+func TestAPushedLoginNeedsNoNewSubscription(t *testing.T) {
+	provider := newStream(func() (string, string) { return "app", "subscribed" })
+	credentials := readProvider(&redis.Options{StreamingCredentialsProvider: provider}).credentials
+	for _, step := range []struct{ push, want string }{{"", "subscribed"}, {"pushed", "pushed"}, {"", "subscribed"}} {
+		if step.push != "" {
+			for listener := range provider.listeners {
+				listener.OnNext(auth.NewBasicCredentials("app", step.push))
+			}
+		}
+		_, password, err := credentials(t.Context())
+		must(t, err)
+		if password != step.want {
+			t.Fatalf("got the %s login, want the %s one", password, step.want)
+		}
+	}
+}
+
 func TestAProviderIsUsedBehindSentinels(t *testing.T) {
 	primary := testredis.Start(t, "requirepass servers")
 	sentinel := startSentinel(t, primary, "sentinel auth-pass locks servers")
