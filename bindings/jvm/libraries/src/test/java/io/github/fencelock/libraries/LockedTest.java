@@ -261,7 +261,10 @@ class LockedTest {
 
   /** Takes the lock away from the thread's innermost locked method, and lets its lease learn of that. */
   private void loseLease() {
-    Lease lease = CurrentLease.get();
+    lose(CurrentLease.get());
+  }
+
+  private void lose(Lease lease) {
     redis.cli("del", lease.getName());
     assertThatThrownBy(lease::renew).isInstanceOf(LockLostException.class);
   }
@@ -279,8 +282,19 @@ class LockedTest {
           return 0;
         }));
       });
+      Runnable inAListener = () -> invoices.addAfter(17, () -> {
+        Lease lease = CurrentLease.get();
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void beforeCommit(boolean readOnly) {
+            lose(lease);
+          }
+        });
+      });
       for (Runnable call : List.<Runnable>of(
           () -> invoices.addAfter(17, this::loseLease),
+          inAListener,
+          () -> transaction(context).executeWithoutResult(status -> inAListener.run()),
           inTheBody,
           () -> transaction(context).executeWithoutResult(status -> inTheBody.run()))) {
         assertThatThrownBy(call::run).isInstanceOf(LockLostException.class);
@@ -300,7 +314,8 @@ class LockedTest {
       for (Object value : List.of(
           set, new LinkedHashSet<>(set), new HashMap<>(Map.of(1, 2, 3, 4)), new HashMap<>(Map.of(1, 2, 3, 4)).values(),
           List.of(set), Map.of("tags", set), Optional.of(set), new Filter(1, set), new Filter(1, new int[] {1}),
-          new Object(), List.of(new Object()), new Date(0), new Timestamp(0), new Object[] {set}, new Labelled())) {
+          new Object(), List.of(new Object()), new Date(0), new Timestamp(0), new Object[] {set}, new Labelled(),
+          new kotlin.Pair<>("a", set), new kotlin.Triple<>(1, 2, new Object()))) {
         assertThatThrownBy(() -> bean.alone(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
             .hasMessageContaining("alone: #value prints a");
         assertThatThrownBy(() -> bean.joined(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
@@ -309,7 +324,8 @@ class LockedTest {
       for (Object value : List.of(
           7, UUID.randomUUID(), LocalDate.EPOCH, java.sql.Date.valueOf("2020-01-01"), Path.of("a"), List.of(2, 1),
           Set.of(1), Map.of(1, 2), Collections.unmodifiableSet(new TreeSet<>(set)), new TreeMap<>(Map.of(1, 2, 3, 4)),
-          EnumSet.allOf(DayOfWeek.class), new Filter(1, List.of(2, 1)), new Filter(1, null), new Order(1, set))) {
+          EnumSet.allOf(DayOfWeek.class), new Filter(1, List.of(2, 1)), new Filter(1, null), new Order(1, set),
+          new kotlin.Pair<>("a", 1))) {
         assertThat(bean.alone(value)).isEqualTo("a-" + value);
         Object plain = new SpelExpressionParser().parseExpression("'a-' + #root").getValue(value);
         assertThat(bean.joined(value)).isEqualTo(plain);

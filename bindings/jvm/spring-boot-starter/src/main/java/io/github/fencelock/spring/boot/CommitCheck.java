@@ -29,6 +29,7 @@ final class CommitCheck implements BeanPostProcessor, PriorityOrdered, Transacti
   @Override
   public void beforeCommit(TransactionExecution transaction) {
     CurrentLease.checkNoneIsLost();
+    OpenTransaction.checkLeases();
   }
 
   /** The priority makes this processor exist before other processors, which may need a transaction manager. */

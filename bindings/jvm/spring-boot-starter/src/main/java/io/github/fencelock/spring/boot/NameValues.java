@@ -16,6 +16,7 @@ import java.util.SortedMap;
 import java.util.SortedSet;
 import java.util.Spliterator;
 import java.util.function.Consumer;
+import java.util.regex.Pattern;
 import org.springframework.core.convert.TypeDescriptor;
 import org.springframework.expression.TypeConverter;
 import org.springframework.util.ObjectUtils;
@@ -23,6 +24,9 @@ import org.springframework.util.ReflectionUtils;
 
 /** Checks that a value in a lock's name has the same text as every equal value, in every process. */
 final class NameValues {
+  /** The classes of Kotlin, Spring Data, Reactor and others that print all their fields, but not their names. */
+  private static final Pattern TUPLE = Pattern.compile("(Immutable|Mutable)?(Pair|Triple|Tuple\\d+)");
+
   /** Throws for a value, given the end of a sentence about it. */
   private final Consumer<String> refuse;
 
@@ -52,6 +56,9 @@ final class NameValues {
       check(entry.getValue());
     } else if (value instanceof Optional<?> optional) {
       optional.ifPresent(this::check);
+    } else if (TUPLE.matcher(value.getClass().getSimpleName()).matches()) {
+      ReflectionUtils.doWithFields(value.getClass(), field -> check(field.get(value)),
+          field -> !Modifier.isStatic(field.getModifiers()) && field.trySetAccessible());
     } else {
       checkPrintedFields(value);
     }

@@ -18,21 +18,34 @@ final class OpenTransaction {
         || !TransactionSynchronizationManager.isSynchronizationActive()) {
       return false;
     }
-    TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-      @Override
-      public void beforeCommit(boolean readOnly) {
-        lease.check();
-      }
+    TransactionSynchronizationManager.registerSynchronization(new Hold(lease, release));
+    return true;
+  }
 
-      @Override
-      public void afterCompletion(int status) {
-        try {
-          release.run();
-        } catch (LockLostException expected) {
-          // The transaction has ended, and the loss is already logged.
+  /** Checks the open transaction's leases again, as its other synchronizations may have run since. */
+  static void checkLeases() {
+    if (TransactionSynchronizationManager.isSynchronizationActive()) {
+      for (TransactionSynchronization synchronization : TransactionSynchronizationManager.getSynchronizations()) {
+        if (synchronization instanceof Hold hold) {
+          hold.lease().check();
         }
       }
-    });
-    return true;
+    }
+  }
+
+  private record Hold(Lease lease, Runnable release) implements TransactionSynchronization {
+    @Override
+    public void beforeCommit(boolean readOnly) {
+      lease.check();
+    }
+
+    @Override
+    public void afterCompletion(int status) {
+      try {
+        release.run();
+      } catch (LockLostException expected) {
+        // The transaction has ended, and the loss is already logged.
+      }
+    }
   }
 }
