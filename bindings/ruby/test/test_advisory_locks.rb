@@ -116,6 +116,14 @@ class TestAdvisoryLocks < Minitest::Test
     assert_equal [before, false], [Invoice.count, Invoice.connection.transaction_open?]
   end
 
+  def test_break_after_a_loss_rolls_back_the_transaction_around_the_block
+    before = Invoice.count
+    assert_raises(Fencelock::LockLostError) do
+      Invoice.transaction { Invoice.with_advisory_lock(name) { break Invoice.create! && locks.force_release(name) } }
+    end
+    assert_equal before, Invoice.count
+  end
+
   def test_a_transaction_commits_in_a_forked_child_and_after_a_release
     commit = -> { Invoice.transaction { Invoice.create!.destroy! } }
     Invoice.with_advisory_lock(name) do |lease|

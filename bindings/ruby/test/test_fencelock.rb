@@ -194,6 +194,13 @@ class TestFencelock < Minitest::Test
     assert_equal :max_hold, assert_raises(Fencelock::LockLostError) { lease.release }.reason
   end
 
+  def test_break_does_not_hide_a_loss
+    {"a" => lock, "b" => @client.lock_all(lock, @client.lock("b"))}.each do |name, scope|
+      assert_raises(Fencelock::LockLostError) { scope.synchronize { break @client.force_release(name) } }
+      assert_equal(:done, scope.synchronize { break :done })
+    end
+  end
+
   def test_a_forgotten_lease_expires_and_a_warning_names_it
     log = StringIO.new
     Fencelock.logger = Logger.new(log)

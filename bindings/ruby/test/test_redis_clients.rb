@@ -2,6 +2,7 @@
 
 require_relative "servers"
 require_relative "certificates"
+require "delegate"
 require "fencelock"
 require "redis"
 require "redis/distributed"
@@ -45,6 +46,7 @@ class TestRedisClients < Minitest::Test
     redis = Class.new(Redis).prepend(tracing).new(url:, db: 3)
     redis._client.singleton_class.prepend(tracing)
     assert_same_server redis
+    assert_same_server SimpleDelegator.new(redis)
   end
 
   def test_a_unix_socket

@@ -78,6 +78,18 @@ module Fencelock
   # @api private
   def self.loss(number) = LOSSES[number]
 
+  # Yields, and then calls `finish`, unless the block has raised or its thread is killed. Unlike the code after a
+  # `yield`, `finish` also runs after `return` and `break`.
+  # @api private
+  def self.after_success(finish)
+    yield
+  rescue Exception # rubocop:disable Lint/RescueException
+    has_failed = true
+    raise
+  ensure
+    finish.call unless has_failed || Thread.current.status == "aborting"
+  end
+
   # Makes a call through uniffi, and converts its errors.
   # @api private
   def self.call_uniffi

@@ -78,11 +78,9 @@ module Fencelock
     def synchronize(timeout: nil)
       leases = []
       acquire_into(leases, timeout)
-      result = yield leases.first
-      release(leases.first)
-      result
+      Fencelock.after_success(-> { release(leases.first) }) { yield leases.first }
     ensure
-      # This only releases if the block was left early. It raises nothing, so that a loss can't hide the block's error.
+      # This only releases if the block has failed. It raises nothing, so that a loss can't hide the block's error.
       leases&.first&.release_nowait
     end
 

@@ -23,9 +23,7 @@ module Fencelock
         others = []
         begin
           collect_other_leases(first, others)
-          result = yield(first, *others)
-          others.each(&:leave)
-          result
+          Fencelock.after_success(-> { others.each(&:leave) }) { yield(first, *others) }
         ensure
           others.each(&:release_nowait)
         end

@@ -37,6 +37,7 @@ module Fencelock
 
       # Returns a client's {Address}; nil if the object is not a Redis client.
       def read(client)
+        return read(client.__getobj__) if kind?(client, "Delegator")
         return client.with { |pooled| read(pooled) } if kind?(client, "ConnectionPool", "ConnectionPool::Wrapper")
         return read(client.redis_pool) if client.respond_to?(:redis_pool)
         return read_namespaced(client, client.redis) if kind?(client, "Redis::Namespace")
@@ -44,7 +45,8 @@ module Fencelock
         return read(client._client) if kind?(client, "Redis")
         return read_cluster(client) if kind?(client, "RedisClient::ClusterConfig")
         return read_config(client) if kind?(client, "RedisClient::Config::Common")
-        return read(client.config) if client.respond_to?(:config)
+        # In redis-rb and its wrappers, `config` is the command CONFIG.
+        return read(client.config) if client.respond_to?(:config) && !client.respond_to?(:_client)
         return read_version4(client) if kind?(client, "Redis::Client")
         return read_cluster4(client) if kind?(client, "Redis::Cluster")
 
@@ -53,7 +55,7 @@ module Fencelock
 
       def refuse_others(client)
         raise Fencelock.invalid("a hash is no URL; give a URL, or a client: Redis.new(settings)") if client.is_a?(Hash)
-        return unless client.class.name&.match?(/redis/i)
+        return unless client.class.name&.match?(/redis/i) || client.respond_to?(:_client)
 
         if kind?(client, "Redis::Distributed", "RedisClient::HashRing")
           refuse("spreads its keys over several servers", "give the URL of one server, the same in all processes")
