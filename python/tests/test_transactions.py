@@ -141,6 +141,87 @@ def test_a_lock_outlasts_the_callers_transaction(
     assert (committed(), is_taken(client)) == (2 if end == "commit" else 0, False)
 
 
+def test_a_jobs_loss_rolls_back_the_callers_transaction(
+    client: fencelock.Client, committed: Callable[[], int]
+) -> None:
+    def job(lease: fencelock.Lease) -> None:
+        pay()
+        lose(client, lease.name)
+
+    lost = fencelock.LockLostError
+    with pytest.raises(lost), transaction.atomic(), contextlib.suppress(lost):
+        client.once("a", "1", job)
+    with transaction.atomic():
+        assert client.once("a", "2", pay)
+    assert committed() == 1
+
+
+@pytest.mark.parametrize("later", ["with", "try_acquire", "writer", "close"])
+def test_a_kept_lock_does_not_fail_later_code(
+    url: str, committed: Callable[[], int], later: str
+) -> None:
+    with fencelock.connect(url) as client, transaction.atomic():
+        client.locked("a", shared=later == "writer")(pay)()
+        if later == "with":
+            with client.lock("a"):
+                pass
+        elif later == "try_acquire":
+            lease = client.lock("a").try_acquire()
+            assert lease
+            lease.release()
+        elif later == "writer":
+            client.locked("a")(lambda: None)()
+        else:
+            client.close()
+    assert committed() == 1
+
+
+def test_a_transaction_keeps_no_lock_while_it_waits(client: fencelock.Client) -> None:
+    taken = client.lock("c").acquire()
+
+    def free_after_a() -> None:
+        with client.lock("a").acquire(HANG_LIMIT):
+            taken.release()
+
+    with transaction.atomic():
+        client.locked("a")(pay)()
+        client.locked("b")(pay)()
+        assert is_taken(client)
+        other = threading.Thread(target=free_after_a)
+        other.start()
+        client.locked("c", timeout=HANG_LIMIT)(pay)()
+    other.join()
+
+
+def test_a_task_outlives_the_guard_of_its_creator(
+    client: fencelock.Client, url: str, database: Path, committed: Callable[[], int]
+) -> None:
+    engine = sqlalchemy.create_engine(f"sqlite:///{database}")
+
+    async def main() -> None:
+        ended, workers = asyncio.Event(), []
+
+        async def worker() -> None:
+            await ended.wait()
+            with engine.begin() as open_connection:
+                open_connection.execute(sqlalchemy.text(INSERT))
+
+        async def start_worker() -> None:
+            workers.append(asyncio.create_task(worker()))
+            client.force_release("a")
+            await ended.wait()
+
+        async with fencelock.aio.connect(url) as locks:
+            with pytest.raises(fencelock.LockLostError):
+                await locks.locked("a")(start_worker)()
+        ended.set()
+        await workers[0]
+
+    asyncio.run(main())
+    engine.dispose()
+    assert committed() == 1
+
+
 def test_atomic_requests_commits_under_the_lock(client: fencelock.Client) -> None:
     view = BaseHandler().make_view_atomic(client.locked("a")(pay))
     held_at_commit: list[bool] = []

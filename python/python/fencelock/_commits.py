@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Self
@@ -29,34 +30,54 @@ _missing_hooks = {
 }
 """For each ORM that has no hook yet, the module whose import installs it."""
 
+acquire_hooks: list[Callable[[Lock], bool]] = []
+"""Empty until a transaction has kept a lease. Then it has the function that each acquire calls
+first, which returns whether the caller's transaction keeps other locks.
+"""
+
 
 class CommitGuard:
     """A `with` block in which commits fail after the loss of a lease.
 
-    Threads and tasks that inherit the block's context stay guarded after its end: a loss cancels a
-    coroutine, but not the thread that it waits for.
+    Threads and tasks inherit the guard with the block's context, until the block ends. If the block
+    is cancelled, threads stay guarded: a loss cancels a coroutine, but not the thread that it waits
+    for.
 
     Attributes:
         has_committed: Whether an ORM has begun a commit in the block.
     """
 
-    __slots__ = ("_token", "has_committed", "lease")
+    __slots__ = ("_has_ended", "_is_cancelled", "_token", "has_committed", "lease")
 
     _token: Token[tuple[CommitGuard, ...]]
 
     def __init__(self, lease: LeaseBase) -> None:
         self.lease, self.has_committed = lease, False
+        self._has_ended = self._is_cancelled = False
 
     def __enter__(self) -> Self:
         for orm, hook in tuple(_missing_hooks.items()):
             if orm in sys.modules:
                 importlib.import_module(hook)
                 _missing_hooks.pop(orm, None)
-        self._token = _guards.set((self, *_guards.get()))
+        self._token = _guards.set((self, *_active_guards()))
         return self
 
-    def __exit__(self, *_raised: object) -> None:
+    def __exit__(self, _kind: object, raised: BaseException | None, _traceback: object) -> None:
+        self._is_cancelled = raised is not None and not isinstance(raised, Exception)
+        self._has_ended = True
         _guards.reset(self._token)
+
+    def applies_to_caller(self) -> bool:
+        """Whether the caller, which has inherited this guard, works for the block."""
+        if not self._has_ended:
+            return True
+        asyncio = sys.modules.get("asyncio")
+        return self._is_cancelled and not (asyncio and asyncio._get_running_loop())
+
+
+def _active_guards() -> list[CommitGuard]:
+    return [guard for guard in _guards.get() if guard.applies_to_caller()]
 
 
 def check_not_lost(lease: LeaseBase) -> None:
@@ -69,7 +90,7 @@ def check_not_lost(lease: LeaseBase) -> None:
 
 def before_commit() -> None:
     """Raises `LockLostError` if the caller must not commit. The hooks of the ORMs call this."""
-    guards = _guards.get()
+    guards = _active_guards()
     for guard in guards:
         check_not_lost(guard.lease)
     for guard in guards:
@@ -89,3 +110,9 @@ def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
     """Returns what a decorated call enters to hold `lock`, until its caller's transaction ends."""
     transaction = open_transaction()
     return lock if transaction is None else transaction.hold(lock)
+
+
+def release_kept_leases() -> None:
+    """Releases the locks that only the caller's transaction keeps, as the caller must wait."""
+    if (transaction := open_transaction()) is not None:
+        transaction.release_unused()

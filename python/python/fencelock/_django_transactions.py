@@ -22,8 +22,9 @@ from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from fencelock._commits import before_commit, check_not_lost
-from fencelock.errors import FencelockError, LockLostError
+from fencelock import _events
+from fencelock._commits import acquire_hooks, before_commit, check_not_lost
+from fencelock.errors import FencelockError, LockLostError, LossReason
 
 if TYPE_CHECKING:
     from fencelock.lease import Lease
@@ -36,6 +37,13 @@ class _KeptLease:
 
     lease: Lease
     open_count: int
+    call_count: int = 0
+    """How many running calls use the lease."""
+
+    def check(self) -> None:
+        """Raises `LockLostError` after a loss. Closing the client counts as a release."""
+        if self.lease.lost_reason() is not LossReason.CLOSED:
+            check_not_lost(self.lease)
 
 
 _kept: WeakKeyDictionary[object, list[_KeptLease]] = WeakKeyDictionary()
@@ -73,10 +81,26 @@ class Transaction:
                 held = kept.lease._lock
                 is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
                 if held._key == lock._key and (is_same_kind or not held._allows_many_holders()):
-                    check_not_lost(kept.lease)
+                    kept.check()
                     if kept.lease.is_held():
                         return kept.lease
         return None
+
+    def watch(self, lease: Lease) -> None:
+        """Lets the commit fail if `lease` is lost before its holder releases it."""
+        kept = _KeptLease(lease, len(self._connections), call_count=1)
+        for connection in self._connections:
+            _kept.setdefault(connection, []).append(kept)
+
+    def unused_leases(self) -> list[Lease]:
+        """Returns the held leases whose calls have all ended."""
+        kept = {kept: None for one in self._connections for kept in _kept.get(one, ())}
+        return [one.lease for one in kept if not one.call_count and one.lease.is_held()]
+
+    def release_unused(self) -> None:
+        """Releases those leases, as transactions that keep locks while they wait can deadlock."""
+        for lease in self.unused_leases():
+            _release_early(lease)
 
     @contextmanager
     def hold(self, lock: Lock) -> Iterator[Lease]:
@@ -91,9 +115,12 @@ class Transaction:
         kept = next((kept for kept in earlier if kept.lease is lease), None)
         if kept is None:
             kept = _KeptLease(lease.__enter__(), 0)
+        acquire_hooks[:] = [_make_way]
+        kept.call_count += 1
         try:
             yield lease
         finally:
+            kept.call_count -= 1
             for connection in filter(_will_commit, self._connections):
                 if kept not in (leases := _kept.setdefault(connection, [])):
                     leases.append(kept)
@@ -105,6 +132,29 @@ class Transaction:
             with suppress(FencelockError):
                 lease.renew()
         check_not_lost(lease)
+
+
+def _make_way(lock: Lock) -> bool:
+    """Frees `lock` if only the caller's transaction keeps it. Returns whether it keeps others."""
+    transaction = Transaction.of_caller() if _kept else None
+    if transaction is None:
+        return False
+    for lease in transaction.unused_leases():
+        if lease._lock._key == lock._key:
+            _release_early(lease)
+    return bool(transaction.unused_leases())
+
+
+def _release_early(lease: Lease) -> None:
+    _events.logger.warning(
+        "lock %r is released before its transaction commits, as the transaction would otherwise "
+        "wait while it keeps the lock; take the locks around the transaction",
+        lease.name,
+        extra=_events.log_extra(lease.name, fence=lease.fence),
+    )
+    # The commit reports a loss, and the engine retries an unconfirmed release.
+    with suppress(FencelockError):
+        lease.release()
 
 
 def _release(lease: Lease) -> None:
@@ -126,7 +176,7 @@ def _checking(commit: Callable[[Any], None]) -> Callable[[Any], None]:
         connection.validate_no_atomic_block()
         try:
             for kept in _kept.get(connection, ()):
-                check_not_lost(kept.lease)
+                kept.check()
             before_commit()
         except LockLostError:
             # `atomic` rolls back only after a `DatabaseError`.

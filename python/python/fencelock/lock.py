@@ -5,12 +5,13 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
 from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
 from fencelock._base import LockBase
-from fencelock._commits import CommitGuard, call_scope
+from fencelock._commits import CommitGuard, acquire_hooks, call_scope, release_kept_leases
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
@@ -25,7 +26,7 @@ from fencelock._scopes import (
     innermost_scope,
     task_scopes,
 )
-from fencelock.errors import LockLostError, WouldDeadlockError
+from fencelock.errors import LockLostError, UnavailableError, WouldDeadlockError
 from fencelock.lease import Lease, exit_scope
 
 P = ParamSpec("P")
@@ -123,6 +124,11 @@ class Lock(LockBase[Lease]):
         if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
             return lease
         key, waits = self._key, limit != 0
+        if acquire_hooks and acquire_hooks[0](self) and waits:
+            with suppress(UnavailableError):
+                if (lease := self._try_take_untraced(limit, caller_id)) is not None:
+                    return lease
+            release_kept_leases()
         if waits and innermost_scope() is not None:
             try:
                 check_not_nested(key, has_timeout=limit is not None)
@@ -186,6 +192,8 @@ class Lock(LockBase[Lease]):
         """Like `_take`, but makes a single attempt."""
         if _events.started_generation != _native.fork_generation():
             _events.start()
+        if acquire_hooks:
+            acquire_hooks[0](self)
         hub = _greenlets.current_hub()
         if hub is None:
             native = self._native.try_acquire(within)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from fencelock import _greenlets, _native
 from fencelock._base import LeaseBase, LockBase
-from fencelock._commits import CommitGuard
+from fencelock._commits import CommitGuard, open_transaction
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import (
@@ -318,6 +318,8 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     with lock as lease:
         if lease._native.is_done:
             return False
+        if (transaction := open_transaction()) is not None:
+            transaction.watch(lease)
         with CommitGuard(lease):
             refuse_deferred_work(job, job(*job_arguments(job, lease)))
         _mark_done(lease._native)
