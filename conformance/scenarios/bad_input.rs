@@ -50,7 +50,8 @@ pub(crate) fn connect_error(stage: &Stage, url: &str) -> DriverError {
 /// Asserts that the acquire is rejected as invalid before anything is sent.
 fn assert_refused(stage: &Stage, acquire: AcquireBuilder) {
     let calls = || match stage.backend {
-        Backend::Redis => stage.script_calls(),
+        // An acquire reads the lock's key. The script in a new connection's login does not.
+        Backend::Redis => stage.command_count("get") + stage.command_count("set"),
         _ => 0,
     };
     let before = calls();

@@ -65,17 +65,16 @@ fn a_holder_survives_killed_connections(stage: &Stage) {
 
 fn sections_survive_repeatedly_killed_connections(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let running = [a, b].map(|party| party.acquire("x").sections(scaled(50, 200)));
-    // The kills are limited, as they could keep clients on a slow machine from making any progress.
-    for _ in 0..10 {
-        kill_connections(stage);
-        if running.iter().all(SectionLoop::is_finished) {
-            break;
+    // A release is sent four times at most. On a slow machine, more kills in one round could hit all.
+    let kill_all_at_once = || stage.redis::<()>(&["CLIENT", "KILL", "USER", "default"]);
+    for _ in 0..5 {
+        let running = [&a, &b].map(|party| party.acquire("x").sections(scaled(10, 40)));
+        kill_all_at_once();
+        std::thread::sleep(millis(10));
+        kill_all_at_once();
+        for sections in running {
+            sections.finish();
         }
-        std::thread::sleep(millis(50));
-    }
-    for sections in running {
-        sections.finish();
     }
     stage.await_free("x");
 }

@@ -106,7 +106,7 @@ test("the measurements of all clients are summed, including later and closed one
 test("groups and values are bounded over all clients", async () => {
     const program = `import timers from "node:timers";
         // Disable the automatic flush, so that one flush gets everything, however long this runs.
-        timers.setInterval = () => setInterval(() => undefined, 1000);
+        globalThis.setInterval = () => timers.setInterval(() => undefined, 1000);
         const { connect, measurements, setLog } = await import("fencelock");
         setLog(() => undefined);
         const heard = [];

@@ -38,7 +38,8 @@ Invoice.objects.create(id=17)
 release = views.client.force_release
 
 def lose(execute, *given):
-    release("invoice-17")
+    if connection.in_atomic_block:
+        connection.on_commit(lambda: release("invoice-17"))
     return execute(*given)
 
 with connection.execute_wrapper(lose):

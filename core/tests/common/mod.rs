@@ -69,6 +69,20 @@ impl Stage {
         stats.lines().filter(called).filter_map(count).sum()
     }
 
+    /// Returns the result of `work`, and how many scripts were called meanwhile. The script in a
+    /// login is not counted, as a caller's connection may open at any time.
+    pub(crate) fn count_script_calls<T>(&self, work: impl FnOnce() -> T) -> (T, usize) {
+        self.query::<()>("CONFIG SET slowlog-log-slower-than 0");
+        self.query::<()>("SLOWLOG RESET");
+        let result = work();
+        let is_counted = |entry: &&Vec<redis::Value>| {
+            let words: Vec<Vec<u8>> = redis::from_redis_value(entry[3].clone()).unwrap();
+            words[0].starts_with(b"EVAL") && !words[1].starts_with(b"-- one_server")
+        };
+        let entries: Vec<Vec<redis::Value>> = self.query("SLOWLOG GET 128");
+        (result, entries.iter().filter(is_counted).count())
+    }
+
     /// Returns the median number of script calls in a round. The total would vary, as a client
     /// resends its request when the server stalls.
     pub(crate) fn usual_script_calls(&self, mut round: impl FnMut()) -> u64 {

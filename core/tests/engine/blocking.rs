@@ -356,10 +356,10 @@ fn a_server_without_push_is_served_over_a_second_connection() {
     let held = a.lock("a").ttl(LONG_TTL).acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("a").ttl(LONG_TTL).acquire());
     eventually("a waiter is queued", || stage.waiters("a") == 1);
-    let before = stage.script_calls();
-    held.release().unwrap();
-    let lease = waiting.join().unwrap().unwrap();
-    let woken_by = stage.script_calls() - before;
+    let (lease, woken_by) = stage.count_script_calls(|| {
+        held.release().unwrap();
+        waiting.join().unwrap().unwrap()
+    });
     assert_eq!(woken_by, 1, "the message, not a poll");
     assert!(lease.is_held());
 }

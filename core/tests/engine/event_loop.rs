@@ -113,8 +113,8 @@ impl Loop {
             let _operation =
                 client.lock("warm").begin_acquire(&self.event_loop, None, done).unwrap();
             let (lease, thread) = self.next(&outcomes);
-            self.release(&lease.unwrap()).unwrap();
-            thread == here
+            // A test may have a response timeout that a busy machine exceeds.
+            lease.is_ok_and(|lease| self.release(&lease).is_ok()) && thread == here
         });
     }
 }
@@ -272,10 +272,11 @@ fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
         let _waiting = driver.begin(&client, "a", None, &send);
         driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
         assert!(stage.is_waiter_subscribed_directly());
-        let before = stage.script_calls();
-        held.release().unwrap();
-        let lease = driver.next(&outcomes).unwrap();
-        assert_eq!(stage.script_calls() - before, 1, "the message, not a poll");
+        let (lease, calls) = stage.count_script_calls(|| {
+            held.release().unwrap();
+            driver.next(&outcomes).unwrap()
+        });
+        assert_eq!(calls, 1, "the message, not a poll");
         driver.release(&lease).unwrap();
     }
     // Now a wait is cancelled, a connection is killed, and the client is closed.
@@ -391,7 +392,7 @@ fn a_server_that_falls_silent_ends_an_attempt_and_nothing_stays_behind() {
     let stage = Stage::new();
     let options = ClientOptions::new().response_timeout(Duration::from_millis(100));
     let (mut driver, client) = Loop::with_client(&stage.url(), options);
-    let lease = driver.acquire(&client, "held").unwrap();
+    let lease = (0..100).find_map(|_| driver.acquire(&client, "held").ok()).unwrap();
     let (send, outcomes) = channel();
     stage.server.pause();
     let acquiring = driver.begin(&client, "a", Some(Duration::from_millis(400)), &send);

@@ -52,10 +52,11 @@ fn the_second_wait_is_notified_only_on_the_callers_connection() {
     for _ in 0..3 {
         let (held, waiting) = contended(&stage, &a, &b);
         assert!(stage.is_waiter_subscribed_directly());
-        let before = stage.script_calls();
-        held.release().unwrap();
-        let lease = waiting.join().unwrap().unwrap();
-        assert_eq!(stage.script_calls() - before, 1, "the message, not a poll");
+        let (lease, calls) = stage.count_script_calls(|| {
+            held.release().unwrap();
+            waiting.join().unwrap().unwrap()
+        });
+        assert_eq!(calls, 1, "the message, not a poll");
         lease.check().unwrap();
         lease.release().unwrap();
     }

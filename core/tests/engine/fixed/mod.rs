@@ -169,9 +169,8 @@ fn a_waiter_gets_a_short_offer_and_the_expiry_counts_from_its_claim(kind: Kind) 
     let offer = waiter.grant().unwrap().unwrap();
     assert!((1..=10_000).contains(&stage.query::<i64>("PTTL a")));
     assert!(!offer.accept());
-    let before = stage.script_calls();
-    let lease = finish(offer.resume());
-    assert_eq!(stage.script_calls() - before, 1);
+    let (lease, calls) = stage.count_script_calls(|| finish(offer.resume()));
+    assert_eq!(calls, 1);
     assert!(lease.fence() > fence);
     assert_eq!(lease.abandon(), "job 17");
     assert_eq!(
