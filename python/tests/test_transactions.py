@@ -156,7 +156,7 @@ def test_a_jobs_loss_rolls_back_the_callers_transaction(
     assert committed() == 1
 
 
-@pytest.mark.parametrize("later", ["with", "try_acquire", "writer", "close"])
+@pytest.mark.parametrize("later", ["with", "try_acquire", "writer", "lock_all", "close"])
 def test_a_kept_lock_does_not_fail_later_code(
     url: str, committed: Callable[[], int], later: str
 ) -> None:
@@ -169,11 +169,35 @@ def test_a_kept_lock_does_not_fail_later_code(
             lease = client.lock("a").try_acquire()
             assert lease
             lease.release()
+        elif later == "lock_all":
+            with client.lock_all([client.lock("b"), client.lock("a")]):
+                pass
         elif later == "writer":
             client.locked("a")(lambda: None)()
         else:
             client.close()
     assert committed() == 1
+
+
+@pytest.mark.parametrize("loss", ["close in the call", "before an early release"])
+def test_a_kept_lock_hides_no_loss(
+    own_server: Any, committed: Callable[[], int], loss: str
+) -> None:
+    lost = fencelock.LockLostError
+    with fencelock.connect(own_server.url) as locks, redis.Redis.from_url(own_server.url) as raw:
+
+        def request() -> None:
+            if loss == "close in the call":
+                with contextlib.suppress(lost):
+                    locks.locked("a")(lambda: (locks.close(), pay()))()  # type: ignore[func-returns-value]
+            else:
+                locks.locked("a", ttl=600)(pay)()
+                raw.delete("a")
+                locks.lock("a").acquire().release()
+
+        with pytest.raises(lost), transaction.atomic():
+            request()
+    assert committed() == 0
 
 
 def test_a_transaction_keeps_no_lock_while_it_waits(client: fencelock.Client) -> None:
@@ -186,10 +210,13 @@ def test_a_transaction_keeps_no_lock_while_it_waits(client: fencelock.Client) ->
     with transaction.atomic():
         client.locked("a")(pay)()
         client.locked("b")(pay)()
+        with pytest.raises(fencelock.AcquireTimeoutError):
+            client.lock("c").acquire(0)
         assert is_taken(client)
         other = threading.Thread(target=free_after_a)
         other.start()
-        client.locked("c", timeout=HANG_LIMIT)(pay)()
+        # The wait is one acquire, which keeps its place in the queue.
+        assert client.locked("c")(lambda: fencelock.current_lease().waited)() > 0.5
     other.join()
 
 

@@ -10,14 +10,14 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from fencelock.errors import LossReason, NotHeldError
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase
+    from fencelock._base import LeaseBase, LockBase
     from fencelock._django_transactions import Transaction
     from fencelock.lease import Lease
     from fencelock.lock import Lock
@@ -30,7 +30,7 @@ _missing_hooks = {
 }
 """For each ORM that has no hook yet, the module whose import installs it."""
 
-acquire_hooks: list[Callable[[Lock], bool]] = []
+acquire_hooks: list[Callable[[LockBase[Any]], bool]] = []
 """Empty until a transaction has kept a lease. Then it has the function that each acquire calls
 first, which returns whether the caller's transaction keeps other locks.
 """
@@ -112,7 +112,7 @@ def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
     return lock if transaction is None else transaction.hold(lock)
 
 
-def release_kept_leases() -> None:
-    """Releases the locks that only the caller's transaction keeps, as the caller must wait."""
-    if (transaction := open_transaction()) is not None:
-        transaction.release_unused()
+def wait_with_kept_leases() -> AbstractContextManager[None]:
+    """Returns the scope of a wait by a caller whose transaction keeps other locks."""
+    transaction = open_transaction()
+    return nullcontext() if transaction is None else transaction.wait()

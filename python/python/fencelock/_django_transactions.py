@@ -11,10 +11,11 @@ wraps three methods of its connections.
 from __future__ import annotations
 
 import functools
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import django
@@ -27,8 +28,12 @@ from fencelock._commits import acquire_hooks, before_commit, check_not_lost
 from fencelock.errors import FencelockError, LockLostError, LossReason
 
 if TYPE_CHECKING:
+    from fencelock._base import LockBase
     from fencelock.lease import Lease
     from fencelock.lock import Lock
+
+_DEADLOCK_TIMEOUT: Final = 1.0
+"""After a wait of this many seconds, a transaction may be in a deadlock, as PostgreSQL assumes."""
 
 
 @dataclass(slots=True, eq=False)
@@ -40,10 +45,33 @@ class _KeptLease:
     call_count: int = 0
     """How many running calls use the lease."""
 
+    has_outlasted_calls: bool = False
+    """Whether the lease was still held when the last call ended."""
+    loss: LockLostError | None = None
+    """The loss that an early release has found."""
+
     def check(self) -> None:
-        """Raises `LockLostError` after a loss. Closing the client counts as a release."""
-        if self.lease.lost_reason() is not LossReason.CLOSED:
+        """Raises `LockLostError` after a loss. Closing the client after the calls is a release."""
+        if self.loss is not None:
+            raise self.loss
+        if not (self.has_outlasted_calls and self.lease.lost_reason() is LossReason.CLOSED):
             check_not_lost(self.lease)
+
+    def release_early(self) -> None:
+        """Releases the lease before the transaction ends."""
+        _events.logger.warning(
+            "lock %r is released before its transaction commits, to avoid a deadlock, so the next "
+            "holder may miss its writes; take the locks around the transaction",
+            self.lease.name,
+            extra=_events.log_extra(self.lease.name, fence=self.lease.fence),
+        )
+        try:
+            self.lease.release()
+        except LockLostError as loss:
+            self.loss = loss
+        except FencelockError:
+            # The engine retries an unconfirmed release.
+            pass
 
 
 _kept: WeakKeyDictionary[object, list[_KeptLease]] = WeakKeyDictionary()
@@ -92,15 +120,32 @@ class Transaction:
         for connection in self._connections:
             _kept.setdefault(connection, []).append(kept)
 
-    def unused_leases(self) -> list[Lease]:
+    def unused_leases(self) -> list[_KeptLease]:
         """Returns the held leases whose calls have all ended."""
         kept = {kept: None for one in self._connections for kept in _kept.get(one, ())}
-        return [one.lease for one in kept if not one.call_count and one.lease.is_held()]
+        return [one for one in kept if not one.call_count and one.lease.is_held()]
 
-    def release_unused(self) -> None:
-        """Releases those leases, as transactions that keep locks while they wait can deadlock."""
-        for lease in self.unused_leases():
-            _release_early(lease)
+    @contextmanager
+    def wait(self) -> Iterator[None]:
+        """Releases those leases if the block, which waits for another lock, lasts long."""
+        unused = self.unused_leases()
+
+        def release() -> None:
+            for kept in unused:
+                kept.release_early()
+
+        # A timer leaves the wait whole, with its place in the queue and its own timeout.
+        timer = threading.Timer(_DEADLOCK_TIMEOUT, release)
+        timer.start()
+        for kept in unused:
+            kept.call_count += 1
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            for kept in unused:
+                kept.call_count -= 1
 
     @contextmanager
     def hold(self, lock: Lock) -> Iterator[Lease]:
@@ -117,10 +162,12 @@ class Transaction:
             kept = _KeptLease(lease.__enter__(), 0)
         acquire_hooks[:] = [_make_way]
         kept.call_count += 1
+        kept.has_outlasted_calls = False
         try:
             yield lease
         finally:
             kept.call_count -= 1
+            kept.has_outlasted_calls = not kept.call_count and lease.is_held()
             for connection in filter(_will_commit, self._connections):
                 if kept not in (leases := _kept.setdefault(connection, [])):
                     leases.append(kept)
@@ -134,27 +181,15 @@ class Transaction:
         check_not_lost(lease)
 
 
-def _make_way(lock: Lock) -> bool:
+def _make_way(lock: LockBase[Any]) -> bool:
     """Frees `lock` if only the caller's transaction keeps it. Returns whether it keeps others."""
     transaction = Transaction.of_caller() if _kept else None
     if transaction is None:
         return False
-    for lease in transaction.unused_leases():
-        if lease._lock._key == lock._key:
-            _release_early(lease)
+    for kept in transaction.unused_leases():
+        if kept.lease._lock._key == lock._key:
+            kept.release_early()
     return bool(transaction.unused_leases())
-
-
-def _release_early(lease: Lease) -> None:
-    _events.logger.warning(
-        "lock %r is released before its transaction commits, as the transaction would otherwise "
-        "wait while it keeps the lock; take the locks around the transaction",
-        lease.name,
-        extra=_events.log_extra(lease.name, fence=lease.fence),
-    )
-    # The commit reports a loss, and the engine retries an unconfirmed release.
-    with suppress(FencelockError):
-        lease.release()
 
 
 def _release(lease: Lease) -> None:

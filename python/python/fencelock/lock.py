@@ -5,13 +5,12 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
-from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
+from fencelock import _commits, _ending, _events, _greenlets, _hints, _native, _own_waits
 from fencelock._base import LockBase
-from fencelock._commits import CommitGuard, acquire_hooks, call_scope, release_kept_leases
+from fencelock._commits import CommitGuard, acquire_hooks, call_scope
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
@@ -26,7 +25,7 @@ from fencelock._scopes import (
     innermost_scope,
     task_scopes,
 )
-from fencelock.errors import LockLostError, UnavailableError, WouldDeadlockError
+from fencelock.errors import LockLostError, WouldDeadlockError
 from fencelock.lease import Lease, exit_scope
 
 P = ParamSpec("P")
@@ -123,12 +122,10 @@ class Lock(LockBase[Lease]):
         # condition is cheaper than a call.
         if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
             return lease
+        if acquire_hooks and acquire_hooks[0](self):
+            with _commits.wait_with_kept_leases():
+                return self._take_untraced(limit, caller_id)
         key, waits = self._key, limit != 0
-        if acquire_hooks and acquire_hooks[0](self) and waits:
-            with suppress(UnavailableError):
-                if (lease := self._try_take_untraced(limit, caller_id)) is not None:
-                    return lease
-            release_kept_leases()
         if waits and innermost_scope() is not None:
             try:
                 check_not_nested(key, has_timeout=limit is not None)
@@ -201,7 +198,8 @@ class Lock(LockBase[Lease]):
             native = hub.run(self._native.begin_try_acquire, within)
         return None if native is None else self._wrap_lease(native, caller_id)
 
-    # An alias that `_spans` does not wrap, since an attempt inside `_take` already has a span.
+    # Aliases that `_spans` does not wrap, since a call inside `_take` already has a span.
+    _take_untraced = _take
     _try_take_untraced = _try_take
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:

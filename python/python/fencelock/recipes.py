@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from fencelock import _greenlets, _native
 from fencelock._base import LeaseBase, LockBase
-from fencelock._commits import CommitGuard, open_transaction
+from fencelock._commits import CommitGuard, acquire_hooks, open_transaction
 from fencelock._deferred import refuse_deferred_work
 from fencelock._no_gil import NO_GIL
 from fencelock._options import (
@@ -63,6 +63,8 @@ class LocksBase(Generic[LockT]):
     def _check_not_nested(self, *, has_timeout: bool) -> None:
         """Raises `WouldDeadlockError` if a scope around the caller holds one of the locks."""
         for lock in self._locks:
+            if acquire_hooks:
+                acquire_hooks[0](lock)
             check_not_nested(lock._key, has_timeout=has_timeout)
 
     def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
