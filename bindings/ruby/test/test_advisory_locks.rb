@@ -119,7 +119,12 @@ class TestAdvisoryLocks < Minitest::Test
   def test_break_after_a_loss_rolls_back_the_transaction_around_the_block
     before = Invoice.count
     assert_raises(Fencelock::LockLostError) do
-      Invoice.transaction { Invoice.with_advisory_lock(name) { break Invoice.create! && locks.force_release(name) } }
+      Invoice.transaction do
+        Invoice.with_advisory_lock(name) do |lease|
+          Invoice.create! && locks.force_release(name)
+          break eventually { !lease.held? }
+        end
+      end
     end
     assert_equal before, Invoice.count
   end

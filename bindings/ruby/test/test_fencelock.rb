@@ -196,7 +196,12 @@ class TestFencelock < Minitest::Test
 
   def test_break_does_not_hide_a_loss
     {"a" => lock, "b" => @client.lock_all(lock, @client.lock("b"))}.each do |name, scope|
-      assert_raises(Fencelock::LockLostError) { scope.synchronize { break @client.force_release(name) } }
+      assert_raises(Fencelock::LockLostError) do
+        scope.synchronize do |*leases|
+          @client.force_release(name)
+          break assert_raises(Fencelock::LockLostError) { leases.last.renew }
+        end
+      end
       assert_equal(:done, scope.synchronize { break :done })
     end
   end

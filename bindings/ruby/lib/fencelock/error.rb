@@ -78,16 +78,18 @@ module Fencelock
   # @api private
   def self.loss(number) = LOSSES[number]
 
-  # Yields, and then calls `finish`, unless the block has raised or its thread is killed. Unlike the code after a
-  # `yield`, `finish` also runs after `return` and `break`.
+  # Yields. If `return`, `break` or `throw` leaves the block, it raises the known loss of any of the leases. It does not
+  # ask the server, as older versions of Timeout end a block by `throw`, and must not wait.
   # @api private
-  def self.after_success(finish)
-    yield
+  def self.checking_early_exit(leases)
+    result = yield
+    has_ended = true
+    result
   rescue Exception # rubocop:disable Lint/RescueException
-    has_failed = true
+    has_ended = true
     raise
   ensure
-    finish.call unless has_failed || Thread.current.status == "aborting"
+    leases.each { |lease| lease.check if lease.lost_reason } unless has_ended || Thread.current.status == "aborting"
   end
 
   # Makes a call through uniffi, and converts its errors.

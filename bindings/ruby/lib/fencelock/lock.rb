@@ -78,9 +78,11 @@ module Fencelock
     def synchronize(timeout: nil)
       leases = []
       acquire_into(leases, timeout)
-      Fencelock.after_success(-> { release(leases.first) }) { yield leases.first }
+      result = Fencelock.checking_early_exit(leases) { yield leases.first }
+      release(leases.first)
+      result
     ensure
-      # This only releases if the block has failed. It raises nothing, so that a loss can't hide the block's error.
+      # This only releases if the block was left early. It raises nothing, so that a loss can't hide the block's error.
       leases&.first&.release_nowait
     end
 

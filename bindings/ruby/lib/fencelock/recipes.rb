@@ -23,7 +23,9 @@ module Fencelock
         others = []
         begin
           collect_other_leases(first, others)
-          Fencelock.after_success(-> { others.each(&:leave) }) { yield(first, *others) }
+          result = Fencelock.checking_early_exit(others) { yield(first, *others) }
+          others.each(&:leave)
+          result
         ensure
           others.each(&:release_nowait)
         end

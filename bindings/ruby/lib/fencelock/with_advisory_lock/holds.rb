@@ -27,7 +27,7 @@ module Fencelock
           hold = all[[client, name]] || new(client, name, shared)
           return unless hold.enter(user, shared, timeout)
 
-          Fencelock.after_success(-> { hold.leave(user, report_loss: true) }) { yield hold }
+          Fencelock.checking_early_exit([hold.lease]) { yield hold }.tap { hold.leave(user, report_loss: true) }
         ensure
           hold&.leave(user)
         end
