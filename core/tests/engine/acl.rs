@@ -79,7 +79,8 @@ fn run_lifecycle(stage: &Stage, user: &str, query: &str) -> Result<()> {
     let mut entries = || read.query::<Vec<String>>(&mut observer).unwrap();
     let joined = entries();
     eventually("it polls", || waiting.is_finished() || entries() != joined);
-    let renewed = lease.renew();
+    // The first call of a script on a connection has its source, and only the next one its hash.
+    let renewed = lease.renew().and_then(|()| lease.renew());
     let released = lease.release();
     let next = waiting.join().unwrap();
     let polled = next.and_then(|lease| lease.release());

@@ -111,9 +111,12 @@ fn a_lost_grant_can_be_released() {
     let holder = site.gated_client();
     site.lose_later_commits(TTL);
     let lease = lock(&holder).acquire().unwrap();
+    // The release may share a reconnect that has begun before it, which therefore must not fail.
+    let delay = site.gate().delay();
     site.crash();
     assert_eq!(site.fences("a"), [0; 0]);
     site.open_gate();
+    drop(delay);
     lease.release().unwrap();
 }
 
