@@ -274,7 +274,7 @@ fn a_password_may_change_while_a_lease_is_held() {
     let change = |admin: &mut redis::Connection, password: &str| {
         let mut set = redis::cmd("CONFIG");
         set.arg("SET").arg("requirepass").arg(password).exec(admin).unwrap();
-        redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec(admin).unwrap();
+        redis::cmd("CLIENT").arg("KILL").arg("USER").arg("default").exec(admin).unwrap();
     };
     store("first");
     change(&mut admin, "first");
