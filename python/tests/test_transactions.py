@@ -80,6 +80,16 @@ def lose(client: fencelock.Client, name: str = "a") -> None:
     eventually(lambda: not any(one and one.name == name and one.is_held() for one in leases))
 
 
+def losing_job(client: fencelock.Client) -> Callable[[fencelock.Lease], None]:
+    """Returns a job for `once` that writes, and then loses its lease."""
+
+    def job(lease: fencelock.Lease) -> None:
+        pay()
+        lose(client, lease.name)
+
+    return job
+
+
 def is_taken(client: fencelock.Client) -> bool:
     return bool(client.inspect("a").holders)
 
@@ -111,12 +121,8 @@ def test_django_does_not_commit_after_a_loss(
 def test_a_job_does_not_commit_after_a_loss(
     client: fencelock.Client, committed: Callable[[], int]
 ) -> None:
-    def job(lease: fencelock.Lease) -> None:
-        pay()
-        lose(client, lease.name)
-
     with pytest.raises(fencelock.LockLostError):
-        client.once("a", "tick", transaction.atomic(job))
+        client.once("a", "tick", transaction.atomic(losing_job(client)))
     assert committed() == 0
 
 
@@ -144,13 +150,9 @@ def test_a_lock_outlasts_the_callers_transaction(
 def test_a_jobs_loss_rolls_back_the_callers_transaction(
     client: fencelock.Client, committed: Callable[[], int]
 ) -> None:
-    def job(lease: fencelock.Lease) -> None:
-        pay()
-        lose(client, lease.name)
-
     lost = fencelock.LockLostError
     with pytest.raises(lost), transaction.atomic(), contextlib.suppress(lost):
-        client.once("a", "1", job)
+        client.once("a", "1", losing_job(client))
     with transaction.atomic():
         assert client.once("a", "2", pay)
     assert committed() == 1

@@ -38,13 +38,12 @@ _DEADLOCK_TIMEOUT: Final = 1.0
 
 @dataclass(slots=True, eq=False)
 class _KeptLease:
-    """A lease whose call has ended, and the number of open transactions that still need it."""
+    """A lease that a commit checks, and the number of open transactions that still need it."""
 
     lease: Lease
     open_count: int
     call_count: int = 0
-    """How many running calls use the lease."""
-
+    """How many running calls use the lease. A wait for another lock counts as one, too."""
     has_outlasted_calls: bool = False
     """Whether the lease was still held when the last call ended."""
     loss: LockLostError | None = None
@@ -102,16 +101,19 @@ class Transaction:
         found = list(filter(_will_commit, connections.all(initialized_only=True)))
         return cls(found) if found else None
 
+    def _kept_leases(self) -> list[_KeptLease]:
+        """Returns the leases of all connections, each once."""
+        return list(dict.fromkeys(kept for one in self._connections for kept in _kept.get(one, ())))
+
     def find_lease(self, lock: Lock) -> Lease | None:
         """Returns the lease that an earlier call in this transaction has left for `lock`."""
-        for connection in self._connections:
-            for kept in _kept.get(connection, ()):
-                held = kept.lease._lock
-                is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
-                if held._key == lock._key and (is_same_kind or not held._allows_many_holders()):
-                    kept.check()
-                    if kept.lease.is_held():
-                        return kept.lease
+        for kept in self._kept_leases():
+            held = kept.lease._lock
+            is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
+            if held._key == lock._key and (is_same_kind or not held._allows_many_holders()):
+                kept.check()
+                if kept.lease.is_held():
+                    return kept.lease
         return None
 
     def watch(self, lease: Lease) -> None:
@@ -122,19 +124,18 @@ class Transaction:
 
     def unused_leases(self) -> list[_KeptLease]:
         """Returns the held leases whose calls have all ended."""
-        kept = {kept: None for one in self._connections for kept in _kept.get(one, ())}
-        return [one for one in kept if not one.call_count and one.lease.is_held()]
+        return [one for one in self._kept_leases() if not one.call_count and one.lease.is_held()]
 
     @contextmanager
     def wait(self) -> Iterator[None]:
-        """Releases those leases if the block, which waits for another lock, lasts long."""
+        """Releases the unused leases if the block, which waits for another lock, lasts long."""
         unused = self.unused_leases()
 
         def release() -> None:
             for kept in unused:
                 kept.release_early()
 
-        # A timer leaves the wait whole, with its place in the queue and its own timeout.
+        # With a timer, the acquire keeps its place in the queue and its own timeout.
         timer = threading.Timer(_DEADLOCK_TIMEOUT, release)
         timer.start()
         for kept in unused:
@@ -156,8 +157,7 @@ class Transaction:
     @contextmanager
     def keep(self, lease: Lease) -> Iterator[Lease]:
         """Like `with lease`, but the release waits for the end of the transaction."""
-        earlier = (kept for one in self._connections for kept in _kept.get(one, ()))
-        kept = next((kept for kept in earlier if kept.lease is lease), None)
+        kept = next((kept for kept in self._kept_leases() if kept.lease is lease), None)
         if kept is None:
             kept = _KeptLease(lease.__enter__(), 0)
         acquire_hooks[:] = [_make_way]

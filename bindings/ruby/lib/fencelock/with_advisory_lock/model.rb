@@ -30,7 +30,7 @@ module Fencelock
         #
         # Raises ActiveRecord::ConnectionNotEstablished if the server can't be reached, {LockLostError} after the block
         # if the lease was lost, and {WouldDeadlockError} for an exclusive lock inside the shared one. After a loss,
-        # each transaction in the block raises that error too, and rolls back.
+        # each transaction that begins in the block raises that error too, and rolls back.
         def with_advisory_lock(name, options = {}, &)
           outcome = with_advisory_lock_result(name, options, &)
           outcome.lock_was_acquired? && outcome.result
