@@ -44,8 +44,8 @@ fn every_language_has_every_option_of_a_lock() {
     for name in options {
         let (pascal, camel) = (pascal(&name), camel(&name));
         for (file, wanted) in [
-            ("core/src/lock.rs", format!("pub fn {name}(")),
-            ("core/src/blocking/mod.rs", format!("pub fn {name}(")),
+            ("core/src/api/lock.rs", format!("pub fn {name}(")),
+            ("core/src/api/blocking/mod.rs", format!("pub fn {name}(")),
             ("python/python/fencelock/client.py", format!("{name}:")),
             ("node/lib/options.ts", format!("{camel}?:")),
             ("bindings/go/options.go", format!("func {pascal}(")),

@@ -134,58 +134,39 @@
 )]
 #![cfg_attr(target_family = "wasm", expect(dead_code, reason = "the engine uses it"))]
 
-// The public API.
-#[cfg(not(target_family = "wasm"))]
-mod adoption;
-#[cfg(not(target_family = "wasm"))]
-pub mod blocking;
-#[cfg(not(target_family = "wasm"))]
-mod client;
-#[cfg(not(target_family = "wasm"))]
-#[doc(hidden)]
-pub mod completion;
-#[cfg(not(target_family = "wasm"))]
-mod drop_in;
-#[cfg(not(target_family = "wasm"))]
-mod election;
-pub mod fenced;
-#[cfg(not(target_family = "wasm"))]
-mod fenced_file;
-#[cfg(not(target_family = "wasm"))]
-mod listing;
-#[cfg(not(target_family = "wasm"))]
-mod lock;
-#[cfg(not(target_family = "wasm"))]
-pub mod measurements;
-#[cfg(feature = "model")]
-#[doc(hidden)]
-pub mod model;
-#[cfg(not(target_family = "wasm"))]
-mod once;
-#[doc(hidden)]
-pub mod portable;
-#[cfg(all(feature = "redis", not(target_family = "wasm")))]
-mod redis_clients;
-#[cfg(not(target_family = "wasm"))]
-mod several;
-#[cfg(not(target_family = "wasm"))]
-mod span;
-
-// The layers below the API, as `ARCHITECTURE.md` describes them. `scripts/lint/layers.py` checks
-// that each uses only the layers below it.
+// The layers, as `ARCHITECTURE.md` describes them. `scripts/lint/layers.py` checks that each uses
+// only the layers below it.
+mod api;
 mod base;
 mod decisions;
 #[cfg(not(target_family = "wasm"))]
-mod driver;
-#[cfg(not(target_family = "wasm"))]
-#[cfg_attr(not(feature = "embedded"), path = "without_embedded.rs")]
+#[cfg_attr(not(feature = "embedded"), path = "embedded/disabled.rs")]
 mod embedded;
+mod internal;
+#[cfg(not(target_family = "wasm"))]
+mod native;
+#[doc(hidden)]
+pub mod portable;
 #[cfg(not(target_family = "wasm"))]
 mod process;
 mod protocol;
 #[cfg(not(target_family = "wasm"))]
 mod session;
 
+pub use api::fenced;
+#[cfg(all(feature = "redis", not(target_family = "wasm")))]
+pub use api::redis_clients::url_of;
+#[cfg(not(target_family = "wasm"))]
+pub use api::{
+    blocking,
+    client::Client,
+    election::{Election, LeaderWatch},
+    fenced_file::FencedFile,
+    lock::{Acquire, Lock, TryAcquire},
+    measurements,
+    once::Once,
+    several::{AcquireAll, Locks},
+};
 pub use base::credentials::Credentials;
 pub use base::detached::detached_name;
 pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
@@ -198,28 +179,24 @@ pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]
 pub use protocol::postgres::schema::postgres_schema;
-#[cfg(all(feature = "redis", not(target_family = "wasm")))]
-pub use redis_clients::url_of;
 #[cfg(not(target_family = "wasm"))]
 pub use {
-    client::Client,
-    election::{Election, LeaderWatch},
-    fenced_file::FencedFile,
-    lock::{Acquire, Lock, TryAcquire},
-    once::Once,
     protocol::{Holder, Inspection, Waiter},
     session::lease::Lease,
-    several::{AcquireAll, Locks},
 };
 
 #[cfg(all(feature = "embedded", unix))]
 #[doc(hidden)]
 pub use embedded::lifetime_lock::hand_down_life;
+#[cfg(feature = "model")]
+#[doc(hidden)]
+pub use internal::model;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub use {
+    api::listing::matches,
     decisions::done_markers::mark_of,
-    listing::matches,
+    internal::completion,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,
     process::exit::{close_at_end, is_ending as process_is_ending},

@@ -6,7 +6,7 @@ from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2] / "core" / "src"
 # From top to bottom. The public API is above all layers, and may use each of them.
-NATIVE = ["session", "driver", "embedded", "process"]
+NATIVE = ["session", "native", "embedded", "process"]
 LAYERS = [*NATIVE, "portable", "decisions", "protocol", "base"]
 IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:net|time|spawn))\b")
 # A driver must not depend on a specific backend.
@@ -23,7 +23,7 @@ def upward_use_pattern(layer: str) -> re.Pattern[str]:
 
 
 def forbidden_patterns(layer: str) -> list[re.Pattern[str]]:
-    extra = {"driver": [BACKENDS], "portable": [IO], "decisions": [IO], "protocol": [IO]}
+    extra = {"native": [BACKENDS], "portable": [IO], "decisions": [IO], "protocol": [IO]}
     return [upward_use_pattern(layer), *extra.get(layer, [])]
 
 

@@ -20,7 +20,7 @@ pub(crate) use crate::decisions::attempt::WaitLimit;
 pub(crate) use crate::decisions::machine::ONCE;
 use crate::decisions::machine::{AcquireParams, AcquirePart, GrantChannel, Tokens};
 use crate::decisions::waiter::timed_out;
-use crate::driver::{self, ListenResult, LoopLane, Reply, WaitingThread};
+use crate::native::{self as driver, ListenResult, LoopLane, Reply, WaitingThread};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;

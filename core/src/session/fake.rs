@@ -13,7 +13,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::token::Token;
-use crate::driver::{Dialer, Driver};
+use crate::native::{Dialer, Driver};
 use crate::protocol::{
     Answer, Capabilities, ConnectionId, Event, FenceRefresh, Input, Protocol, Released, Request,
     RequestId, Response,

@@ -42,7 +42,7 @@ use crate::base::measurement::Measurement;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::decisions::machine::numbered::Numbered;
 use crate::decisions::machine::{Action, Caller, Event, Machine, ReplyTo, Request, Tokens};
-use crate::driver::{Done, Sink};
+use crate::native::{Done, Sink};
 use crate::process::event_loop::EventLoop;
 use crate::process::exit::ProcessClient;
 use crate::process::in_flight::{Count, HasInFlightCount};

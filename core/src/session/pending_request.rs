@@ -7,7 +7,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::decisions::machine::{Caller, ReplyTo, Request, RequestTimer, Response};
-use crate::driver::{Done, LoopLane, OnPart, Outcome, Reply};
+use crate::native::{Done, LoopLane, OnPart, Outcome, Reply};
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;
 use crate::process::in_flight::InFlightGuard;

@@ -1,4 +1,4 @@
-//! TLS options, from which `driver/net/tls` builds the TLS configuration. Key material is never
+//! TLS options, from which `native/net/tls` builds the TLS configuration. Key material is never
 //! printed.
 
 pub(crate) mod handshake;

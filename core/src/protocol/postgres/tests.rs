@@ -16,7 +16,7 @@ use crate::base::url::{self, Url};
 use crate::protocol::{Address, ConnectionId, Event, Handshake, Input};
 
 const NOW: Moment = Moment::from_nanos(1);
-const CA: &str = include_str!("../../driver/net/tls/fixtures/ca.pem");
+const CA: &str = include_str!("../../native/net/tls/fixtures/ca.pem");
 
 /// Runs a future as a task. Returns its output, and how many timeouts it waited for.
 pub(super) fn run<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> (T, u32) {

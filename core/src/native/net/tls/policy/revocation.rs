@@ -20,9 +20,9 @@ use x509_cert::time::Time;
 use super::chain::{extension, is_self_issued};
 use super::rejected;
 use crate::base::tls::policy::ListFiles;
-use crate::driver::net::small_file;
-use crate::driver::net::tls::verifier::{Presented, Result};
-use crate::driver::net::tls::x509::{Certificate, Signed};
+use crate::native::net::small_file;
+use crate::native::net::tls::verifier::{Presented, Result};
+use crate::native::net::tls::x509::{Certificate, Signed};
 
 const ADVICE: &str = "keep a current list of each CA in the chain, in PEM, in sslcrl, sslcrldir or \
     ~/.postgresql/root.crl";

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::lock::Lock;
 use crate::base::error::Result;
 use crate::base::options::ClientOptions;
 use crate::base::url;
-use crate::lock::Lock;
 use crate::protocol::Inspection;
 use crate::protocol::Request;
 #[cfg(test)]

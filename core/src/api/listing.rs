@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
+use crate::api::client::Client;
 use crate::base::error::{Error, Result};
 use crate::base::options::check_name;
-use crate::client::Client;
 use crate::decisions::done_markers::MARKER_SUFFIX;
 use crate::process::engine;
 use crate::protocol::redis::errors::is_wrong_type_error;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::thread::ThreadLane;
 use crate::base::clock::Moment;
-use crate::driver::Shared;
-use crate::driver::net::socket::is_transient;
+use crate::native::Shared;
+use crate::native::net::socket::is_transient;
 use crate::process::descriptor::{
     AsFd, AsRawFd, BorrowedFd, PipeReader, PipeWriter, pipe, wait_readable,
 };
@@ -36,7 +36,7 @@ pub(crate) enum ListenResult {
 
 impl WaitingThread {
     /// Lets a thread wait on its lane. If that is not possible, the lane is put back.
-    pub(in crate::driver) fn new(shared: &Arc<Shared>, mut lane: ThreadLane) -> Option<Self> {
+    pub(in crate::native) fn new(shared: &Arc<Shared>, mut lane: ThreadLane) -> Option<Self> {
         if lane.open.subscription.is_none()
             && shared.delivers_grants(lane.open.group.id)
             && let Ok(wake_pipe) = WakePipe::new()

@@ -19,16 +19,16 @@ use std::time::Duration;
 
 pub use self::recipes::{Election, LeaderWatch, Locks, Once};
 
+use crate::api::lock::{single_attempt, wait_limit};
+use crate::api::span::AcquireSpan;
 use crate::base::error::{LossReason, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::url::resolve_url;
-use crate::lock::{single_attempt, wait_limit};
 use crate::process::engine;
 use crate::process::interrupt::Interrupt;
 use crate::protocol::Inspection;
 use crate::session::calls::{WaitLimit, acquire_blocking, busy_error};
 use crate::session::watch;
-use crate::span::AcquireSpan;
 
 /// A connection to one lock server or store: the blocking form of [`crate::Client`].
 ///

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
+use crate::api::lock;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
 use crate::decisions::machine::{self, AcquireParams, AcquirePart};
-use crate::lock;
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;

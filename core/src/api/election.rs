@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::api::client::Client;
+use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Result;
-use crate::client::Client;
-use crate::lock::{Acquire, Lock};
 use crate::protocol::{Holder, Inspection};
 use crate::session::watch;
 

@@ -10,8 +10,8 @@ use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 
 use super::rejected;
-use crate::driver::net::tls::verifier::{Presented, Result};
-use crate::driver::net::tls::x509::Certificate;
+use crate::native::net::tls::verifier::{Presented, Result};
+use crate::native::net::tls::x509::Certificate;
 
 /// The most certificates in a chain, and the most signatures that one search verifies. A server
 /// could otherwise keep the engine busy.

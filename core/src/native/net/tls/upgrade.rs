@@ -12,8 +12,8 @@ use super::verifier::Rejection;
 use super::{Settings, handshake};
 use crate::base::error::{Error, ErrorKind};
 use crate::base::tls::handshake::{Cause, failed};
-use crate::driver::net::Stream;
-use crate::driver::net::tcp::ServerLabel;
+use crate::native::net::Stream;
+use crate::native::net::tcp::ServerLabel;
 use crate::protocol::{Failure, Handshake};
 
 /// Notes whether the server of one handshake asks for the client's certificate.

@@ -7,8 +7,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use super::socket_timeout::{SocketTimeout, peek};
-use crate::driver::net::tls::TlsSocket;
-use crate::driver::net::unix::UnixStream;
+use crate::native::net::tls::TlsSocket;
+use crate::native::net::unix::UnixStream;
 use crate::process::descriptor::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use crate::process::fork::{Inherited, ProcessLocal};
 

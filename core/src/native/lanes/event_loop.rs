@@ -13,7 +13,7 @@ use super::open::{OpenLane, PendingRequest, RequestKind};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::sync::{Mutex, MutexGuard};
-use crate::driver::{Delivery, Done, Shared};
+use crate::native::{Delivery, Done, Shared};
 use crate::process::descriptor::RawFd;
 use crate::process::event_loop::{Connection, Ready, SharedLoop};
 use crate::process::{engine, runtimes};
@@ -80,7 +80,7 @@ impl LoopLane {
     }
 
     /// Sends a release that no caller waits for. It is written immediately, and not batched.
-    pub(in crate::driver) fn submit_unawaited(
+    pub(in crate::native) fn submit_unawaited(
         &self,
         request: Request,
         deadline: Moment,

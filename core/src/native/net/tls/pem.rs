@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::base::error::{Error, Result};
 use crate::base::tls::pem_error::pem_error;
 use crate::base::tls::{Pem, PemSource};
-use crate::driver::net::small_file;
+use crate::native::net::small_file;
 
 impl Pem {
     /// Returns the normalized PEM text, and its origin for error messages. Lines are trimmed, and in a

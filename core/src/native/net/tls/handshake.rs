@@ -8,7 +8,7 @@ use rustls::{AlertDescription as Alert, CertificateError as Certificate};
 use super::Settings;
 use crate::base::error::Error;
 use crate::base::tls::handshake::{self, Cause};
-use crate::driver::net::tcp::ServerLabel;
+use crate::native::net::tcp::ServerLabel;
 
 /// Converts the I/O error of a failed handshake to our error.
 pub(super) fn failed(server: ServerLabel<'_>, settings: &Settings, error: &io::Error) -> Error {

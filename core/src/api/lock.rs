@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use crate::api::span::AcquireSpan;
 use crate::base::Boxed;
 use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
@@ -16,7 +17,6 @@ use crate::session::calls::{ONCE, WaitLimit, acquire, busy_error, none_if_busy, 
 use crate::session::lease::Lease;
 use crate::session::several;
 use crate::session::{LockDescription, Shared};
-use crate::span::AcquireSpan;
 
 /// A named lock with its options, created by [`Client::lock`](crate::Client::lock).
 ///

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustc_hash::FxHashMap;
 
 use crate::base::sync::Mutex;
-use crate::driver::Sink;
+use crate::native::Sink;
 use crate::process::fork::ProcessLocal;
 use crate::protocol::lane::LaneGroup;
 use crate::protocol::{ENGINE, Signal};

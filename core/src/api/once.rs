@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::client::Client;
+use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::decisions::done_markers::DEFAULT_KEEP;
-use crate::lock::{Acquire, Lock};
 use crate::session::lease::Lease;
 
 impl Client {

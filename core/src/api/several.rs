@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use crate::api::client::Client;
+use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Result;
-use crate::client::Client;
-use crate::lock::{Acquire, Lock};
 use crate::session::lease::Lease;
 use crate::session::several::all;
 

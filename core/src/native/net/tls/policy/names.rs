@@ -6,7 +6,7 @@ use rustls::pki_types::ServerName;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::driver::net::tls::x509::Certificate;
+use crate::native::net::tls::x509::Certificate;
 
 /// Whether a certificate is for a host. The common name counts only if no alternative name is of
 /// the host's kind, and not if a CA limits names (`is_limited`): webpki does not check it then.

@@ -9,8 +9,8 @@ use super::open::{OpenLane, PendingRequest, RequestKind};
 use super::waiting::WakePipe;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
-use crate::driver::net::socket::is_transient;
-use crate::driver::{Delivery, Done, Shared};
+use crate::native::net::socket::is_transient;
+use crate::native::{Delivery, Done, Shared};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt};
 use crate::protocol::lane::LaneEvent;
 use crate::protocol::{Request, RequestId, Response};
@@ -22,7 +22,7 @@ const MAX_READS: u32 = 16;
 /// How many bytes a socket accepts without blocking, if all earlier requests have their responses.
 const SAFE_WRITE_BYTES: usize = 2048;
 
-pub(in crate::driver) struct ThreadLane {
+pub(in crate::native) struct ThreadLane {
     pub(super) open: Box<OpenLane>,
     /// Wakes the thread while it waits for a grant. Set with the subscription.
     pub(super) wake_pipe: Option<Arc<WakePipe>>,
@@ -30,7 +30,7 @@ pub(in crate::driver) struct ThreadLane {
 }
 
 /// How a thread's request has ended.
-pub(in crate::driver) enum ThreadReply {
+pub(in crate::native) enum ThreadReply {
     Response(Result<Response>),
     /// The request has to be sent on the shared connection instead.
     Redirect(Request),
@@ -44,7 +44,7 @@ impl ThreadLane {
         Some(Self { open: Box::new(open), wake_pipe: None, used_at: Moment::now() })
     }
 
-    pub(in crate::driver) fn listener(&self) -> u32 {
+    pub(in crate::native) fn listener(&self) -> u32 {
         self.open.listener()
     }
 
@@ -70,7 +70,7 @@ impl ThreadLane {
     }
 
     /// Makes a request, and waits for its response.
-    pub(in crate::driver) fn exchange(
+    pub(in crate::native) fn exchange(
         &mut self,
         shared: &Arc<Shared>,
         request: Request,
@@ -177,7 +177,7 @@ impl ThreadLane {
 
     /// Sends a release without blocking, and returns the lane to the pool. The lane's next user reads
     /// the release's response before its own.
-    pub(in crate::driver) fn submit_unawaited(
+    pub(in crate::native) fn submit_unawaited(
         mut self,
         shared: &Arc<Shared>,
         request: Request,
@@ -200,7 +200,7 @@ impl ThreadLane {
 
     /// Abandons the lane with a request in flight. An attempt is followed by its withdrawal on the same
     /// connection, and the engine reads the response to that.
-    pub(in crate::driver) fn abandon(mut self, shared: &Arc<Shared>, id: RequestId) {
+    pub(in crate::native) fn abandon(mut self, shared: &Arc<Shared>, id: RequestId) {
         if let Some(claim) = self.open.lane.cancel(id, Moment::now()) {
             let done = shared.sink.on_withdrawal(claim);
             self.open.pending.insert(
