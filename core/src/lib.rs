@@ -138,6 +138,7 @@
 // only the layers below it.
 mod api;
 mod base;
+mod client;
 mod decisions;
 #[cfg(not(target_family = "wasm"))]
 #[cfg_attr(not(feature = "embedded"), path = "embedded/disabled.rs")]
@@ -150,8 +151,6 @@ pub mod portable;
 #[cfg(not(target_family = "wasm"))]
 mod process;
 mod protocol;
-#[cfg(not(target_family = "wasm"))]
-mod session;
 
 pub use api::fenced;
 #[cfg(all(feature = "redis", not(target_family = "wasm")))]
@@ -162,6 +161,7 @@ pub use api::{
     client::Client,
     election::{Election, LeaderWatch},
     fenced_file::FencedFile,
+    lease::Lease,
     lock::{Acquire, Lock, TryAcquire},
     measurements,
     once::Once,
@@ -180,10 +180,7 @@ pub use base::url::{URL_VARIABLE, resolve_url};
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]
 pub use protocol::postgres::schema::postgres_schema;
 #[cfg(not(target_family = "wasm"))]
-pub use {
-    protocol::{Holder, Inspection, Waiter},
-    session::lease::Lease,
-};
+pub use protocol::{Holder, Inspection, Waiter};
 
 #[cfg(all(feature = "embedded", unix))]
 #[doc(hidden)]

@@ -5,11 +5,14 @@ import sys
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2] / "core" / "src"
-# From top to bottom. The public API is above all layers, and may use each of them.
-NATIVE = ["session", "native", "embedded", "process"]
-LAYERS = [*NATIVE, "portable", "decisions", "protocol", "base"]
+# From top to bottom. The public API and its internal part are above all layers.
+API = ["api", "internal"]
+HOSTS = ["native", "embedded", "process", "portable"]
+LAYERS = [*HOSTS, "client", "decisions", "protocol", "base"]
+# Only the client joins the machine and a protocol.
+MACHINE = re.compile(r"\b(?:Machine|ReplyTo|machine::\w+)\b")
 IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:net|time|spawn))\b")
-# A driver must not depend on a specific backend.
+# The native side must not depend on a specific backend.
 BACKENDS = re.compile(
     r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b"
 )
@@ -17,20 +20,28 @@ BACKENDS = re.compile(
 
 def upward_use_pattern(layer: str) -> re.Pattern[str]:
     """Returns a pattern that finds uses of higher layers, also inside a grouped `use`."""
-    at_top = [path.stem for path in SOURCE.iterdir() if path.stem not in (*LAYERS, "lib")]
-    above = "|".join(at_top + LAYERS[: LAYERS.index(layer)])
+    reexported = ["blocking", "completion", "fenced", "measurements", "model"]
+    above = "|".join(API + reexported + LAYERS[: LAYERS.index(layer)])
     return re.compile(rf"\bcrate::(?:\{{[^;]*?\b)?(?:{above})\b(?:::|;|,|\}})")
 
 
 def forbidden_patterns(layer: str) -> list[re.Pattern[str]]:
-    extra = {"native": [BACKENDS], "portable": [IO], "decisions": [IO], "protocol": [IO]}
-    return [upward_use_pattern(layer), *extra.get(layer, [])]
+    if layer in API:
+        return [MACHINE]
+    patterns = [upward_use_pattern(layer)]
+    if layer in HOSTS:
+        patterns.append(MACHINE)
+    if layer == "native":
+        patterns.append(BACKENDS)
+    if layer in ("portable", "client", "decisions", "protocol"):
+        patterns.append(IO)
+    return patterns
 
 
 def main() -> int:
     found = [
         f"{path.relative_to(SOURCE)}:{text[: use.start()].count(chr(10)) + 1}: {use[0]}"
-        for layer in LAYERS
+        for layer in API + LAYERS
         for path in sorted((SOURCE / layer).rglob("*.rs"))
         # Tests may use the public API.
         if not path.name.endswith("tests.rs")

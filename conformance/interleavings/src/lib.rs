@@ -16,28 +16,23 @@ use stand_ins::{error, per_process};
 
 // The parts of the core's module tree that the included files import.
 mod base {
-    pub(crate) use crate::stand_ins::error;
-
     pub(crate) mod sync {
         use std::sync::PoisonError;
 
         pub(crate) use crate::sync::{Condvar, MutexGuard, SPIN_COUNT, yield_now};
 
-        #[derive(Debug, Default)]
         pub(crate) struct Mutex<T>(crate::sync::Mutex<T>);
 
         impl<T> Mutex<T> {
+            pub(crate) fn new(value: T) -> Self {
+                Self(crate::sync::Mutex::new(value))
+            }
+
             pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
                 self.0.lock().unwrap_or_else(PoisonError::into_inner)
             }
         }
     }
-}
-mod process {
-    pub(crate) use crate::interrupt;
-}
-mod session {
-    pub(crate) use crate::stand_ins::lease;
 }
 
 /// Replaces the `sync` modules of the included crates.
@@ -55,12 +50,10 @@ mod sync {
 mod handle;
 #[path = "../../../bindings/bridge/src/inbox.rs"]
 mod inbox;
-#[path = "../../../core/src/process/interrupt.rs"]
-mod interrupt;
 #[path = "../../../bindings/bridge/src/queue.rs"]
 #[expect(dead_code, unreachable_pub, reason = "public there, and not all is used here")]
 mod queue;
-#[path = "../../../core/src/session/slot.rs"]
+#[path = "../../../core/src/native/slot.rs"]
 mod slot;
 
 fn join<T>(thread: loom::thread::JoinHandle<T>) -> T {

@@ -14,23 +14,6 @@ pub(crate) mod error {
             Self(message.into())
         }
     }
-
-    /// Stands in for the core's error.
-    #[derive(Debug)]
-    pub(crate) struct Error(pub(crate) ErrorKind);
-
-    #[derive(Debug, PartialEq, Eq)]
-    pub(crate) enum ErrorKind {
-        Cancelled,
-    }
-
-    impl Error {
-        pub(crate) fn new(kind: ErrorKind, _: &str, _: &str) -> Self {
-            Self(kind)
-        }
-    }
-
-    pub(crate) type Result<T> = std::result::Result<T, Error>;
 }
 
 pub(crate) mod lease {

@@ -3,20 +3,19 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use loom::sync::Notify;
 use loom::thread;
 
-use crate::error::{ErrorKind, Result};
-use crate::process::interrupt::INTERRUPT_CHECK;
-use crate::session::lease::Lease;
 use crate::slot::Slot;
+use crate::stand_ins::lease::Lease;
 use crate::{every_interleaving, join};
 
 /// A caller's slot, and the number of leases released.
 #[derive(Clone, Default)]
 struct Wait {
-    slot: Arc<Slot>,
+    slot: Arc<Slot<Lease>>,
     released: Arc<AtomicUsize>,
 }
 
@@ -24,7 +23,7 @@ impl Wait {
     /// Spawns the engine's thread, which completes the wait with a lease.
     fn grant(&self) -> thread::JoinHandle<()> {
         let wait = self.clone();
-        thread::spawn(move || wait.slot.fill(Ok(Lease(wait.released))))
+        thread::spawn(move || wait.slot.fill(Lease(wait.released)))
     }
 
     fn release_count(&self) -> usize {
@@ -33,16 +32,13 @@ impl Wait {
 
     /// Asserts that the lease is released exactly once: by its holder if it was delivered, and
     /// otherwise by the last side to leave the slot.
-    fn assert_released_once(&self, outcome: Result<Lease>, granting: thread::JoinHandle<()>) {
-        let got = outcome.is_ok();
+    fn assert_released_once(&self, outcome: Option<Lease>, granting: thread::JoinHandle<()>) {
+        let got = outcome.is_some();
         assert!(!got || self.release_count() == 0, "released while held");
         // As a wait handle does when it is dropped.
         self.slot.give_up();
         join(granting);
         assert_eq!(self.release_count(), usize::from(!got));
-        if let Err(error) = &outcome {
-            assert_eq!(error.0, ErrorKind::Cancelled);
-        }
         drop(outcome);
         assert_eq!(self.release_count(), 1);
     }
@@ -53,8 +49,8 @@ pub fn a_blocked_caller_gets_its_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let granting = wait.grant();
-        let outcome = wait.slot.block(INTERRUPT_CHECK, None);
-        assert!(outcome.is_ok());
+        let outcome = wait.slot.wait(None);
+        assert!(outcome.is_some());
         wait.assert_released_once(outcome, granting);
     });
 }
@@ -66,28 +62,32 @@ pub fn a_spinning_caller_gets_its_lease() {
         let soon = wait.clone();
         let granting = thread::spawn(move || {
             soon.slot.wake_to_spin();
-            soon.slot.fill(Ok(Lease(soon.released)));
+            soon.slot.fill(Lease(soon.released));
         });
-        let outcome = wait.slot.block(INTERRUPT_CHECK, None);
-        assert!(outcome.is_ok());
+        let outcome = wait.slot.wait(None);
+        assert!(outcome.is_some());
         wait.assert_released_once(outcome, granting);
     });
 }
 
-/// A blocked thread is interrupted at its second check for interrupts.
+/// A blocked thread is interrupted after its second wait has timed out.
 pub fn an_interrupted_caller_leaves_no_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let granting = wait.grant();
-        let mut checks = 0;
-        let outcome = wait.slot.block(
-            INTERRUPT_CHECK,
-            Some(&mut || {
-                checks += 1;
-                checks == 2
-            }),
-        );
+        let outcome = (0..2).find_map(|_| wait.slot.wait(Some(Duration::from_millis(50))));
         wait.assert_released_once(outcome, granting);
+    });
+}
+
+/// A thread that blocks only for a response is woken by it, with or without its lease.
+pub fn an_unblocked_caller_leaves_no_lease() {
+    every_interleaving(|| {
+        let wait = Wait::default();
+        let (granting, responding) = (wait.grant(), wait.clone());
+        let responding = thread::spawn(move || responding.slot.unblock());
+        wait.assert_released_once(wait.slot.wait(None), granting);
+        join(responding);
     });
 }
 
@@ -128,7 +128,7 @@ pub fn a_future_is_woken_for_its_lease() {
         let mut polled = wait.slot.poll(&mut Context::from_waker(Waker::noop()));
         let outcome = loop {
             if let Poll::Ready(outcome) = polled {
-                break outcome;
+                break Some(outcome);
             }
             polled = wait.slot.poll(&mut Context::from_waker(&waker));
             if polled.is_pending() {
@@ -151,7 +151,7 @@ pub fn a_caller_that_reads_its_own_connection_misses_no_lease() {
         let mut has_read = false;
         let outcome = loop {
             if let Poll::Ready(outcome) = wait.slot.poll(&mut Context::from_waker(&waker)) {
-                break outcome;
+                break Some(outcome);
             }
             if has_read {
                 task.0.wait();
@@ -175,6 +175,6 @@ pub fn a_dropped_future_leaves_no_lease() {
             assert_eq!(wait.release_count(), 1);
             return;
         };
-        wait.assert_released_once(outcome, granting);
+        wait.assert_released_once(Some(outcome), granting);
     });
 }

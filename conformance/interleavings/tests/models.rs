@@ -21,6 +21,7 @@ models! {
     waits::a_blocked_caller_gets_its_lease
     waits::a_spinning_caller_gets_its_lease
     waits::an_interrupted_caller_leaves_no_lease
+    waits::an_unblocked_caller_leaves_no_lease
     waits::a_callback_gets_the_lease_or_it_is_released
     waits::a_caller_that_reads_its_own_connection_misses_no_lease
     waits::a_future_is_woken_for_its_lease

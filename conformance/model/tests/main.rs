@@ -104,8 +104,8 @@ const REGRESSIONS: [(&str, &str, &str); 8] = [
         "a withdrawal on a new connection overtakes the engine's own request on the old one",
         "a cancel during a reconnect",
         "acquire:A1 execute:A.6 acquire:B1 execute:B.2 receive:B.2 execute:B.4 receive:B.4 \
-         execute:B.2 receive:B.2 reset:B.2 giveup:B1 execute:B.6 receive:B.6 execute:B.8 \
-         receive:B.8 execute:B.6 execute:B.6 receive:A.6 execute:B.2 receive:B.6 receive:B.6",
+         reset:B.2 giveup:B1 execute:B.6 receive:B.6 execute:B.8 receive:B.8 execute:B.6 \
+         execute:B.6 receive:A.6 execute:B.2 receive:B.6 receive:B.6",
     ),
     (
         "the last cancel of a delayed request is lost with its connection",

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use fencelock::ClientOptions;
-use fencelock::portable::{Address, Client, Event, HostFunctions, Moment, Platform};
+use fencelock::portable::{Address, CallerKind, Client, Event, HostFunctions, Moment, Platform};
 
 use crate::caller::Caller;
 use crate::disturbance::Disturbance;
@@ -199,7 +199,12 @@ impl Host {
             answers: Vec::new(),
         };
         if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
-            process.client.enable_lanes(self.rng.pick(&[1, 2, 4]), !self.rng.one_in(4));
+            process.client.open_lanes_eagerly();
+            process.client.set_caller(self.rng.pick(&[
+                CallerKind::Thread,
+                CallerKind::BriefThread,
+                CallerKind::Loop(1),
+            ]));
         }
         if !(plan.has(Feature::Lazy) && self.rng.one_in(2)) {
             let (call, moment) = (process.next_call(), process.moment(now));

@@ -5,8 +5,7 @@ use std::time::Duration;
 use crate::base::detached::detached_name;
 use crate::base::error::Result;
 use crate::base::options::LockSettings;
-use crate::completion::{Operation, begin};
-use crate::process::engine;
+use crate::completion::Operation;
 use crate::process::interrupt::Interrupt;
 use crate::{Client, Lease, Lock, blocking};
 
@@ -108,7 +107,8 @@ impl blocking::Lease {
         keep: Option<Duration>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<String> {
-        engine::block_on_with(self.0.begin_detach(keep)?, interrupt)
+        let (call, text) = self.0.begin_detach(keep)?;
+        call.block(interrupt).map(|_| text)
     }
 
     /// As [`detach`](Self::detach), for an event loop. If this succeeds, the lease is over.
@@ -122,6 +122,7 @@ impl blocking::Lease {
         keep: Option<Duration>,
         done: impl FnOnce(Result<String>) + Send + 'static,
     ) -> Result<Operation> {
-        begin(self.0.begin_detach(keep)?, done)
+        let (call, text) = self.0.begin_detach(keep)?;
+        Ok(call.on_end(|outcome| done(outcome.map(|_| text))).into())
     }
 }

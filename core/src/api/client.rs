@@ -8,11 +8,10 @@ use crate::api::lock::Lock;
 use crate::base::error::Result;
 use crate::base::options::ClientOptions;
 use crate::base::url;
+use crate::client::Command;
+use crate::native::{Caller, Outcome, Shared};
 use crate::protocol::Inspection;
-use crate::protocol::Request;
-#[cfg(test)]
-use crate::session::Session;
-use crate::session::Shared;
+use crate::protocol::unparsable_reply;
 
 /// A connection to one lock server or store, and the entry point of this crate.
 ///
@@ -53,7 +52,7 @@ pub struct Client {
 /// Shows the server's URL, without the password.
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Client {{ {} }}", self.shared.target)
+        write!(f, "Client {{ {} }}", self.shared.settings.server)
     }
 }
 
@@ -104,7 +103,7 @@ impl Client {
 
     /// Connects, unless the client is already connected.
     pub(crate) async fn open(&self) -> Result<()> {
-        self.shared.request(Request::Connect, self.shared.options.connect_timeout).await.map(drop)
+        self.call(Command::Connect).await.map(drop)
     }
 
     /// Creates a client that connects on first use. The URL and the options are validated at once.
@@ -116,12 +115,20 @@ impl Client {
         Self::new(url, options)
     }
 
-    /// Creates a client that uses a test's session.
-    #[cfg(test)]
-    pub(crate) fn with_session(session: Arc<Session>) -> Self {
-        let client = Self::lazy("redis://localhost", ClientOptions::new()).unwrap();
-        client.shared.replace_session(session);
-        client
+    /// Makes a call that the engine serves.
+    pub(crate) async fn call(&self, command: Command<'_>) -> Result<Outcome> {
+        self.shared.start(command, Caller::Background)?.await
+    }
+
+    /// Waits until the id of a lock's first holder differs from `known`, as [`Command::Watch`] says.
+    /// Dropping the future cancels the watch.
+    pub(crate) fn changed(
+        &self,
+        name: &str,
+        known: Option<&str>,
+    ) -> Result<impl Future<Output = Result<Inspection>> + Send + use<>> {
+        let call = self.shared.start(Command::Watch { name, known }, Caller::Background)?;
+        Ok(async { into_inspection(call.await) })
     }
 
     fn new(url: &str, options: ClientOptions) -> Result<Self> {
@@ -145,7 +152,7 @@ impl Client {
     ///
     /// Dropping the future changes nothing.
     pub async fn inspect(&self, name: &str) -> Result<Inspection> {
-        self.shared.inspect(name).await
+        into_inspection(self.call(Command::Inspect(name)).await)
     }
 
     /// Takes a lock away from its holder, and hands it to the first waiter. Returns whether the
@@ -178,7 +185,7 @@ impl Client {
     ///
     /// If the future is dropped early, the lock may still be taken away.
     pub async fn force_release(&self, name: &str) -> Result<bool> {
-        self.shared.force_release(name).await
+        Ok(matches!(self.call(Command::ForceRelease(name)).await?, Outcome::Held(Some(_))))
     }
 
     /// Ends every wait with `Closed`, releases every lease and closes the connections, for all
@@ -225,11 +232,18 @@ impl Client {
 
     /// The server's URL without its password, for people to read.
     pub fn server(&self) -> String {
-        self.shared.target.to_string()
+        self.shared.settings.server.clone()
     }
 
     /// The prefix of every lock's name, from the options or the URL.
     pub fn prefix(&self) -> &str {
-        self.shared.prefix()
+        &self.shared.settings.prefix
+    }
+}
+
+pub(super) fn into_inspection(outcome: Result<Outcome>) -> Result<Inspection> {
+    match outcome? {
+        Outcome::Inspection(seen) => Ok(*seen),
+        _ => Err(unparsable_reply("an inspection")),
     }
 }

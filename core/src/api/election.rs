@@ -6,7 +6,6 @@ use crate::api::client::Client;
 use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Result;
 use crate::protocol::{Holder, Inspection};
-use crate::session::watch;
 
 impl Client {
     /// Describes an election: of all candidates under this name, one leads at a time.
@@ -136,7 +135,7 @@ impl LeaderWatch {
 
     pub(crate) fn begin(&self) -> Result<impl Future<Output = Result<Inspection>> + Send + use<>> {
         let Election { client, lock } = &self.election;
-        watch::changed(&client.shared, lock.name(), self.known.as_deref())
+        client.changed(lock.name(), self.known.as_deref())
     }
 
     pub(crate) fn record(&mut self, seen: Inspection) -> Option<Holder> {

@@ -1,13 +1,16 @@
 //! Lists the locks of a server and their waiters, for operators.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 
 use crate::api::client::Client;
 use crate::base::error::{Error, Result};
 use crate::base::options::check_name;
+use crate::client::Command;
 use crate::decisions::done_markers::MARKER_SUFFIX;
+use crate::native::Outcome;
 use crate::process::engine;
 use crate::protocol::redis::errors::is_wrong_type_error;
 use crate::protocol::{Inspection, Request, Response, Waiter, why};
@@ -83,12 +86,20 @@ impl Client {
     }
 
     async fn request(&self, request: Request) -> Result<Response> {
-        self.shared.request(request, self.shared.options.response_timeout).await
+        self.request_within(request, self.shared.settings.response_timeout).await
+    }
+
+    async fn request_within(&self, request: Request, timeout: Duration) -> Result<Response> {
+        match self.call(Command::Query(request, timeout)).await? {
+            Outcome::Response(response) => Ok(*response),
+            Outcome::Inspection(seen) => Ok(Response::Inspection(*seen)),
+            _ => Ok(Response::Done),
+        }
     }
 
     async fn find(&self, pattern: &str, limit: usize) -> Result<Vec<Inspection>> {
-        let (prefix, within) = (self.prefix(), 10 * self.shared.options.response_timeout);
-        let names = match self.shared.request(Request::Names, within).await {
+        let (prefix, within) = (self.prefix(), 10 * self.shared.settings.response_timeout);
+        let names = match self.request_within(Request::Names, within).await {
             Ok(Response::Names(names)) => names,
             response => return Err(why(response)),
         };
@@ -116,7 +127,7 @@ impl Client {
 
     /// Inspects these locks, in any order. Call it on the engine.
     async fn inspect_all(&self, names: &[Arc<str>]) -> Result<Vec<Inspection>> {
-        if self.shared.session()?.transport.capabilities().inspects_in_bulk {
+        if self.shared.settings.backend.inspects_in_bulk {
             return match self.request(Request::InspectAll { names: names.to_vec() }).await {
                 Ok(Response::Inspections(seen)) => Ok(seen),
                 response => Err(why(response)),

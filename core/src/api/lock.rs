@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::api::span::AcquireSpan;
+use super::acquire::{acquire_accepted, busy_error};
+use super::description::LockDescription;
+use super::group;
+use super::lease::Lease;
+use super::span::AcquireSpan;
 use crate::base::Boxed;
 use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
-use crate::decisions::{done_markers, order};
-use crate::process::engine;
-use crate::session::calls::{ONCE, WaitLimit, acquire, busy_error, none_if_busy, resume};
-use crate::session::lease::Lease;
-use crate::session::several;
-use crate::session::{LockDescription, Shared};
+use crate::client::{self, ONCE, wait_limit};
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::order;
+use crate::native::Shared;
 
 /// A named lock with its options, created by [`Client::lock`](crate::Client::lock).
 ///
@@ -61,9 +63,8 @@ impl fmt::Debug for Lock {
 
 impl Lock {
     pub(crate) fn new(shared: Arc<Shared>, name: String) -> Self {
-        let options = LockOptions { min_replicas: shared.min_replicas, ..LockOptions::default() };
-        let description = LockDescription::new(shared, name.into(), options);
-        Self { description: Arc::new(description) }
+        let lock = client::Lock::single(name.into(), shared.settings.lock_options());
+        Self { description: Arc::new(LockDescription::new(shared, lock)) }
     }
 
     fn set(mut self, change: impl FnOnce(&mut LockOptions)) -> Self {
@@ -81,12 +82,10 @@ impl Lock {
 
     /// The lock of a job that runs once for each tick.
     pub(crate) fn once(self, tick: &str, keep: Duration) -> Self {
-        let options = LockOptions { once: Some(keep), ..(*self.description.lock.options).clone() };
-        let (shared, name) =
-            (self.description.shared.clone(), done_markers::job_lock_name(self.name(), tick));
-        let description = LockDescription::new(shared, name.into(), options);
-        let checked = self.check().and(done_markers::check_tick(tick)).and(description.check());
-        Self { description: Arc::new(description.with_validation(checked)) }
+        let shared = self.description.shared.clone();
+        let (job, checked) = shared.settings.once(&self.description.lock, tick, keep);
+        let description = LockDescription::new(shared, job);
+        Self { description: Arc::new(description.with_validation(self.check().and(checked))) }
     }
 
     /// The lock of a job that runs at most once within `time`, counted from the job's start.
@@ -101,9 +100,9 @@ impl Lock {
         // The iterator may be endless. One lock above the limit is enough for the check to fail.
         let others = others.into_iter().take(order::MAX_LOCKS_WITH_PERMITS);
         description.others.extend(others.map(|lock| lock.description));
-        let mut checked = several::check(&description);
-        if checked.is_ok() && several::needs_single_machine(&description) {
-            checked = several::join(&description).map(|joined| description = joined);
+        let mut checked = group::check(&description);
+        if checked.is_ok() && group::needs_one_client(&description) {
+            checked = group::join(&description).map(|joined| description = joined);
         }
         Self { description: Arc::new(description.with_validation(checked)) }
     }
@@ -353,7 +352,7 @@ impl AcquireState {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Lease>>> {
         let future = self.future.get_or_insert_with(|| {
             self.span = AcquireSpan::begin(&self.description);
-            Box::pin(start(self.description.clone(), self.wait_limit))
+            Box::pin(acquire_accepted(self.description.clone(), self.wait_limit))
         });
         let polled = future.as_mut().poll(context);
         if let Poll::Ready(outcome) = &polled {
@@ -439,26 +438,6 @@ impl Acquire {
     }
 }
 
-impl Lock {
-    /// Whether a thread can send the attempt itself, without the engine.
-    pub(crate) fn can_attempt_on_thread(&self) -> bool {
-        let session = self.description.shared.session();
-        // A slow attempt on a thread is cancelled and repeated, which would end an adopted lease.
-        self.description.others.is_empty()
-            && self.description.lock.options.adopt.is_none()
-            && session.is_ok_and(|session| session.transport.serves_threads())
-    }
-}
-
-/// Converts a timeout: `None` is no limit, and zero makes one attempt.
-pub(crate) fn wait_limit(timeout: Option<Duration>) -> WaitLimit {
-    match timeout {
-        None => WaitLimit::Forever,
-        Some(Duration::ZERO) => ONCE,
-        Some(time) => WaitLimit::For(time),
-    }
-}
-
 impl Future for Acquire {
     type Output = Result<Lease>;
 
@@ -471,35 +450,4 @@ impl Future for Acquire {
 /// The wait limit of a single attempt. `within` shortens the response timeout.
 pub(crate) fn single_attempt(within: Option<Duration>) -> WaitLimit {
     within.map_or(ONCE, WaitLimit::Once)
-}
-
-/// Runs an acquire on the caller's Tokio runtime if there is one, otherwise on the engine.
-pub(crate) async fn start(
-    description: Arc<LockDescription>,
-    wait_limit: WaitLimit,
-) -> Result<Option<Lease>> {
-    let outcome = if tokio::runtime::Handle::try_current().is_ok() {
-        acquire(description, wait_limit).await?
-    } else {
-        engine::run(acquire(description, wait_limit)).await??
-    };
-    // The task may run long after the grant.
-    match &outcome {
-        Some(lease) if !lease.accept() => {
-            Box::pin(resume_until_accepted(outcome, wait_limit)).await
-        }
-        _ => Ok(outcome),
-    }
-}
-
-async fn resume_until_accepted(
-    mut outcome: Option<Lease>,
-    wait_limit: WaitLimit,
-) -> Result<Option<Lease>> {
-    while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
-        let resumed = resume(&lease)?;
-        drop(lease);
-        outcome = none_if_busy(wait_limit, resumed.await)?;
-    }
-    Ok(outcome)
 }

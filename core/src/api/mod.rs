@@ -1,16 +1,24 @@
 //! The public API. `lib.rs` gives each item its public path.
 
 #[cfg(not(target_family = "wasm"))]
+pub(crate) mod acquire;
+#[cfg(not(target_family = "wasm"))]
 mod adoption;
 #[cfg(not(target_family = "wasm"))]
 pub mod blocking;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod client;
 #[cfg(not(target_family = "wasm"))]
+pub(crate) mod description;
+#[cfg(not(target_family = "wasm"))]
 pub(crate) mod election;
 pub mod fenced;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod fenced_file;
+#[cfg(not(target_family = "wasm"))]
+mod group;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod lease;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod listing;
 #[cfg(not(target_family = "wasm"))]

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::client::Client;
+use crate::api::lease::Lease;
 use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Error;
 use crate::decisions::done_markers::DEFAULT_KEEP;
-use crate::session::lease::Lease;
 
 impl Client {
     /// Describes a job that one host of many does, once for each `tick`. The tick is a text that is

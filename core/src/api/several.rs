@@ -7,10 +7,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use crate::api::client::Client;
+use crate::api::group::all;
+use crate::api::lease::Lease;
 use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Result;
-use crate::session::lease::Lease;
-use crate::session::several::all;
 
 impl Client {
     /// Describes several locks that are held together: all of them, or none. They may be of any

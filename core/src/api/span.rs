@@ -3,11 +3,11 @@
 use tracing::Span;
 use tracing::field::Empty;
 
+use crate::api::description::LockDescription;
+use crate::api::lease::Lease;
 use crate::base::error::{ErrorKind, Result};
 use crate::base::measurement::DEFAULT_GROUP;
-use crate::session::LockDescription;
-use crate::session::calls::WaitLimit;
-use crate::session::lease::Lease;
+use crate::decisions::attempt::WaitLimit;
 
 /// The span of an acquire in progress. It is never entered, as it has no children. Dropping it
 /// before [`end`](Self::end) records the acquire as cancelled.

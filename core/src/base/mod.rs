@@ -5,6 +5,7 @@ pub(crate) mod credentials;
 pub(crate) mod detached;
 pub(crate) mod error;
 pub(crate) mod expiry;
+pub(crate) mod ids;
 pub mod json;
 pub(crate) mod label;
 pub(crate) mod log;
@@ -19,6 +20,7 @@ pub(crate) mod platform;
 pub(crate) mod sync;
 pub(crate) mod tls;
 pub(crate) mod token;
+pub(crate) mod unhashed;
 pub(crate) mod url;
 
 use std::future::Future;

@@ -25,3 +25,16 @@ pub(crate) async fn caught<T>(future: impl Future<Output = T>) -> Result<T> {
     })
     .await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_becomes_a_retryable_error() {
+        let error = caught(async { panic!("no {}", "threads") }).await.map(|(): ()| ());
+        let error = error.unwrap_err();
+        assert!(error.is_retryable() && error.is_ambiguous(), "{error}");
+        assert!(error.to_string().contains("no threads"), "{error}");
+    }
+}

@@ -61,12 +61,6 @@ impl WaitLimit {
         !matches!(self, Self::Once(_))
     }
 
-    /// Whether the first attempt may join the queue. That requires a subscription to grant messages
-    /// (`listening`). The claim must then enter the wait table before the request is sent.
-    pub fn queues(self, listening: bool) -> bool {
-        self.waits() && listening
-    }
-
     /// When a wait that began at `since` times out.
     pub fn until(self, since: Moment) -> Moment {
         match self {

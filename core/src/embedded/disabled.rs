@@ -9,7 +9,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::ClientOptions;
 use crate::process::interrupt::Interrupt;
-use crate::protocol::{Capabilities, Request, Response, ServerStatus, SignalSink};
+use crate::protocol::{Capabilities, Request, Response, SignalSink};
 
 #[derive(Debug)]
 pub(crate) enum StoreLocation {}
@@ -45,10 +45,6 @@ impl Store {
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {
-        match *self.0 {}
-    }
-
-    pub(crate) fn status(&self) -> ServerStatus {
         match *self.0 {}
     }
 

@@ -59,7 +59,7 @@ use crate::base::sync::{Mutex, MutexGuard};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
 use crate::process::{engine, fork};
 use crate::protocol::ledger::{self, Client, HolderRecord, Ledger, Transactions};
-use crate::protocol::{Capabilities, Inspection, Request, Response, ServerStatus, SignalSink};
+use crate::protocol::{Capabilities, Inspection, Request, Response, SignalSink};
 
 /// How long a thread that must not block waits for other transactions at most.
 const SHORT_WAIT: Duration = Duration::from_micros(300);
@@ -127,14 +127,6 @@ impl Store {
     #[expect(clippy::unused_self, reason = "a protocol has the same method")]
     pub(crate) fn capabilities(&self) -> Capabilities {
         ledger::capabilities("file")
-    }
-
-    /// The status of the store. Signals can arrive once the store is open.
-    pub(crate) fn status(&self) -> ServerStatus {
-        ServerStatus {
-            is_listening: self.core.store_if_open().is_some(),
-            ..ServerStatus::default()
-        }
     }
 
     /// Runs a request on the calling thread, and blocks it. That takes no longer than a hop to

@@ -4,8 +4,7 @@
 //! Where possible, the loop's own thread sends an acquire or a release and reads its response
 //! ([`EventLoop`]). The engine does the rest. The callback runs in a turn of the loop or on the
 //! engine's thread. It must be quick and must not block: store the outcome for the loop, and wake
-//! the loop. It runs once, unless the operation is cancelled first, the loop is dropped or the
-//! process forks.
+//! the loop. It runs once, unless the operation is cancelled first or the process forks.
 //!
 //! An acquire's caller may run long after its callback. So it has to [`accept`](Lease::accept) the
 //! lease when it runs, and to [resume](Lease::begin_resume) the acquire if that fails.
@@ -15,23 +14,18 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use crate::api::lock;
-use crate::base::clock::Moment;
-use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::api::acquire::{Acquired, acquire, busy_error, into_lease, params, resume};
+use crate::api::lock::single_attempt;
+use crate::base::error::{Error, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
-use crate::decisions::machine::{self, AcquireParams, AcquirePart};
+use crate::client::{self, wait_limit};
+use crate::decisions::attempt::WaitLimit;
+use crate::native::{Call, Caller, Watch};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;
 use crate::process::interrupt::Interrupt;
 use crate::protocol::Inspection;
-use crate::session::Outcome;
-use crate::session::calls::{
-    LoopAcquire, acquire, acquire_on_loop, acquire_one, begin_on_thread, brief_block_interrupt,
-    busy_error, none_if_busy, params, resume,
-};
-use crate::session::lease::Watch;
-use crate::session::watch;
 
 /// An operation in progress. Dropping it cancels the operation and leaves nothing behind, unless
 /// the callback already has the outcome.
@@ -60,7 +54,7 @@ pub enum Started<T> {
 enum Handle {
     /// There is nothing to cancel.
     None,
-    Call(#[expect(dead_code, reason = "it is only dropped")] LoopAcquire),
+    Call(#[expect(dead_code, reason = "it is only dropped")] Call),
     Engine(#[expect(dead_code, reason = "it is only dropped")] AbortOnDrop),
     /// A callback that waits for the end of a lease.
     Watching(#[expect(dead_code, reason = "it is only dropped")] Watch),
@@ -82,21 +76,34 @@ impl From<Handle> for Operation {
     }
 }
 
+impl From<Call> for Operation {
+    fn from(call: Call) -> Self {
+        Handle::Call(call).into()
+    }
+}
+
 /// The error of a call on a released lease, for bindings that drop the lease at its release.
 pub fn released(lock: &str) -> Error {
-    machine::released(lock)
+    client::released(lock)
 }
 
 /// Converts the outcome of a `try_acquire`, and marks the lease so that a resume also only tries.
-fn try_outcome(mut outcome: Outcome) -> Result<Option<Lease>> {
+fn try_outcome(mut outcome: Acquired) -> Result<Option<Lease>> {
     if let Ok(Some(lease)) = &mut outcome {
         lease.is_from_try_acquire = true;
     }
     outcome.map(|lease| lease.map(Lease))
 }
 
+/// Converts the outcome of an acquire for which a taken lock is an error.
+fn lease_or_timeout(outcome: Acquired, name: &str) -> Result<Lease> {
+    outcome
+        .and_then(|lease| lease.map(Lease).ok_or_else(busy_error))
+        .map_err(|error| error.at(name))
+}
+
 /// Runs an operation on the engine.
-pub(crate) fn begin<T: Send + 'static>(
+fn begin<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     done: impl FnOnce(T) + Send + 'static,
 ) -> Result<Operation> {
@@ -108,45 +115,16 @@ pub(crate) fn begin<T: Send + 'static>(
 fn begin_acquire(
     event_loop: &EventLoop,
     target: &Lock,
-    params: AcquireParams,
-    done: impl FnOnce(Outcome) + Send + 'static,
+    wait_limit: WaitLimit,
+    done: impl FnOnce(Acquired) + Send + 'static,
 ) -> Result<Operation> {
     let description = &target.0.description;
     if !description.others.is_empty() {
-        return begin(acquire(description.clone(), params.wait_limit), done);
+        return begin(acquire(description.clone(), wait_limit), done);
     }
-    let begun = acquire_on_loop(event_loop, description, params, done);
-    begun.map(|call| Handle::Call(call).into()).map_err(|error| error.at(target.name()))
-}
-
-/// The parameters for an acquire that continues with the rest of its timeout.
-fn remaining_params(timeout: Option<Duration>, began: Moment) -> AcquireParams {
-    // Keep the remaining time above zero. A zero limit means "try once", which may take a full
-    // response timeout.
-    let left = |time: Duration| {
-        time.saturating_sub(Moment::now().since(began)).max(time.min(Duration::from_millis(1)))
-    };
-    params(lock::wait_limit(timeout.map(left)), AcquirePart::Second(began))
-}
-
-/// Retries a single attempt that took too long for its thread. The first request may hold the lock
-/// until the server has its withdrawal, so the retry waits for that.
-async fn retry_after_withdrawal(
-    target: Lock,
-    timeout: Option<Duration>,
-    began: Moment,
-) -> Result<Lease> {
-    let description = &target.0.description;
-    if let Ok(session) = description.shared.session() {
-        let limit = session.response_timeout / 2;
-        // Ignore a timeout: if the server is silent for this long, the attempt below fails too, and
-        // reports the error.
-        let _ = tokio::time::timeout(limit, session.wait_for_withdrawals()).await;
-    }
-    let lease = acquire_one(description, remaining_params(timeout, began)).await;
-    lease
-        .and_then(|lease| lease.map(Lease).ok_or_else(busy_error))
-        .map_err(|error| error.at(target.name()))
+    let call = description.start(params(wait_limit), Caller::Loop(event_loop));
+    let call = call.map_err(|error| error.at(target.name()))?;
+    Ok(call.on_end(|outcome| done(into_lease(outcome))).into())
 }
 
 impl Client {
@@ -192,7 +170,7 @@ impl Client {
         known: Option<&str>,
         done: impl FnOnce(Result<Inspection>) + Send + 'static,
     ) -> Result<Operation> {
-        begin(watch::changed(&self.0.shared, name, known)?, done)
+        begin(self.0.changed(name, known)?, done)
     }
 
     /// As [`force_release`](Self::force_release).
@@ -236,24 +214,9 @@ impl Lock {
         timeout: Option<Duration>,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Operation> {
-        self.begin_with_params(
-            event_loop,
-            params(lock::wait_limit(timeout), AcquirePart::Whole),
-            done,
-        )
-    }
-
-    fn begin_with_params(
-        &self,
-        event_loop: &EventLoop,
-        params: AcquireParams,
-        done: impl FnOnce(Result<Lease>) + Send + 'static,
-    ) -> Result<Operation> {
         let name = self.0.description.lock.name.clone();
-        let done = move |outcome: Outcome| {
-            done(outcome.and_then(|lease| lease.map(Lease).ok_or_else(|| busy_error().at(&name))));
-        };
-        begin_acquire(event_loop, self, params, done)
+        let done = move |outcome| done(lease_or_timeout(outcome, &name));
+        begin_acquire(event_loop, self, wait_limit(timeout), done)
     }
 
     /// As [`begin_acquire`](Self::begin_acquire), for a caller that may block briefly. Its thread
@@ -283,38 +246,25 @@ impl Lock {
         done: impl FnOnce() -> D,
     ) -> Result<Started<Lease>> {
         let description = &self.0.description;
-        let at = |error: Error| error.at(&description.lock.name);
-        let (since, wait_limit) = (Moment::now(), lock::wait_limit(timeout));
-        let queues_at_once = wait_limit.waits() && !description.lock.options.tries_first();
-        if self.0.can_attempt_on_thread() {
-            match begin_on_thread(description, wait_limit, &mut brief_block_interrupt())
-                .map_err(at)?
-            {
-                Ok(Ok(Some(lease))) if lease.accept() => return Ok(Started::Done(Lease(lease))),
-                Ok(Ok(Some(lease))) => {
-                    let done = done();
-                    return begin(resume(&lease)?, |lease| done(lease.map(Lease)))
-                        .map(Started::Begun);
-                }
-                Ok(Ok(None)) => return Err(at(busy_error())),
-                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && queues_at_once => {}
-                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
-                    return begin(retry_after_withdrawal(self.clone(), timeout, since), done())
-                        .map(Started::Begun);
-                }
-                Ok(Err(error)) => return Err(at(error)),
-                Err(call) => {
-                    let (name, done) = (description.lock.name.clone(), done());
-                    call.on_end(move |outcome| {
-                        let lease = outcome.and_then(|lease| lease.ok_or_else(busy_error));
-                        done(lease.map(Lease).map_err(|error| error.at(&name)));
-                    });
-                    return Ok(Started::Begun(Handle::Call(call.into()).into()));
-                }
-            }
+        let serves_threads = description.shared.session().is_ok_and(|of| of.serves_threads());
+        if !serves_threads || !description.others.is_empty() {
+            return self.begin_acquire(event_loop, timeout, done()).map(Started::Begun);
         }
-        self.begin_with_params(event_loop, remaining_params(timeout, since), done())
-            .map(Started::Begun)
+        let call = description.start(params(wait_limit(timeout)), Caller::Thread { stays: false });
+        let mut call = call.map_err(|error| error.at(self.name()))?;
+        let done = || {
+            let (name, done) = (description.lock.name.clone(), done());
+            move |outcome| done(lease_or_timeout(outcome, &name))
+        };
+        let Some(outcome) = call.block_briefly() else {
+            let done = done();
+            return Ok(Started::Begun(call.on_end(|outcome| done(into_lease(outcome))).into()));
+        };
+        let lease = lease_or_timeout(into_lease(outcome), self.name())?;
+        if lease.accept() {
+            return Ok(Started::Done(lease));
+        }
+        begin(resume(&lease.0)?, done()).map(Started::Begun)
     }
 
     /// Takes the lock if it lingers in this client and no caller is using it. This saves even a
@@ -336,13 +286,9 @@ impl Lock {
         within: Option<Duration>,
         done: impl FnOnce(Result<Option<Lease>>) + Send + 'static,
     ) -> Result<Operation> {
-        let done = |outcome: Outcome| done(try_outcome(outcome));
-        begin_acquire(
-            event_loop,
-            self,
-            params(lock::single_attempt(within), AcquirePart::Whole),
-            done,
-        )
+        begin_acquire(event_loop, self, single_attempt(within), |outcome| {
+            done(try_outcome(outcome))
+        })
     }
 }
 
@@ -363,7 +309,9 @@ impl Lease {
     /// As [`Lock::acquire_with`].
     #[doc(hidden)]
     pub fn resume_with(&self, interrupt: Option<Interrupt<'_>>) -> Result<Self> {
-        engine::block_on_with(resume(&self.0)?, interrupt).map(Self)
+        engine::block_on_with(resume(&self.0)?, interrupt)?
+            .map(Self)
+            .ok_or_else(|| busy_error().at(self.name()))
     }
 
     /// Continues the acquire whose lease was not accepted, within its time limit. This lease is
@@ -377,11 +325,12 @@ impl Lease {
         &self,
         done: impl FnOnce(Result<Option<Self>>) + Send + 'static,
     ) -> Result<Operation> {
+        let resumed = resume(&self.0)?;
         if self.0.is_from_try_acquire {
-            begin(resume(&self.0)?, |lease| done(try_outcome(none_if_busy(machine::ONCE, lease))))
-        } else {
-            begin(resume(&self.0)?, |lease| done(lease.map(|lease| Some(Self(lease)))))
+            return begin(resumed, |outcome| done(try_outcome(outcome)));
         }
+        let name = self.name().to_owned();
+        begin(resumed, move |outcome| done(lease_or_timeout(outcome, &name).map(Some)))
     }
 
     /// As [`release`](Self::release). The lease is no longer held when this returns, and the
@@ -398,7 +347,14 @@ impl Lease {
         limit: Option<Duration>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        self.0.release_on_loop(event_loop, limit, done)
+        if !self.0.handle.info.is_sublease {
+            self.check()?;
+        }
+        match self.0.begin_release(Caller::Loop(event_loop), limit)? {
+            Some(call) => call.on_end(|outcome| done(outcome.map(drop))).detach(),
+            None => done(Ok(())),
+        }
+        Ok(())
     }
 
     /// As [`release`](Self::release), for a caller that may block briefly. If the server is slow,
@@ -409,14 +365,21 @@ impl Lease {
     /// As [`release`](Self::release), without calling back.
     #[doc(hidden)]
     pub fn release_or_begin(&self, done: impl FnOnce(Result<()>) + Send + 'static) -> Result<bool> {
-        self.0.release_or_begin(done)
+        let blocks = self.0.handle.serves_threads();
+        let caller = if blocks { Caller::Thread { stays: false } } else { Caller::Background };
+        let Some(mut call) = self.0.begin_release(caller, None)? else { return Ok(true) };
+        if let Some(outcome) = if blocks { call.block_briefly() } else { call.try_take() } {
+            return self.0.end_release(outcome).map(|()| true);
+        }
+        call.on_end(|outcome| done(outcome.map(drop))).detach();
+        Ok(false)
     }
 
     /// As [`release`](Self::release), if the lock lingers in the client; `None` if it does not, and
     /// nothing is done.
     #[doc(hidden)]
     pub fn hand_on(&self) -> Option<Result<()>> {
-        self.0.hand_on()
+        self.0.handle.info.is_sublease.then(|| self.0.release_blocking(None))
     }
 
     /// Ends the lease's scope without blocking, if its lock lingers, has `confirm_release` off, or
@@ -430,14 +393,14 @@ impl Lease {
     /// Releases the lock in the background, if the lease has not ended. The result is not reported.
     #[doc(hidden)]
     pub fn give_back(&self) {
-        self.0.release_unawaited(None);
+        self.0.handle.give_back(None);
     }
 
     /// As [`give_back`](Self::give_back), on the event loop's connection if it is open, so that the
     /// release precedes the loop's next request.
     #[doc(hidden)]
     pub fn give_back_by(&self, event_loop: &EventLoop) {
-        self.0.release_unawaited(Some(event_loop));
+        self.0.handle.give_back(Some(event_loop));
     }
 
     /// As [`renew`](Self::renew).
@@ -447,7 +410,7 @@ impl Lease {
     /// Without calling back, `Lost` or `NotHeld` if the lease is over already.
     #[doc(hidden)]
     pub fn begin_renew(&self, done: impl FnOnce(Result<()>) + Send + 'static) -> Result<Operation> {
-        begin(self.0.renewal()?, done)
+        Ok(self.0.renewal()?.on_end(|outcome| done(outcome.map(drop))).into())
     }
 
     /// As [`mark_done_with`](Self::mark_done_with).
@@ -460,21 +423,21 @@ impl Lease {
         &self,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<Operation> {
-        begin(self.0.begin_marking_done()?, done)
+        Ok(self.0.begin_marking_done()?.on_end(|outcome| done(outcome.map(drop))).into())
     }
 
     /// Calls `done` when the lease ends: with the loss reason, or with `None` after a release. It
     /// runs on the thread that notices, which may be this one.
     #[doc(hidden)]
     pub fn begin_watch(&self, done: impl FnOnce(Option<LossReason>) + Send + 'static) -> Operation {
-        self.0.watch(Box::new(done)).map_or(Handle::None, Handle::Watching).into()
+        self.0.handle.watch(Box::new(done)).map_or(Handle::None, Handle::Watching).into()
     }
 
     /// Calls `lost` if the lease is lost, on the thread that notices, which may be this one. A
     /// release causes no call, so this is cheaper than [`begin_watch`](Self::begin_watch).
     #[doc(hidden)]
     pub fn watch_loss(&self, lost: impl FnOnce(LossReason) + Send + 'static) {
-        self.0.on_end(Box::new(|reason| {
+        self.0.handle.on_end(Box::new(|reason| {
             if let Some(reason) = reason {
                 lost(reason);
             }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use crate::base::error::Result;
 use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::blocking::{Client, Lease};
+use crate::client::{Command, TokenRequest};
 use crate::completion::Operation;
-use crate::decisions::machine::TokenRequest;
+use crate::native::{Caller, Outcome};
 use crate::process::event_loop::EventLoop;
 use crate::process::interrupt::Interrupt;
-use crate::session::by_token;
 
 #[doc(hidden)]
 impl Lease {
     /// The owner token, which is the value of the lock's key on Redis. It is a secret: a client
     /// that has it can release the lock. Bytes of a chosen token that are not UTF-8 are replaced.
     pub fn owner_token(&self) -> String {
-        self.0.owner_token()
+        self.0.handle.info.claim.owner_token()
     }
 }
 
@@ -27,9 +27,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `Closed` if the client was closed before its first use, and the errors of opening its store.
+    /// None.
     pub fn expiry_support(&self) -> Result<ExpirySupport> {
-        Ok(self.0.shared.session_even_if_closing()?.transport.capabilities().expiries)
+        Ok(self.0.shared.settings.backend.expiries)
     }
 
     /// Acts on a lock if this [owner token](Lease::owner_token) holds it. Its holder has to abandon
@@ -56,7 +56,7 @@ impl Client {
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Option<Duration>> {
         let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
-        by_token::block(&self.0.shared, request, interrupt)
+        self.act_on_token(request, interrupt)
     }
 
     /// As [`token_action`](Self::token_action). The request can't be cancelled.
@@ -74,8 +74,7 @@ impl Client {
         done: impl FnOnce(Result<Option<Duration>>) + Send + 'static,
     ) -> Result<Operation> {
         let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
-        by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
-        Ok(Operation::without_cancellation())
+        self.begin_on_token(event_loop, request, done)
     }
 
     /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to
@@ -94,7 +93,7 @@ impl Client {
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
         let request = TokenRequest::for_lease(name, token, None)?;
-        Ok(by_token::block(&self.0.shared, request, interrupt)?.is_some())
+        Ok(self.act_on_token(request, interrupt)?.is_some())
     }
 
     /// Keeps the lock of the lease that has this owner token taken for `ttl` from now on, or longer
@@ -112,7 +111,7 @@ impl Client {
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
         let request = TokenRequest::for_lease(name, token, Some(ttl))?;
-        Ok(by_token::block(&self.0.shared, request, interrupt)?.is_some())
+        Ok(self.act_on_token(request, interrupt)?.is_some())
     }
 
     /// As [`renew_by_token`](Self::renew_by_token), or without a `ttl` as
@@ -131,7 +130,35 @@ impl Client {
     ) -> Result<Operation> {
         let request = TokenRequest::for_lease(name, token, ttl)?;
         let done = |held: Result<Option<Duration>>| done(held.map(|held| held.is_some()));
-        by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
+        self.begin_on_token(event_loop, request, done)
+    }
+}
+
+impl Client {
+    /// Blocks until the call ends. After an interrupt, it continues in the background.
+    fn act_on_token(
+        &self,
+        request: TokenRequest<'_>,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<Option<Duration>> {
+        let call =
+            self.0.shared.start(Command::ByToken(request), Caller::Thread { stays: true })?;
+        call.block(interrupt).map(time_held)
+    }
+
+    fn begin_on_token(
+        &self,
+        event_loop: &EventLoop,
+        request: TokenRequest<'_>,
+        done: impl FnOnce(Result<Option<Duration>>) + Send + 'static,
+    ) -> Result<Operation> {
+        let call = self.0.shared.start(Command::ByToken(request), Caller::Loop(event_loop))?;
+        call.on_end(|outcome| done(outcome.map(time_held))).detach();
         Ok(Operation::without_cancellation())
     }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "`map` passes it by value")]
+fn time_held(outcome: Outcome) -> Option<Duration> {
+    if let Outcome::Held(time) = outcome { time } else { None }
 }

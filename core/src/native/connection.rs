@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::Refresher;
+use super::credentials::Refresher;
 use super::net::tcp::{connect_until, open_tcp};
 use super::net::tls::local_address;
 use super::net::{Stream, tls, unix};

@@ -1,26 +1,23 @@
-//! The engine's task for one protocol.
+//! The engine's task for one client. It serves the shared connections, and runs the timers.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem::MaybeUninit;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rustc_hash::FxHashMap;
 use tokio::time::Sleep;
 
-use super::calls::unread_response_error;
 use super::connection::{Connection, Progress};
-use super::{Command, Delivery, Done, OnPart, Shared, Submission};
+use super::deferred::Deferred;
+use super::session::{Session, State};
 use crate::base::clock::Moment;
-use crate::base::error::Error;
-use crate::base::log::deferred;
-use crate::base::panics::panicked;
-use crate::process::in_flight::InFlightGuard;
-use crate::protocol::{ConnectionId, Event, Input, RequestId, Response};
+use crate::client::{Client, ConnectionEvent};
+use crate::process::background::log_panic;
+use crate::protocol::{ConnectionId, Input};
 
 /// How many reads one connection gets in a turn. A server that never stops sending must not starve
 /// timers and other clients.
@@ -29,68 +26,41 @@ const MAX_READS: usize = 16;
 /// The pause after a turn has panicked. Repeated panics would otherwise keep a core busy.
 const PANIC_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The shared connections, and the requests on them.
-#[derive(Default)]
-pub(super) struct Io {
-    connections: BTreeMap<ConnectionId, Connection>,
-    pending: FxHashMap<RequestId, (Option<OnPart>, Done)>,
-    deliveries: Vec<Delivery>,
-    closing: Option<InFlightGuard<Shared>>,
-    is_closed: bool,
+/// A client's shared connections.
+pub(super) type Connections = BTreeMap<ConnectionId, Connection>;
+
+/// Access to the connections during one turn of the task.
+struct Turn<'a> {
+    session: &'a Arc<Session>,
+    connections: &'a mut Connections,
+    deferred: &'a mut Deferred,
 }
 
-/// Access to the connections during one iteration of the driver's task.
-struct Iteration<'a> {
-    shared: &'a Shared,
-    io: &'a mut Io,
-}
-
-/// Serves the protocol until it has shut down, and no command is left.
-pub(super) async fn run(shared: Arc<Shared>) {
-    let (mut woken, mut timer) = (
-        pin!(shared.wake.notified()),
-        pin!(tokio::time::sleep_until(Moment::NEVER.to_tokio_instant())),
-    );
+/// Serves the client until it is closed, and the program has dropped it.
+pub(super) async fn run(session: Arc<Session>) {
+    let mut woken = pin!(session.wake.notified());
+    let mut timer = pin!(tokio::time::sleep_until(Moment::NEVER.to_tokio_instant()));
     let mut timer_at = Moment::NEVER;
     poll_fn(|cx| {
         while woken.as_mut().poll(cx).is_ready() {
-            woken.set(shared.wake.notified());
+            woken.set(session.wake.notified());
         }
-        let mut next = None;
-        run_catching_panic(|| {
-            next =
-                Some(deferred(|| Iteration { shared: &shared, io: &mut shared.io.lock() }.run(cx)));
+        session.turns.fetch_add(1, Ordering::Relaxed);
+        let mut next = Some(Moment::now() + PANIC_BACKOFF);
+        session.serve(|deferred| {
+            log_panic(|| {
+                let connections = &mut session.connections.lock();
+                next = Turn { session: &session, connections, deferred }.run(cx);
+            });
         });
-        let (deliveries, is_closed) = {
-            let mut io = shared.io.lock();
-            (std::mem::take(&mut io.deliveries), io.is_closed)
-        };
-        for delivery in deliveries {
-            run_catching_panic(|| shared.deliver(delivery));
-        }
-        if is_closed && stop(&shared) {
-            return Poll::Ready(());
-        }
-        set_timer(
-            cx,
-            timer.as_mut(),
-            &mut timer_at,
-            next.unwrap_or_else(|| Moment::now() + PANIC_BACKOFF),
-        );
+        let Some(next) = next else { return Poll::Ready(()) };
+        set_timer(cx, timer.as_mut(), &mut timer_at, next);
         Poll::Pending
     })
     .await;
 }
 
-/// Runs `work`, and logs a panic. One failing request or callback must not stop other renewals.
-fn run_catching_panic(work: impl FnOnce()) {
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
-        tracing::error!("{}", panicked(&*panic));
-    }
-}
-
-/// Arms the timer for `next`, unless it is already set earlier. An early timer costs one idle turn,
-/// which is cheaper than resetting it for each request.
+/// Arms the timer for `next`.
 fn set_timer(
     cx: &mut Context<'_>,
     mut timer: Pin<&mut Sleep>,
@@ -100,7 +70,7 @@ fn set_timer(
     if next <= Moment::now() {
         return cx.waker().wake_by_ref();
     }
-    if next < *timer_at || timer.is_elapsed() {
+    if next != *timer_at || timer.is_elapsed() {
         *timer_at = next;
         timer.as_mut().reset(next.to_tokio_instant());
     }
@@ -109,98 +79,77 @@ fn set_timer(
     }
 }
 
-/// Marks the task as stopped, so that the next command spawns a new one. Returns false, and keeps the
-/// task running, if a command is already waiting.
-fn stop(shared: &Shared) -> bool {
-    shared.lanes.close_retired();
-    drop(shared.io.lock().closing.take());
-    let mut inbox = shared.inbox.lock();
-    inbox.is_running = !inbox.commands.is_empty();
-    !inbox.is_running
+/// Writes the queued requests on the calling thread. The task handles what follows.
+pub(super) fn flush(session: &Arc<Session>) {
+    session.serve(|deferred| {
+        let connections = &mut session.connections.lock();
+        session.step(deferred, |state, now| {
+            state.client.submit_queued(now);
+            take_output(&mut state.client, connections);
+        });
+        Turn { session, connections, deferred }.write(&mut Context::from_waker(Waker::noop()));
+        deferred.wakes_task = true;
+    });
 }
 
-/// Writes the submitted requests on the calling thread. The task delivers the results.
-pub(super) fn flush(shared: &Shared) {
-    let (mut io, mut cx) = (shared.io.lock(), Context::from_waker(Waker::noop()));
-    let mut turn = Iteration { shared, io: &mut io };
-    turn.take_commands(&mut cx);
-    turn.write(&mut cx);
-    shared.wake.notify_one();
-}
-
-impl Iteration<'_> {
-    /// Processes all pending I/O and commands, and returns the protocol's next timeout. Reading comes
-    /// before the timeout check, so that after a stall a response that has arrived does not time out.
-    fn run(&mut self, cx: &mut Context<'_>) -> Moment {
-        self.read(cx);
-        self.take_commands(cx);
-        let (mut protocol, now) = (self.shared.protocol.lock(), Moment::now());
-        if protocol.poll_timeout() <= now {
-            protocol.handle(Input::Timeout, now);
+/// Moves the bytes that the client has to send to their connections.
+fn take_output(client: &mut Client, connections: &mut Connections) {
+    let mut bytes = Vec::new();
+    while let Some(id) = client.poll_transmit(&mut bytes) {
+        match connections.get_mut(&id) {
+            Some(connection) => connection.output.append(&mut bytes),
+            None => bytes.clear(),
         }
-        drop(protocol);
-        while self.take_events(cx) | self.write(cx) {}
-        self.shared.protocol.lock().poll_timeout()
     }
+}
 
-    fn take_commands(&mut self, cx: &mut Context<'_>) {
-        let commands = std::mem::take(&mut self.shared.inbox.lock().commands);
-        for command in commands {
-            match command {
-                Command::Submit(Submission { request, done, .. }) if self.io.is_closed => {
-                    self.io.deliveries.push(Delivery::Reply(done, request.failed(Error::closed())));
-                }
-                Command::Submit(Submission { id, request, deadline, on_part, done }) => {
-                    self.io.pending.insert(id, (on_part, done));
-                    self.shared.protocol.lock().submit(id, request, deadline, Moment::now());
-                }
-                Command::Cancel { id, withdrawn, is_unread } => {
-                    let delivery = if let Some((_, done)) = self.io.pending.get_mut(&id) {
-                        self.shared.protocol.lock().cancel(id, Moment::now());
-                        Delivery::Drop(Box::new(std::mem::replace(done, withdrawn)))
-                    } else {
-                        Delivery::Reply(
-                            withdrawn,
-                            if is_unread {
-                                Err(unread_response_error())
-                            } else {
-                                Ok(Response::Done)
-                            },
-                        )
-                    };
-                    self.io.deliveries.push(delivery);
-                }
-                Command::Shutdown { until, closing } => {
-                    self.write(cx);
-                    self.io.closing = Some(closing);
-                    self.shared.protocol.lock().handle(Input::Shutdown { until }, Moment::now());
-                }
+/// What a turn does after a step of the client.
+enum Next {
+    Handle(ConnectionEvent),
+    /// Write, and then sleep until this moment. `None` ends the task.
+    Sleep(Option<Moment>),
+}
+
+impl Turn<'_> {
+    /// Processes all pending I/O, and returns when the next turn is due; `None` if there is none.
+    fn run(&mut self, cx: &mut Context<'_>) -> Option<Moment> {
+        self.read(cx);
+        let mut has_run_timers = false;
+        loop {
+            // This step does all that the earlier ones have asked the task for.
+            self.deferred.wakes_task = false;
+            let connections = &mut *self.connections;
+            let poll = |state: &mut State, now| poll(state, connections, &mut has_run_timers, now);
+            match self.session.step(self.deferred, poll) {
+                Next::Handle(event) => self.handle(event, cx),
+                Next::Sleep(next) if !self.write(cx) => return next,
+                Next::Sleep(_) => {}
             }
         }
     }
 
+    fn report(session: &Arc<Session>, deferred: &mut Deferred, input: Input<'_>) {
+        session.step(deferred, |state, now| state.client.handle(input, now));
+    }
+
     fn read(&mut self, cx: &mut Context<'_>) {
-        let (shared, mut buffer) = (self.shared, [MaybeUninit::uninit(); 16_384]);
-        self.io.connections.retain(|&id, connection| {
+        let (session, mut buffer) = (self.session, [MaybeUninit::uninit(); 16_384]);
+        self.connections.retain(|&id, connection| {
+            let mut report = |input: Input<'_>| Self::report(session, self.deferred, input);
             for _ in 0..MAX_READS {
-                let Poll::Ready(progress) =
-                    connection.poll_progress(cx, &shared.dialer, &mut buffer)
-                else {
-                    return true;
-                };
-                let (mut protocol, now) = (shared.protocol.lock(), Moment::now());
-                match progress {
-                    Progress::Connected(local) => {
-                        protocol.handle(Input::Connected { connection: id, local }, now);
+                match connection.poll_progress(cx, &session.dialer, &mut buffer) {
+                    Poll::Pending => return true,
+                    Poll::Ready(Progress::Connected(local)) => {
+                        report(Input::Connected { connection: id, local });
                     }
-                    Progress::TlsStarted(handshake) => {
-                        protocol.handle(Input::TlsStarted(id, handshake), now);
+                    Poll::Ready(Progress::TlsStarted(handshake)) => {
+                        report(Input::TlsStarted(id, handshake));
                     }
-                    Progress::Received(bytes) => {
-                        protocol.handle(Input::Received(id, bytes.filled()), now);
+                    Poll::Ready(Progress::Received(bytes)) => {
+                        report(Input::Received(id, bytes.filled()));
                     }
-                    Progress::Broken(failure) => {
-                        protocol.handle(Input::Broken(id, failure), now);
+                    Poll::Ready(Progress::Broken(failure)) => {
+                        report(Input::Broken(id, failure));
                         return false;
                     }
                 }
@@ -210,79 +159,76 @@ impl Iteration<'_> {
         });
     }
 
-    /// Acts on the protocol's events; returns whether there was one.
-    fn take_events(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut any = false;
-        loop {
-            let Some(event) = self.shared.protocol.lock().poll_event(Moment::now()) else {
-                return any;
-            };
-            any = true;
-            match event {
-                Event::Connect(id, dial) => {
-                    self.io.connections.insert(id, Connection::open(&self.shared.dialer, dial));
-                    cx.waker().wake_by_ref();
-                }
-                Event::StartTls(id, host) => {
-                    let plain = self.io.connections.remove(&id);
-                    let secure = plain.map(|plain| plain.start_tls(&self.shared.dialer, host));
-                    self.io.connections.extend(secure.map(|secure| (id, secure)));
-                    cx.waker().wake_by_ref();
-                }
-                Event::IdentifyPeer(id) => {
-                    let user = self.io.connections.get(&id).and_then(Connection::peer_user);
-                    self.shared.protocol.lock().handle(Input::PeerUser(id, user), Moment::now());
-                }
-                Event::Close(id) => {
-                    // The connection closes whether or not the socket takes its last bytes.
-                    drop(self.io.connections.remove(&id).map(|mut closed| closed.poll_write(cx)));
-                }
-                Event::Response { id, response, is_last } => {
-                    if is_last {
-                        let done = self.io.pending.remove(&id).map(|(_, done)| done);
-                        self.io.deliveries.extend(done.map(|done| Delivery::Reply(done, response)));
-                    } else if let Some((Some(on_part), _)) = self.io.pending.get(&id) {
-                        self.io.deliveries.push(Delivery::Part(on_part.clone(), response));
-                    }
-                }
-                Event::Signal(signal) => self.io.deliveries.push(Delivery::Signal(signal)),
-                Event::EndLanes(group, end) => {
-                    self.io.deliveries.push(Delivery::EndLanes(group, end));
-                }
-                Event::Closed => self.io.is_closed = true,
+    fn handle(&mut self, event: ConnectionEvent, cx: &mut Context<'_>) {
+        let dialer = &self.session.dialer;
+        match event {
+            ConnectionEvent::Connect(id, dial) => {
+                self.connections.insert(id, Connection::open(dialer, dial));
+                cx.waker().wake_by_ref();
+            }
+            ConnectionEvent::StartTls(id, host) => {
+                let secure =
+                    self.connections.remove(&id).map(|plain| plain.start_tls(dialer, host));
+                self.connections.extend(secure.map(|secure| (id, secure)));
+                cx.waker().wake_by_ref();
+            }
+            ConnectionEvent::IdentifyPeer(id) => {
+                let user = self.connections.get(&id).and_then(Connection::peer_user);
+                Self::report(self.session, self.deferred, Input::PeerUser(id, user));
+            }
+            ConnectionEvent::Close(id) => {
+                // The connection closes whether or not the socket takes its last bytes.
+                drop(self.connections.remove(&id).map(|mut closed| closed.poll_write(cx)));
             }
         }
     }
 
-    /// Writes what the protocol has to send; returns whether that may have led to an event.
+    /// Writes the connections' bytes. Returns whether one of them has broken.
     fn write(&mut self, cx: &mut Context<'_>) -> bool {
-        let (shared, mut bytes, mut changed) = (self.shared, Vec::new(), false);
-        loop {
-            let Some(id) = shared.protocol.lock().poll_transmit(&mut bytes) else { break };
-            changed = true;
-            match self.io.connections.get_mut(&id) {
-                Some(connection) => connection.output.append(&mut bytes),
-                None => bytes.clear(),
-            }
-        }
-        self.io.connections.retain(|&id, connection| {
+        let (session, before) = (self.session, self.connections.len());
+        self.connections.retain(|&id, connection| {
             let Poll::Ready(Err(error)) = connection.poll_write(cx) else { return true };
             // Read once more, as the server may have sent an error before it closed the connection.
             let mut buffer = [MaybeUninit::uninit(); 4096];
-            let last = connection.poll_progress(cx, &shared.dialer, &mut buffer);
-            let (mut failure, now) = (shared.dialer.diagnose(&error), Moment::now());
-            let mut protocol = shared.protocol.lock();
-            match last {
+            let mut failure = session.dialer.diagnose(&error);
+            match connection.poll_progress(cx, &session.dialer, &mut buffer) {
                 Poll::Ready(Progress::Received(bytes)) => {
-                    protocol.handle(Input::Received(id, bytes.filled()), now);
+                    Self::report(session, self.deferred, Input::Received(id, bytes.filled()));
                 }
                 Poll::Ready(Progress::Broken(reported)) => failure = reported,
                 _ => {}
             }
-            protocol.handle(Input::Broken(id, failure), now);
-            changed = true;
+            Self::report(session, self.deferred, Input::Broken(id, failure));
             false
         });
-        changed
+        self.connections.len() < before
     }
+}
+
+/// Runs the client until it needs the task to act. The timers run after all that was read, so that
+/// after a stall a response that has arrived does not time out.
+fn poll(
+    state: &mut State,
+    connections: &mut Connections,
+    has_run_timers: &mut bool,
+    now: Moment,
+) -> Next {
+    loop {
+        if let Some(event) = state.client.poll_protocol(now) {
+            return Next::Handle(event);
+        }
+        if !std::mem::replace(has_run_timers, true) {
+            state.client.handle_timeout(now);
+        }
+        if !state.client.needs_poll() {
+            take_output(&mut state.client, connections);
+        }
+        if !state.client.needs_poll() {
+            break;
+        }
+    }
+    // An early turn is cheaper than the wake-ups of callers that would each set the timer again.
+    let earlier = if state.timer_at > now { state.timer_at } else { Moment::NEVER };
+    state.timer_at = earlier.min(state.client.poll_timeout());
+    Next::Sleep((!state.is_dropped || !state.client.is_closed()).then_some(state.timer_at))
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Client, Lock, wait_limit};
+use super::{Client, Lock};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::client::wait_limit;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::group::{GroupAcquire, Step};
 use crate::decisions::order::{Member, SortKey, check_count, order};

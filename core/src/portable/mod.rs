@@ -1,17 +1,20 @@
-//! The client without I/O. The host feeds it with calls, received bytes and the time. The client
-//! returns bytes to write, the outcomes of calls, and its next timeout.
+//! The client for a host that moves its bytes: WebAssembly's, the simulator and the model checker.
+//! The host feeds it with calls, received bytes and the time. The client returns bytes to write, the
+//! outcomes of calls, and its next timeout.
 //!
 //! The *host* owns the sockets, and makes no decisions about locks. It gives each call an id, and
 //! gets an [`Event`] when the call ends. After every method that takes a call's id, it drains the
 //! [events](Client::next_event) and the [bytes to write](Client::to_write), and updates its
 //! [timer](Client::wake_at).
 //!
-//! The decisions are made by the same `Machine` as in the native client. This module connects it to
-//! a protocol.
+//! This module wraps the same `client` as the native side does. It adds only what such a host can't
+//! do: it buffers bytes, waits for credentials, and explains failed connections.
 
 mod blocked;
 mod group;
 mod host;
+#[cfg(feature = "model")]
+mod lanes;
 mod leases;
 mod locks;
 mod logins;
@@ -25,37 +28,37 @@ use std::time::Duration;
 
 pub use self::group::Group;
 pub use self::host::{HostFunctions, resolve_url};
+#[cfg(feature = "model")]
+pub use self::lanes::CallerKind;
 pub use self::leases::released;
 pub use self::locks::Lock;
-#[cfg(feature = "model")]
-pub use self::observed::Held;
 pub use crate::base::clock::Moment;
 pub use crate::base::json;
 pub use crate::base::measurement::{Batch, instruments_as_json, series_as_json};
 pub use crate::base::options::LockSettings;
 pub use crate::base::platform::{FileInfo, Platform};
 pub use crate::base::tls::policy::HostTls;
+#[cfg(feature = "model")]
+pub use crate::client::Held;
 pub use crate::decisions::group::Step;
 pub use crate::protocol::{Address, Handshake, Holder, Inspection};
 
-use self::blocked::{CatchUp, Retries};
+use self::blocked::CatchUp;
 use self::host::{Opening, Woken};
 use self::logins::Logins;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::base::label::default_label;
-use crate::base::numbered::Numbered;
-use crate::base::options::{ClientOptions, check_name};
+use crate::base::options::ClientOptions;
 use crate::base::token::client_id_from;
-use crate::base::url;
-use crate::decisions::attempt::WaitLimit;
-use crate::decisions::machine::{
-    self, AcquireParams, Action, Machine, ONCE, ReplyTo, Request, RequestTimer, Response,
-    TokenRequest, Tokens, release_outcome, why,
+use crate::client::{
+    self, AcquireParams, Command, ConnectionEvent, ONCE, Outcome, Output, Settings, TokenRequest,
+    Tokens, parse_url, wait_limit,
 };
-use crate::protocol::factory::{AnyProtocol, Factory};
+use crate::decisions::attempt::WaitLimit;
+use crate::protocol::factory::Factory;
 use crate::protocol::times::TIMED;
-use crate::protocol::{self, Input, Protocol, Released, RequestId};
+use crate::protocol::{Input, Protocol};
 
 /// An action that the host must perform, or an outcome that it must report to its users.
 #[derive(Clone, Debug)]
@@ -136,58 +139,24 @@ pub enum Event {
     },
 }
 
-/// The sender of a request, which handles its response.
-#[derive(Clone, Debug)]
-#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-enum Requester {
-    /// The machine. The second field is set if the request is measured.
-    Machine(ReplyTo, Option<RequestTimer>),
-    /// A `connect` call.
-    Connect { call: u32, retries: Retries },
-    /// An `inspect` call.
-    Inspect { call: u32, name: String, retries: Retries },
-    /// A `force_release` call.
-    ForceRelease { call: u32, name: String },
-}
-
-/// The settings of a client, which never change.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Settings {
-    /// The URL without its password.
-    server: String,
-    prefix: String,
-    min_replicas: u32,
-    is_in_process: bool,
-    connect_timeout: Duration,
-    response_timeout: Duration,
-}
-
 /// A client of one backend, driven by its host.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub struct Client {
-    settings: Arc<Settings>,
+    client: client::Client,
     /// The time that the host last reported.
     now: Moment,
-    machine: Machine,
-    protocol: AnyProtocol,
+    is_in_process: bool,
     logins: Logins,
     woken: Arc<Woken>,
     catch_up: CatchUp,
-    /// Requests to send again, with their timeouts. They wait until the protocol has no more events,
-    /// as the failure of the old connection may be among them, and would fail them, too.
-    due_retries: Vec<(Requester, Request, Duration)>,
-    /// The receiver of each response.
-    pending: Numbered<RequestId, Requester>,
-    last_request: RequestId,
     /// The connections that the host is opening.
     opening: Vec<(u32, Opening)>,
     /// The bytes that the host has not taken yet, by connection.
     output: Vec<(u32, Vec<u8>)>,
     events: VecDeque<Event>,
-    /// Whether requests are buffered instead of written; see [`set_corked`](Self::set_corked).
     #[cfg(feature = "model")]
-    is_corked: bool,
+    callers: lanes::Callers,
 }
 
 impl Client {
@@ -215,66 +184,48 @@ impl Client {
         tokens: Tokens,
         now: Moment,
     ) -> Result<Self> {
-        options.check()?;
-        let parsed = url::parse(url)?;
-        options.prefix = parsed.prefix_with(options.prefix)?;
+        let parsed = parse_url(url, &mut options)?;
         let (min_replicas, resources) = (parsed.min_replicas(), host.resources());
         let factory = Factory::new(parsed, &options, &resources)?;
         let (woken, options) = (Arc::new(Woken::default()), options.with_credential_cache());
         let protocol = factory.protocol(&options, id, woken.clone().into(), &resources);
-        let settings = Settings {
-            server: factory.to_string(),
-            prefix: options.prefix.clone().unwrap_or_default(),
-            min_replicas,
-            is_in_process: factory.is_in_process(),
-            connect_timeout: options.connect_timeout,
-            response_timeout: options.response_timeout,
-        };
         let backend = protocol.capabilities();
-        let mut machine =
-            Machine::new(options.response_timeout, backend.lingers, backend.expiries, tokens, now);
-        machine.set_backend(backend.name);
-        machine.set_prefix(&settings.prefix);
-        machine.set_url(&settings.server);
-        machine.set_default_label(default_label(&host.platform));
+        let settings = Settings::new(factory.to_string(), min_replicas, &options, backend);
+        let label = default_label(&host.platform);
         Ok(Self {
-            settings: Arc::new(settings),
+            client: client::Client::new(settings.into(), protocol, tokens, label, now),
             now,
-            machine,
-            protocol,
+            is_in_process: factory.is_in_process(),
             logins: Logins::new(factory, host.platform, options.credential_cache)?,
             woken,
             catch_up: CatchUp::NONE,
-            due_retries: Vec::new(),
-            pending: Numbered::default(),
-            last_request: 0,
             opening: Vec::new(),
             output: Vec::new(),
             events: VecDeque::new(),
             #[cfg(feature = "model")]
-            is_corked: false,
+            callers: lanes::Callers::default(),
         })
     }
 
     /// The server, without password, for people to read.
     pub fn server(&self) -> String {
-        self.settings.server.clone()
+        self.client.settings().server.clone()
     }
 
     /// The prefix of every lock's name.
     pub fn prefix(&self) -> &str {
-        &self.settings.prefix
+        &self.client.settings().prefix
     }
 
     /// Whether the locks are in this process's memory, so that other clients can change
     /// [`wake_at`](Self::wake_at).
     pub fn is_in_process(&self) -> bool {
-        self.settings.is_in_process
+        self.is_in_process
     }
 
     /// How the backend keeps a lock with a fixed expiry.
     pub fn expiry_support(&self) -> ExpirySupport {
-        self.protocol.capabilities().expiries
+        self.client.settings().backend.expiries
     }
 
     /// The TLS settings for connections; `None` without TLS.
@@ -284,14 +235,13 @@ impl Client {
 
     /// Turns measuring on or off. Leases and waits that were counted always report their end.
     pub fn set_measuring(&mut self, is_on: bool) {
-        self.machine.set_measuring(is_on);
+        self.client.set_measuring(is_on);
     }
 
     /// Moves the measurements into a batch. Call this after each turn, as only the batch is
     /// bounded.
     pub fn report(&mut self, batch: &mut Batch) {
-        if self.machine.has_measurements() {
-            let mut measurements = self.machine.take_measurements();
+        if let Some(mut measurements) = self.client.take_measurements() {
             if let Some(warning) = batch.admit(&mut measurements) {
                 tracing::warn!("{warning}");
             }
@@ -303,42 +253,24 @@ impl Client {
 
     /// Connects, unless the client is already connected.
     pub fn connect(&mut self, call: u32, now: Moment) {
-        self.now = now;
-        let requester = Requester::Connect { call, retries: Retries::default() };
-        self.send_request(requester, Request::Connect, self.settings.connect_timeout);
-        #[cfg(feature = "model")]
-        self.open_lanes(now);
-        self.drive();
+        self.start(call, Command::Connect, now);
     }
 
     /// Looks up a lock's holders and its number of waiters. The call ends with [`Event::Told`].
     pub fn inspect(&mut self, call: u32, name: &str, now: Moment) {
-        let request = Request::Inspect { name: name.into() };
-        let requester =
-            Requester::Inspect { call, name: name.to_owned(), retries: Retries::default() };
-        self.send_lock_request(requester, request, call, name, now);
+        self.start_on(name, call, Command::Inspect(name), now);
     }
 
     /// Waits until the id of a lock's first holder differs from `known`, which is empty for a free
     /// lock. Without `known`, any state counts. The call ends with [`Event::Told`], or with
     /// [`Event::Failed`] after an error that is not retryable.
     pub fn watch(&mut self, call: u32, name: &str, known: Option<&str>, now: Moment) {
-        match check_name(&self.settings.prefix, name) {
-            Ok(()) => self.with_machine(now, |machine| machine.watch(call, name, known, now)),
-            Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
-        }
+        self.start_on(name, call, Command::Watch { name, known }, now);
     }
 
     /// Ends the current holder's lease, and grants the lock to the next waiter.
     pub fn force_release(&mut self, call: u32, name: &str, now: Moment) {
-        let request = Request::ForceRelease { name: name.into() };
-        self.send_lock_request(
-            Requester::ForceRelease { call, name: name.to_owned() },
-            request,
-            call,
-            name,
-            now,
-        );
+        self.start_on(name, call, Command::ForceRelease(name), now);
     }
 
     /// Renews the abandoned lease with this owner token for `ttl`, or releases it if `ttl` is
@@ -352,7 +284,7 @@ impl Client {
         now: Moment,
     ) {
         match TokenRequest::for_lease(name, token, ttl) {
-            Ok(request) => self.act_on_token(call, request, now),
+            Ok(request) => self.start_on(name, call, Command::ByToken(request), now),
             Err(error) => self.events.push_back(Event::Failed { call, error }),
         }
     }
@@ -370,57 +302,36 @@ impl Client {
         match action {
             Ok(action) => {
                 let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
-                self.act_on_token(call, request, now);
+                self.start_on(name, call, Command::ByToken(request), now);
             }
             Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
         }
     }
 
-    fn act_on_token(&mut self, call: u32, request: TokenRequest<'_>, now: Moment) {
-        let request = TokenRequest { min_replicas: self.settings.min_replicas, ..request };
-        let begun = check_name(&self.settings.prefix, request.name).and_then(|()| {
-            self.with_machine(now, |machine| machine.act_on_token(call, request, now))
-        });
-        if let Err(error) = begun {
-            self.events.push_back(Event::Failed { call, error: error.at(request.name) });
+    /// Starts a call. A refusal becomes its event.
+    fn start(&mut self, call: u32, command: Command<'_>, now: Moment) {
+        if let Err(error) = self.try_start(call, command, now) {
+            self.events.push_back(Event::Failed { call, error });
         }
     }
 
-    fn send_lock_request(
-        &mut self,
-        requester: Requester,
-        request: Request,
-        call: u32,
-        name: &str,
-        now: Moment,
-    ) {
-        self.now = now;
-        match check_name(&self.settings.prefix, name).and_then(|()| self.machine.check_open()) {
-            Ok(()) => self.send_request(requester, request, self.settings.response_timeout),
-            Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
+    /// As [`start`](Self::start), for a call on the lock of this name.
+    fn start_on(&mut self, name: &str, call: u32, command: Command<'_>, now: Moment) {
+        if let Err(error) = self.try_start(call, command, now) {
+            self.events.push_back(Event::Failed { call, error: error.at(name) });
         }
-        self.drive();
     }
 
-    /// Sends a request that bypasses the machine. `within` is its response timeout.
-    fn send_request(&mut self, requester: Requester, request: Request, within: Duration) {
-        // The machine's requests have the even ids.
-        self.submit((self.last_request + 1) | 1, requester, request, self.now + within);
-    }
-
-    fn submit(&mut self, id: RequestId, requester: Requester, request: Request, deadline: Moment) {
-        self.last_request = self.last_request.max(id);
-        self.pending.insert(id, requester);
-        self.protocol.submit(id, request, deadline, self.now);
+    fn try_start(&mut self, call: u32, command: Command<'_>, now: Moment) -> Result<()> {
+        let route = self.begin_call(call);
+        self.with_client(now, |client| client.start(call, command, route, now))
     }
 
     /// Acquires a lock. `wait` is the timeout: `None` is no limit, and zero makes one attempt. The
     /// call ends with [`Event::Acquired`] or [`Event::Failed`].
     pub fn acquire(&mut self, call: u32, lock: &Arc<Lock>, wait: Option<Duration>, now: Moment) {
         let params = AcquireParams::new(wait_limit(wait), false, now);
-        #[cfg(feature = "model")]
-        let params = self.with_grant_channel(&lock.name, params);
-        self.with_machine(now, |machine| machine.acquire(call, lock, params, now));
+        self.start(call, Command::Acquire(lock, params), now);
     }
 
     /// Acquires a lock if it is free. `within` shortens the response timeout. The call ends with
@@ -433,27 +344,26 @@ impl Client {
         now: Moment,
     ) {
         let params = AcquireParams::new(within.map_or(ONCE, WaitLimit::Once), true, now);
-        #[cfg(feature = "model")]
-        let params = self.with_grant_channel(&lock.name, params);
-        self.with_machine(now, |machine| machine.acquire(call, lock, params, now));
+        self.start(call, Command::Acquire(lock, params), now);
     }
 
     /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
     pub fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<u32> {
-        self.with_machine(now, |machine| machine.take_lingering(lock, now))
+        self.with_client(now, |client| client.take_lingering(lock, now))
     }
 
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
     pub fn give_up(&mut self, call: u32, now: Moment) {
-        self.with_machine(now, |machine| machine.give_up(call, now));
+        let route = self.leaving_route();
+        self.end_call(call);
+        self.with_client(now, |client| client.cancel(call, route, now));
     }
 
     /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for `grace`. Then
     /// it releases the remaining leases and closes the connections, within 1 s. A further call can
     /// shorten the grace period.
     pub fn close(&mut self, call: u32, grace: Duration, now: Moment) {
-        self.protocol.handle(Input::Closing, now);
-        self.with_machine(now, |machine| machine.close(call, grace, now));
+        self.start(call, Command::Close(grace), now);
     }
 
     /// Reports that a connection is open, including its TLS handshake if it has one.
@@ -487,9 +397,9 @@ impl Client {
     }
 
     fn handle(&mut self, input: Input<'_>, now: Moment) {
-        self.now = now;
-        self.protocol.handle(input, now);
-        self.drive();
+        #[cfg(feature = "model")]
+        let Some(input) = self.handle_on_lane(input, now) else { return };
+        self.with_client(now, |client| client.handle(input, now));
     }
 
     /// Drops a connection's unsent bytes. Returns its state if it was still being opened.
@@ -511,8 +421,9 @@ impl Client {
         }
         self.catch_up = CatchUp::NONE;
         self.open_delayed(now);
-        self.protocol.handle(Input::Timeout, now);
-        self.with_machine(now, |machine| machine.handle_timeout(now));
+        #[cfg(feature = "model")]
+        self.check_borrowed_lanes(now);
+        self.with_client(now, |client| client.handle_timeout(now));
     }
 
     /// When to call [`wake`](Self::wake); [`Moment::NEVER`] if there is nothing to wait for.
@@ -522,28 +433,23 @@ impl Client {
 
     /// When the next timeout is due.
     fn due_at(&self) -> Moment {
-        if self.woken.0.load(Relaxed) {
+        if self.woken.0.load(Relaxed) || self.client.needs_poll() {
             return Moment::PAST;
         }
-        self.protocol
-            .poll_timeout()
-            .min(self.machine.poll_timeout())
-            .min(self.logins.next_deadline())
+        let due = self.client.poll_timeout().min(self.logins.next_deadline());
+        #[cfg(feature = "model")]
+        let due = due.min(self.borrowed_lanes_timeout());
+        due
     }
 
     /// Takes the next event for the host.
     pub fn next_event(&mut self) -> Option<Event> {
+        self.take_outputs();
         let event = self.events.pop_front();
         if let Some(Event::Close(connection)) = event {
             self.forget_connection(connection);
         }
-        event.or_else(|| {
-            loop {
-                if let Some(event) = Event::from_machine(self.machine.poll_event()?) {
-                    return Some(event);
-                }
-            }
-        })
+        event
     }
 
     /// The pending bytes of each connection that has any. Call [`written`](Self::written) after
@@ -566,73 +472,47 @@ impl Client {
         self.output.retain(|(_, bytes)| !bytes.is_empty());
     }
 
-    /// Calls the machine, and then processes its output.
-    fn with_machine<T>(&mut self, now: Moment, change: impl FnOnce(&mut Machine) -> T) -> T {
+    /// Calls the client, and then runs it until it has nothing left to do.
+    fn with_client<T>(&mut self, now: Moment, change: impl FnOnce(&mut client::Client) -> T) -> T {
         self.now = now;
-        let result = change(&mut self.machine);
-        self.drive();
-        result
-    }
-
-    /// Passes actions and events between the machine and the protocol until neither has any left.
-    fn drive(&mut self) {
+        let result = change(&mut self.client);
         loop {
-            self.machine.run_due(!self.pending.is_empty());
-            if let Some(action) = self.machine.poll_action() {
-                self.handle_action(action);
-            } else if let Some(event) = self.protocol.poll_event(self.now) {
-                self.handle_protocol_event(event);
-            } else if let Some((requester, request, timeout)) = self.due_retries.pop() {
-                self.send_request(requester, request, timeout);
-            } else if !self.take_output() {
+            while let Some(event) = self.client.poll_protocol(now) {
+                self.handle_connection_event(event);
+            }
+            self.take_outputs();
+            self.transmit();
+            if !self.client.needs_poll() {
                 break;
             }
         }
         self.woken.0.store(false, Relaxed);
-        while let Some(log_record) = self.machine.poll_log_record() {
-            log_record.log();
-        }
+        result
     }
 
-    /// Takes the next bytes that the protocol has to send; returns whether there were any.
-    fn take_output(&mut self) -> bool {
+    /// Takes the bytes that the client has to send.
+    fn transmit(&mut self) {
         #[cfg(feature = "model")]
-        if self.is_corked {
-            return false;
+        if !self.serve_lanes() {
+            return;
         }
         let mut bytes = Vec::new();
-        let Some(connection) = self.protocol.poll_transmit(&mut bytes) else { return false };
+        while let Some(connection) = self.client.poll_transmit(&mut bytes) {
+            self.buffer(connection, &mut bytes);
+        }
+    }
+
+    fn buffer(&mut self, connection: u32, bytes: &mut Vec<u8>) {
         match self.output.iter_mut().find(|(of, _)| *of == connection) {
-            Some((_, unsent)) => unsent.append(&mut bytes),
-            None => self.output.push((connection, bytes)),
-        }
-        true
-    }
-
-    fn handle_action(&mut self, action: Action) {
-        match action {
-            Action::Request { request_id, reply_to, request, deadline } => {
-                #[cfg(feature = "model")]
-                self.note_caller_request(&reply_to);
-                let measured = self.machine.request_begun(&reply_to, &request);
-                self.submit(request_id, Requester::Machine(reply_to, measured), request, deadline);
-            }
-            Action::Cancel { request_id, reply_to } => {
-                if let Some(requester) = self.pending.get_mut(&request_id) {
-                    *requester = Requester::Machine(reply_to, None);
-                    self.protocol.cancel(request_id, self.now);
-                }
-            }
-            Action::Shutdown { until } => self.protocol.handle(Input::Shutdown { until }, self.now),
+            Some((_, unsent)) => unsent.append(bytes),
+            None => self.output.push((connection, std::mem::take(bytes))),
         }
     }
 
-    fn handle_protocol_event(&mut self, event: protocol::Event) {
-        let (protocol, now) = (&self.protocol, self.now);
-        let servers = |lock: &str| protocol.status(lock);
+    fn handle_connection_event(&mut self, event: ConnectionEvent) {
         match event {
-            protocol::Event::Connect(connection, dial) => self.open(connection, dial),
-            protocol::Event::StartTls(connection, host) => {
+            ConnectionEvent::Connect(connection, dial) => self.open(connection, dial),
+            ConnectionEvent::StartTls(connection, host) => {
                 self.logins.reload_certificate();
                 let name = match self.take_opening(connection) {
                     Some(Opening::Plain(name)) => name,
@@ -642,96 +522,67 @@ impl Client {
                 self.events.push_back(Event::StartTls { connection, host });
             }
             // Hosts can't identify the user at the other end of a socket.
-            protocol::Event::IdentifyPeer(connection) => {
-                self.protocol.handle(Input::PeerUser(connection, None), now);
+            ConnectionEvent::IdentifyPeer(connection) => {
+                self.client.handle(Input::PeerUser(connection, None), self.now);
             }
-            protocol::Event::Close(connection) if self.logins.forget(connection) => {}
-            protocol::Event::Close(connection) => self.events.push_back(Event::Close(connection)),
-            protocol::Event::Signal(signal) => self.machine.handle_signal(signal, &servers, now),
-            protocol::Event::Response { id, response, is_last } => {
-                let requester =
-                    if is_last { self.pending.remove(&id) } else { self.pending.get(&id).cloned() };
-                match requester {
-                    Some(Requester::Machine(reply_to, timed)) => {
-                        if let Some(timed) = timed {
-                            self.machine.request_ended(timed, &response, now);
-                        }
-                        let response = match (&reply_to, response) {
-                            // The cancel came too late. An error makes the machine withdraw the
-                            // claim.
-                            (ReplyTo::Cancel { .. }, Ok(Response::Attempt(_))) => {
-                                Err(Error::closed())
-                            }
-                            (_, response) => response,
-                        };
-                        self.machine.handle_response(reply_to, response, &servers, now);
-                    }
-                    Some(requester) if !self.retry(&requester, &response) => {
-                        self.handle_response(requester, response);
-                    }
-                    _ => {}
+            ConnectionEvent::Close(connection) if self.logins.forget(connection) => {}
+            ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection)),
+        }
+    }
+
+    /// Turns the client's outputs into events.
+    fn take_outputs(&mut self) {
+        while let Some(output) = self.client.poll_output() {
+            match output {
+                Output::Ended(call, outcome) => {
+                    self.end_call(call);
+                    let event = outcome.and_then(|outcome| self.event_of(call, outcome));
+                    self.events
+                        .push_back(event.unwrap_or_else(|error| Event::Failed { call, error }));
                 }
+                Output::LeaseEnded(lease, Some(reason)) => {
+                    self.events.push_back(Event::Lost { lease, reason });
+                }
+                Output::Log(record) => record.log(),
+                #[cfg(feature = "model")]
+                Output::Lane(connection, output) => self.handle_lane_output(connection, output),
+                #[cfg(feature = "model")]
+                Output::Continues(call) => self.end_call(call),
+                // The other outputs are for threads, and for the file store.
+                _ => {}
             }
-            protocol::Event::Closed => self.machine.handle_shutdown(),
-            protocol::Event::EndLanes(..) => {}
         }
     }
 
-    /// Handles the response to a request that bypassed the machine.
-    fn handle_response(&mut self, requester: Requester, response: Result<Response>) {
-        if let Requester::Inspect { name, .. } | Requester::ForceRelease { name, .. } = &requester {
-            let servers = |lock: &str| self.protocol.status(lock);
-            self.machine.note_host_response(name, &response, &servers, self.now);
-        }
-        let event = match requester {
-            Requester::Machine(..) => return,
-            Requester::Connect { call, .. } => match response {
-                Ok(_) => Event::done(call, None),
-                Err(error) => Event::Failed { call, error },
-            },
-            Requester::Inspect { call, name, .. } => match response {
-                Ok(Response::Inspection(seen)) => Event::Told { call, inspection: Box::new(seen) },
-                response => Event::Failed { call, error: why(response).at(&name) },
-            },
-            Requester::ForceRelease { call, name } => match release_outcome(response) {
-                Ok(Released::NotHeld) => Event::done(call, None),
-                Ok(_) => Event::done(call, Some(Duration::ZERO)),
-                Err(error) => Event::Failed { call, error: error.at(&name) },
-            },
-        };
-        self.events.push_back(event);
-    }
-}
-
-impl Event {
-    fn done(call: u32, held: Option<Duration>) -> Self {
-        Self::Done { call, found: held.is_some(), valid: held.unwrap_or_default() }
-    }
-
-    fn from_machine(event: machine::Event) -> Option<Self> {
-        Some(match event {
-            machine::Event::Acquired { call, lease, grant } => {
-                Self::Acquired { call, lease, fence: grant.fence, slot: grant.slot }
+    fn event_of(&self, call: u32, outcome: Outcome) -> Result<Event> {
+        Ok(match outcome {
+            Outcome::Lease(lease) => {
+                let grant = self.client.lease_info(lease).ok_or_else(Error::closed)?.grant;
+                Event::Acquired { call, lease, fence: grant.fence, slot: grant.slot }
             }
-            machine::Event::Done { call } => Self::done(call, None),
-            machine::Event::Held { call, valid } => Self::done(call, valid),
-            machine::Event::Changed { call, inspection } => Self::Told { call, inspection },
-            machine::Event::Busy { call } => Self::Busy { call },
-            machine::Event::Failed { call, error } => Self::Failed { call, error },
-            machine::Event::Lost { lease, reason } => Self::Lost { lease, reason },
-            // This client has no sleeping threads to wake.
-            machine::Event::Soon { .. } => return None,
+            Outcome::Busy => Event::Busy { call },
+            Outcome::Held(Some(valid)) => Event::Done { call, found: true, valid },
+            Outcome::Done | Outcome::Held(None) | Outcome::Response(_) => {
+                Event::Done { call, found: false, valid: Duration::ZERO }
+            }
+            Outcome::Inspection(inspection) => Event::Told { call, inspection },
         })
     }
 }
 
-/// Converts a timeout: `None` is no limit, and zero makes one attempt.
-fn wait_limit(wait: Option<Duration>) -> WaitLimit {
-    match wait {
-        None => WaitLimit::Forever,
-        Some(Duration::ZERO) => ONCE,
-        Some(time) => WaitLimit::For(time),
+/// Only the callers in the simulator and the model checker have lanes.
+#[cfg(not(feature = "model"))]
+#[expect(clippy::unused_self, reason = "the feature `model` needs it")]
+impl Client {
+    fn begin_call(&self, _: u32) -> client::Route {
+        client::Route::Background
     }
+
+    fn leaving_route(&self) -> client::Route {
+        client::Route::Background
+    }
+
+    fn end_call(&self, _: u32) {}
 }
 
 /// The error of a call on a closed client.

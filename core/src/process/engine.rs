@@ -6,7 +6,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::runtime::{Builder, Handle};
@@ -176,10 +175,6 @@ pub(crate) fn block_on_unless<T: Send + 'static>(
         }
     }
 }
-
-/// How long a blocked thread waits for the engine beyond its deadline. It then ends the wait itself,
-/// so that the deadline holds even if the engine is stalled.
-pub(crate) const OVERDUE: Duration = Duration::from_secs(1);
 
 /// The error of a thread that has waited past its time limit for the engine.
 pub(crate) fn engine_stalled_error() -> Error {

@@ -13,7 +13,6 @@ use arc_swap::ArcSwapOption;
 use crate::base::Boxed;
 use crate::base::sync::Mutex;
 use crate::process::fork::{self, ProcessLocal};
-use crate::process::in_flight::HasInFlightCount;
 use crate::process::{engine, system};
 
 /// The longest delay of process exit. Closing a client takes up to 1 s.
@@ -36,16 +35,11 @@ pub(crate) trait ProcessClient: Send + Sync {
     fn confirm_leases_after_suspend(self: Arc<Self>);
 }
 
-/// The clients and backends that process exit waits for.
-#[derive(Default)]
-struct ExitRegistry {
-    clients: Vec<Weak<dyn ProcessClient>>,
-    /// Backends, whose withdrawals may outlast their client.
-    backends: Vec<Weak<dyn HasInFlightCount + Send + Sync>>,
-}
+/// The clients that process exit waits for.
+type Clients = Vec<Weak<dyn ProcessClient>>;
 
 /// A forked child begins with an empty list: the parent's clients are not its own.
-static REGISTRY: ArcSwapOption<ProcessLocal<Mutex<ExitRegistry>>> = ArcSwapOption::const_empty();
+static REGISTRY: ArcSwapOption<ProcessLocal<Mutex<Clients>>> = ArcSwapOption::const_empty();
 static REGISTERED: AtomicBool = AtomicBool::new(false);
 static ENDING: AtomicBool = AtomicBool::new(false);
 
@@ -75,22 +69,13 @@ pub(crate) fn close_at_exit<T: ProcessClient + 'static>(client: &Arc<T>) {
         );
     }
     let client: Weak<T> = Arc::downgrade(client);
-    update_registry(|registry| {
-        registry.clients.retain(|client| client.strong_count() > 0);
-        registry.clients.push(client);
+    update_registry(|clients| {
+        clients.retain(|client| client.strong_count() > 0);
+        clients.push(client);
     });
 }
 
-/// Makes process exit wait for this backend's withdrawals, even if its client has been dropped.
-pub(crate) fn wait_at_exit<T: HasInFlightCount + Send + Sync + 'static>(backend: &Arc<T>) {
-    let backend: Weak<T> = Arc::downgrade(backend);
-    update_registry(|registry| {
-        registry.backends.retain(|backend| backend.strong_count() > 0);
-        registry.backends.push(backend);
-    });
-}
-
-fn update_registry(how: impl FnOnce(&mut ExitRegistry)) {
+fn update_registry(how: impl FnOnce(&mut Clients)) {
     // No mutex guards `REGISTRY`: one that another thread held at a fork would stay locked in the child.
     let registry = loop {
         let current = REGISTRY.load_full();
@@ -104,21 +89,17 @@ fn update_registry(how: impl FnOnce(&mut ExitRegistry)) {
     }
 }
 
-/// The clients or the backends that are still alive.
-fn upgrade_all<T: ?Sized>(
-    registry: &ProcessLocal<Mutex<ExitRegistry>>,
-    of: fn(&ExitRegistry) -> &Vec<Weak<T>>,
-) -> Vec<Arc<T>> {
+/// The clients that are still alive.
+fn upgrade_all(registry: &ProcessLocal<Mutex<Clients>>) -> Vec<Arc<dyn ProcessClient>> {
     let Some(registry) = registry.get() else { return Vec::new() };
-    let registry = registry.lock();
-    of(&registry).iter().filter_map(Weak::upgrade).collect()
+    registry.lock().iter().filter_map(Weak::upgrade).collect()
 }
 
 /// Calls a function for each client of this process.
 #[cfg(target_os = "linux")]
 pub(crate) fn for_each_client(call: impl Fn(Arc<dyn ProcessClient>)) {
     if let Some(registry) = REGISTRY.load_full() {
-        upgrade_all(&registry, |registry| &registry.clients).into_iter().for_each(call);
+        upgrade_all(&registry).into_iter().for_each(call);
     }
 }
 
@@ -146,7 +127,7 @@ fn close_all() {
         return;
     };
     if IS_ENGINE_THREAD.get() {
-        return upgrade_all(&registry, |registry| &registry.clients)
+        return upgrade_all(&registry)
             .into_iter()
             .for_each(ProcessClient::release_all_without_waiting);
     }
@@ -156,13 +137,10 @@ fn close_all() {
     // it must not wait for a mutex that another thread holds.
     engine::spawn(async move {
         let mut closing = tokio::task::JoinSet::new();
-        for client in upgrade_all(&registry, |registry| &registry.clients) {
+        for client in upgrade_all(&registry) {
             closing.spawn(client.close());
         }
         while closing.join_next().await.is_some() {}
-        for backend in upgrade_all(&registry, |registry| &registry.backends) {
-            backend.count().wait_until_zero().await;
-        }
         *notifier.0.lock() = true;
         notifier.1.notify_one();
     });

@@ -9,7 +9,6 @@ pub(crate) mod event_loop;
 pub(crate) mod exit;
 #[cfg_attr(windows, path = "windows/fork.rs")]
 pub(crate) mod fork;
-pub(crate) mod in_flight;
 pub(crate) mod interrupt;
 pub(crate) mod measuring;
 pub(crate) mod per_process;

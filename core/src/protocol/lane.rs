@@ -2,20 +2,24 @@
 //! response. A hop to the engine's thread and back would cost more than the rest of the call.
 //!
 //! A lane carries first attempts, their withdrawals, releases, and messages about grants. It is a
-//! state machine of its own, so that callers encode and parse without the protocol's mutex. It
-//! never routes and never retries: it hands such a request back, for the shared connection.
+//! state machine of its own, which never routes and never retries: it hands such a request back, for
+//! the shared connection. `client/lanes` decides when lanes are opened, used and closed.
 
-use std::io::{self, Read};
+use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Claim, Dial, Failure, Request, RequestId, Response, Signal};
+use super::{Claim, ConnectionId, Dial, Failure, Request, RequestId, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ListenerId;
 
 /// Identifies the lanes to one server. The group ends with the shared connection to that server.
 pub(crate) type LaneGroup = u32;
+
+/// Identifies a request on its lane, for a cancel.
+pub(crate) type Ticket = u64;
 
 /// The part of a [`Protocol`](super::Protocol) that makes lanes.
 pub(crate) trait LaneSource {
@@ -25,6 +29,9 @@ pub(crate) trait LaneSource {
 
     /// Where to connect for a new lane; `None` while the shared connection to that server is down.
     fn dial(&self, group: LaneGroup, now: Moment) -> Option<Dial>;
+
+    /// Returns the id for a new lane's connection, which no shared connection gets.
+    fn next_connection(&mut self) -> ConnectionId;
 
     /// Makes the lane for a new connection. It is ready once it is not [busy](Lane::is_busy).
     fn open(&self, group: LaneGroup, socket: Connected, now: Moment) -> Result<Box<dyn Lane>>;
@@ -36,7 +43,7 @@ pub(crate) trait LaneSource {
     fn report(&mut self, group: LaneGroup, report: LaneReport, now: Moment);
 }
 
-/// What a driver knows about a lane's new connection.
+/// What a host knows about a lane's new connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Connected {
     pub(crate) round_trip: Duration,
@@ -45,24 +52,22 @@ pub(crate) struct Connected {
 }
 
 /// A caller's own connection. After any input, call [`poll_event`](Self::poll_event) until it
-/// returns `None`, and then write [`bytes_to_write`](Self::bytes_to_write).
-pub(crate) trait Lane: std::fmt::Debug + Send {
+/// returns `None`, and then write what [`transmit`](Self::transmit) gives.
+pub(crate) trait Lane: Any + std::fmt::Debug + Send {
     /// Starts an `Attempt` or a `Release`.
-    fn submit(&mut self, request: Request, deadline: Moment, now: Moment) -> RequestId;
+    fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) -> Ticket;
 
-    /// As [`Protocol::cancel`](super::Protocol::cancel). Returns the claim, unless the attempt has
-    /// its response already.
-    fn cancel(&mut self, id: RequestId, now: Moment) -> Option<Arc<Claim>>;
+    /// As [`Protocol::cancel`](super::Protocol::cancel).
+    fn cancel(&mut self, ticket: Ticket, now: Moment);
 
     /// Subscribes this lane to the grant messages of claims that carry this listener id.
-    fn subscribe(&mut self, listener: u32, now: Moment);
+    fn subscribe(&mut self, listener: ListenerId, now: Moment);
 
-    /// Reads once; returns whether there may be more to read.
-    fn receive(&mut self, socket: &mut dyn Read) -> io::Result<bool>;
+    /// Takes some of the received bytes. Poll its events before it gets the rest.
+    fn receive(&mut self, bytes: &mut &[u8]);
 
-    fn bytes_to_write(&mut self) -> &[u8];
-
-    fn written(&mut self, count: usize);
+    /// Appends the bytes to write.
+    fn transmit(&mut self, out: &mut Vec<u8>);
 
     /// Fails all requests, as the connection has broken.
     fn broken(&mut self, failure: Failure);

@@ -77,16 +77,13 @@ pub(crate) struct ServerStatus {
     /// The server's number in [`Scope::Server`](super::Scope::Server); 0 if there is only one, or
     /// if it is not known.
     pub(crate) number: u32,
-    /// Whether signals about the lock arrive, so that a claim may join the queue at its first
-    /// attempt, and a holder is notified of a forced release.
-    pub(crate) is_listening: bool,
     /// When the server last took over from another one; [`Moment::PAST`] if it never did.
     pub(crate) failed_over_at: Moment,
 }
 
 impl Default for ServerStatus {
     fn default() -> Self {
-        Self { number: 0, is_listening: true, failed_over_at: Moment::PAST }
+        Self { number: 0, failed_over_at: Moment::PAST }
     }
 }
 

@@ -356,7 +356,7 @@ fn dropping_the_loop_frees_the_locks_of_requests_in_flight() {
     let (send, outcomes) = channel();
     let held = driver.acquire(&client, "held").unwrap();
     stage.server.pause();
-    let acquiring = driver.begin(&client, "asked", None, &send);
+    let _acquiring = driver.begin(&client, "asked", None, &send);
     let released = driver.begin_release(&held, None);
     driver.event_loop.flush();
     drop(driver);
@@ -364,8 +364,9 @@ fn dropping_the_loop_frees_the_locks_of_requests_in_flight() {
     eventually("both are free", || {
         stage.script_calls() > 2 && stage.is_clean("held") && stage.is_clean("asked")
     });
-    drop(acquiring);
-    assert!(outcomes.try_recv().is_err() && released.try_recv().is_err(), "nobody is told");
+    let error = outcomes.recv_timeout(HANG_LIMIT).unwrap().unwrap_err();
+    assert_eq!((error.kind(), error.lock()), (ErrorKind::Unavailable, Some("asked")), "{error}");
+    released.recv_timeout(HANG_LIMIT).unwrap().unwrap();
 }
 
 #[test]

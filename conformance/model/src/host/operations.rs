@@ -1,7 +1,7 @@
 //! The operations that the world performs on a client.
 
 use fencelock::model::{Moment, Token, WaitLimit};
-use fencelock::portable::Client;
+use fencelock::portable::{CallerKind, Client};
 
 use super::{Caller, CallerState, ClientHost};
 use crate::clients::Clients;
@@ -35,6 +35,15 @@ impl ClientHost {
             calls: 0,
             number: std::sync::OnceLock::new(),
         }
+    }
+
+    /// Ends a lease without waiting. Its release takes another connection than the next attempt, as
+    /// when an event loop drops a lease and a thread acquires next.
+    fn leave_elsewhere(&mut self, lease: u32, now: Moment) -> bool {
+        let kind = self.client.set_caller(CallerKind::Hosted);
+        let has_left = self.client.leave(lease, now);
+        self.client.set_caller(kind);
+        has_left
     }
 
     /// Whether the client's process is still running.
@@ -148,7 +157,7 @@ impl World {
         else {
             return;
         };
-        if !confirms && host.client.leave(lease, now) {
+        if !confirms && host.leave_elsewhere(lease, now) {
             host.callers[caller].state = CallerState::Idle;
             ctx.observe(Seen::Unconfirmed);
             return self.settle(who.client, ctx);

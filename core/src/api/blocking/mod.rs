@@ -19,16 +19,19 @@ use std::time::Duration;
 
 pub use self::recipes::{Election, LeaderWatch, Locks, Once};
 
-use crate::api::lock::{single_attempt, wait_limit};
+use crate::api::acquire::{acquire_blocking, busy_error};
+use crate::api::client::into_inspection;
+use crate::api::lock::single_attempt;
 use crate::api::span::AcquireSpan;
 use crate::base::error::{LossReason, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::url::resolve_url;
+use crate::client::{Command, wait_limit};
+use crate::decisions::attempt::WaitLimit;
+use crate::native::{Caller, Outcome};
 use crate::process::engine;
 use crate::process::interrupt::Interrupt;
 use crate::protocol::Inspection;
-use crate::session::calls::{WaitLimit, acquire_blocking, busy_error};
-use crate::session::watch;
 
 /// A connection to one lock server or store: the blocking form of [`crate::Client`].
 ///
@@ -189,10 +192,8 @@ impl Client {
     /// As [`crate::Client::inspect`], and `Cancelled` if `interrupt` returned true.
     #[doc(hidden)]
     pub fn inspect_with(&self, name: &str, interrupt: Option<Interrupt<'_>>) -> Result<Inspection> {
-        // Check before copying, so that an overlong name is never copied.
-        check_name(self.prefix(), name)?;
-        let (client, name) = (self.0.clone(), name.to_owned());
-        engine::block_on_with(async move { client.inspect(&name).await }, interrupt)
+        let call = self.0.shared.start(Command::Inspect(name), Caller::Background)?;
+        into_inspection(call.block(interrupt))
     }
 
     /// Waits until the [id](crate::Holder::id) of the lock's first holder differs from `known`, which
@@ -209,7 +210,8 @@ impl Client {
         known: Option<&str>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Inspection> {
-        engine::block_on_with(watch::changed(&self.0.shared, name, known)?, interrupt)
+        let call = self.0.shared.start(Command::Watch { name, known }, Caller::Background)?;
+        into_inspection(call.block(interrupt))
     }
 
     /// As [`crate::Client::list`].
@@ -260,9 +262,8 @@ impl Client {
     /// As [`crate::Client::force_release`], and `Cancelled` if `interrupt` returned true.
     #[doc(hidden)]
     pub fn force_release_with(&self, name: &str, interrupt: Option<Interrupt<'_>>) -> Result<bool> {
-        check_name(self.prefix(), name)?;
-        let (client, name) = (self.0.clone(), name.to_owned());
-        engine::block_on_with(async move { client.force_release(&name).await }, interrupt)
+        let call = self.0.shared.start(Command::ForceRelease(name), Caller::Background)?;
+        Ok(matches!(call.block(interrupt)?, Outcome::Held(Some(_))))
     }
 
     /// As [`crate::Client::close`].
@@ -534,7 +535,7 @@ impl Lease {
     /// As [`crate::Lease::renew`], and `Cancelled` if `interrupt` returned true.
     #[doc(hidden)]
     pub fn renew_with(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
-        self.0.renew_blocking(interrupt)
+        self.0.renewal()?.block(interrupt).map(drop)
     }
 
     /// As [`crate::Lease::release`], but takes a reference, so that a second release gets an error.
@@ -580,6 +581,6 @@ impl Lease {
     ///
     /// As [`crate::Lease::abandon_for`].
     pub fn abandon_for(&self, keep: Duration) -> Result<()> {
-        self.0.abandon_for_blocking(keep)
+        self.0.let_lapse_for(keep)?.block(None).map(drop).map_err(|error| error.at(self.name()))
     }
 }

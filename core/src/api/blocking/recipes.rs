@@ -122,7 +122,7 @@ impl Lease {
     /// As [`crate::Lease::mark_done`], and `Cancelled` if `interrupt` returned true.
     #[doc(hidden)]
     pub fn mark_done_with(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
-        self.0.mark_done_blocking(interrupt)
+        self.0.begin_marking_done()?.block(interrupt).map(drop)
     }
 
     fn into_all_leases(self) -> Vec<Self> {

@@ -36,7 +36,7 @@ impl<'a> Fenced<'a> {
     /// or can't run in a script, such as `BLPOP`.
     pub fn script_call(&self, commands: &[Vec<&[u8]>]) -> Result<ScriptCall> {
         let mark = self.mark.as_deref();
-        let name = self.lease.map(|lease| lease.fenced_name(mark.is_some())).transpose()?;
+        let name = self.lease.map(|lease| lease.handle.fenced_name(mark.is_some())).transpose()?;
         script_call(name.as_deref().unwrap_or(self.name), self.fence, mark, commands)
     }
 
@@ -75,7 +75,7 @@ impl blocking::Lease {
     /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
     #[doc(hidden)]
     pub fn fenced_name(&self, has_mark: bool) -> Result<String> {
-        self.0.fenced_name(has_mark)
+        self.0.handle.fenced_name(has_mark)
     }
 
     /// Has the server confirm the lease soon. Call it when a fenced call returns the status 0.

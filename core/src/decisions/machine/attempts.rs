@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use super::meter::Unhashed;
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ListenerId;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
-use crate::protocol::{Answer, Claim};
+use crate::protocol::{Answer, Claim, ENGINE};
 
 /// The party on whose behalf a lock is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,32 +21,6 @@ pub(crate) enum Caller {
     DoneMarker(u32),
     /// The client itself, acquiring the outer lease of the lingering lock with this id.
     Outer(u32),
-}
-
-/// How the grant message for a caller's first attempt reaches the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct GrantChannel {
-    /// Whether the client is subscribed to grant messages. Only then may the attempt join the
-    /// queue.
-    pub(crate) is_subscribed: bool,
-    /// The listener that receives the message; see [`Claim::listener`].
-    pub(crate) listener: u32,
-    /// Whether the server would notify the holder of a loss. False for a lazy client until its
-    /// first renewal.
-    pub(crate) reports_losses: bool,
-}
-
-impl GrantChannel {
-    /// The channel for a further attempt of the same call, which the engine sends.
-    pub(super) fn for_engine(self) -> Self {
-        Self { reports_losses: self.reports_losses, ..Self::default() }
-    }
-}
-
-impl Default for GrantChannel {
-    fn default() -> Self {
-        Self { is_subscribed: true, listener: 0, reports_losses: true }
-    }
 }
 
 /// The acquire of one lock, from its first request until it is granted or fails.
@@ -65,9 +40,7 @@ pub(super) struct Attempt {
     /// When the last request was sent. If that request joins the queue, the wait begins then.
     sent: Unhashed<Moment>,
     /// The listener that the request named for its grant message.
-    listener: u32,
-    /// As [`GrantChannel::reports_losses`].
-    reports_losses: bool,
+    listener: ListenerId,
     /// Whether the request is a retry with the same token. The first request may still be in
     /// flight.
     is_retry: bool,
@@ -84,10 +57,9 @@ impl Machine {
         lock: &Arc<Lock>,
         wait_limit: WaitLimit,
         since: Moment,
-        grant_channel: GrantChannel,
     ) {
         let claim = self.next_token(caller).map(|token| lock.claim(token, &self.default_label));
-        self.begin_claim(caller, lock, claim, wait_limit, since, grant_channel);
+        self.begin_claim(caller, lock, claim, wait_limit, since);
     }
 
     /// A token for a new attempt. Fails once the client is closed.
@@ -103,15 +75,13 @@ impl Machine {
         claim: Result<Claim>,
         wait_limit: WaitLimit,
         since: Moment,
-        grant_channel: GrantChannel,
     ) {
         let claim = match claim {
-            Ok(claim) => Arc::new(Claim { listener: grant_channel.listener, ..claim }),
+            Ok(claim) => Arc::new(claim),
             Err(error) => return self.handle_lock_outcome(caller, Err(error.at(&lock.name))),
         };
-        let waiter = wait_limit
-            .queues(grant_channel.is_subscribed)
-            .then(|| self.add_waiter(&claim, caller, wait_limit.until(since)));
+        let waiter =
+            wait_limit.waits().then(|| self.add_waiter(&claim, caller, wait_limit.until(since)));
         let unconfirmed_releases = if wait_limit.waits() {
             Vec::new()
         } else {
@@ -125,16 +95,15 @@ impl Machine {
             waiter,
             request_id: None,
             sent: Unhashed(self.now),
-            listener: grant_channel.listener,
-            reports_losses: grant_channel.reports_losses,
+            listener: ENGINE,
             is_retry: false,
             unconfirmed_releases,
         };
         self.send_attempt(caller, attempt);
     }
 
-    /// Records the listener that a call's own attempt actually named.
-    pub(crate) fn set_listener(&mut self, call: u32, listener: u32) {
+    /// Records the listener that a call's attempt has named on a lane. Call it before the response.
+    pub(crate) fn set_listener(&mut self, call: u32, listener: ListenerId) {
         if let Some(attempt) = self.attempts.get_mut(&Caller::Call(call)) {
             attempt.listener = listener;
         }
@@ -144,7 +113,7 @@ impl Machine {
         let deadline = self.attempt_deadline(&attempt);
         let claim = attempt.claim.clone();
         let request = Request::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
-        attempt.sent.0 = self.now;
+        (attempt.sent.0, attempt.listener) = (self.now, ENGINE);
         attempt.request_id =
             Some(self.send_request(ReplyTo::Attempt { caller, claim }, request, deadline));
         self.attempts.insert(caller, attempt);
@@ -185,9 +154,6 @@ impl Machine {
                     valid_until,
                     maybe_in_flight,
                 );
-                if !attempt.reports_losses {
-                    self.confirm_soon(&claim.token);
-                }
                 if let Some(waiter) = attempt.waiter {
                     self.waits.table.remove(waiter);
                 }
@@ -229,14 +195,12 @@ impl Machine {
     /// Retries a single attempt that was held back. The retry is never held back again.
     pub(super) fn retry_attempt(&mut self, caller: Caller) {
         self.stop_holding_back(caller);
-        let Some(Attempt { lock, claim, wait_limit, since, reports_losses, .. }) =
-            self.attempts.remove(&caller)
+        let Some(Attempt { lock, claim, wait_limit, since, .. }) = self.attempts.remove(&caller)
         else {
             return;
         };
         let claim = self.next_token(caller).map(|token| claim.with_token(token, claim.ticket));
-        let grant_channel = GrantChannel { reports_losses, ..GrantChannel::default() };
-        self.begin_claim(caller, &lock, claim, wait_limit, since, grant_channel);
+        self.begin_claim(caller, &lock, claim, wait_limit, since);
         if let Some(attempt) = self.attempts.get_mut(&caller) {
             attempt.unconfirmed_releases.clear();
         }
@@ -268,23 +232,6 @@ impl Machine {
             self.withdraw(attempt.claim, maybe_in_flight, self.now);
         }
         self.handle_lock_outcome(caller, Err(error));
-    }
-
-    /// Handles a call's own attempt that was dropped before its response. Its connection has
-    /// already sent the cancel.
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn drop_attempt(&mut self, call: u32, now: Moment) {
-        self.now = now;
-        let caller = Caller::Call(call);
-        if let Some(attempt) = self.attempts.get_mut(&caller) {
-            attempt.request_id = None;
-            if attempt.is_retry {
-                // The first request may reach the server after that cancel.
-                let claim = attempt.claim.clone();
-                self.withdraw(claim, true, now);
-            }
-        }
-        self.give_up(call, now);
     }
 
     /// Cancels a caller's attempt and its wait. Returns false if there was none.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub(crate) use self::lapsing::Lapse;
 use self::resumption::ResumeState;
-use super::meter::{HoldTimes, Meter, Unhashed};
+use super::meter::{HoldTimes, Meter};
 use super::numbered::Numbered;
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest};
 use crate::base::clock::Moment;
@@ -21,6 +21,7 @@ use crate::base::expiry::ExpirySupport;
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::done_markers;
 use crate::decisions::lease_schedule::{
     LeaseSchedule, LeaseTimes, RenewalOutcome, renewal_timeout,
@@ -98,12 +99,11 @@ pub(super) struct SubLease {
 }
 
 /// The properties of a lease that never change.
-#[cfg(not(target_family = "wasm"))]
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct LeaseInfo {
     /// The lease's claim, or the outer lease's claim if the lock lingers.
     pub(crate) claim: Arc<Claim>,
+    pub(crate) grant: Granted,
     /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
     pub(crate) replicas: u32,
     /// How long the caller waited in the queue.
@@ -114,8 +114,6 @@ pub(crate) struct LeaseInfo {
     pub(crate) is_sublease: bool,
     /// Whether the end of the lease's scope waits for the server's response.
     pub(crate) confirms: bool,
-    /// Whether a release waits for its retries during an outage.
-    pub(crate) awaits_retries: bool,
 }
 
 /// The status of the `once` job that runs under a lease.
@@ -336,7 +334,6 @@ impl Leases {
         self.all.values().any(|lease| lease.claim.token == *token)
     }
 
-    #[cfg(feature = "model")]
     pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -433,48 +430,22 @@ impl Machine {
         lease.map_or(Duration::ZERO, |lease| self.leases.state(lease).valid_until().since(now))
     }
 
-    /// The fence and slot with which the lease was acquired.
-    pub(crate) fn grant(&self, lease: u32) -> Option<Granted> {
-        self.leases.grant(lease)
-    }
-
     /// The token of the lease's claim.
     pub(crate) fn token(&self, lease: u32) -> Option<Token> {
         self.leases.all.get(&lease).map(|lease| lease.claim.token)
     }
 
-    /// The token that the server stores for the lease, as text.
-    pub(crate) fn owner_token(&self, lease: u32) -> Option<String> {
-        self.leases.all.get(&lease).map(|lease| lease.claim.owner_token())
-    }
-
     /// The properties of a lease that never change, for the holder's handle.
-    #[cfg(not(target_family = "wasm"))]
     pub(crate) fn lease_info(&self, lease: u32) -> Option<LeaseInfo> {
         self.leases.all.get(&lease).map(|lease| LeaseInfo {
             claim: lease.claim.clone(),
+            grant: lease.grant,
             replicas: lease.replicas,
             waited: lease.holding.0.waited,
             is_done: matches!(lease.job, Job::Done),
             is_sublease: lease.sublease.is_some(),
             confirms: lease.lock.options.confirm_release,
-            awaits_retries: lease.lock.options.outage.is_some_and(|outage| !outage.is_zero()),
         })
-    }
-
-    /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
-    pub(crate) fn replicas(&self, lease: u32) -> u32 {
-        self.leases.all.get(&lease).map_or(0, |lease| lease.replicas)
-    }
-
-    /// How long the lease's caller waited in the queue.
-    pub(crate) fn time_waited(&self, lease: u32) -> Duration {
-        self.leases.all.get(&lease).map_or(Duration::ZERO, |lease| lease.holding.0.waited)
-    }
-
-    /// Whether the lease's `once` job was already done. If so, the caller only releases the lease.
-    pub(crate) fn is_done(&self, lease: u32) -> bool {
-        self.leases.all.get(&lease).is_some_and(|lease| matches!(lease.job, Job::Done))
     }
 
     /// Takes the next lease that was acquired together with this one, in the order the locks were

@@ -83,12 +83,6 @@ impl Lingering {
         self.all.is_empty()
     }
 
-    /// Whether an outer lease may have to be requested.
-    #[cfg(not(target_family = "wasm"))]
-    pub(super) fn has_pending_requests(&self) -> bool {
-        !self.outer_to_request.is_empty()
-    }
-
     /// Returns the earliest time at which a lingering lock needs an update.
     pub(super) fn next_deadline(&self) -> Moment {
         earliest(&self.due)
@@ -424,10 +418,9 @@ impl Machine {
         let first = self.lingering.all.get(&lock_id).and_then(|lock| lock.table.first().copied());
         let first = first.and_then(|first| self.pending_acquires.get(&Caller::Call(first)));
         let Some(acquire) = first else { return };
-        let (lock, grant_channel) =
-            (Arc::new(acquire.current_lock().outer()), acquire.grant_channel.for_engine());
+        let lock = Arc::new(acquire.current_lock().outer());
         let wait_limit = if once { ONCE } else { WaitLimit::Forever };
-        self.begin_attempt(Caller::Outer(lock_id), &lock, wait_limit, self.now, grant_channel);
+        self.begin_attempt(Caller::Outer(lock_id), &lock, wait_limit, self.now);
     }
 
     /// Handles the outcome of acquiring an outer lease.

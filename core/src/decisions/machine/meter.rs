@@ -9,34 +9,8 @@ use super::{Lock, Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
+use crate::base::unhashed::Unhashed;
 use crate::protocol::{Answer, Change};
-
-/// A value that no decision depends on. The model checker does not tell states apart by it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Unhashed<T>(pub(super) T);
-
-impl<T> PartialEq for Unhashed<T> {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl<T> Eq for Unhashed<T> {}
-
-impl<T> std::hash::Hash for Unhashed<T> {
-    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
-}
-
-/// Which part of an acquire a call is. A thread that may block only briefly can need two calls for
-/// one acquire, which must be measured once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum AcquirePart {
-    Whole,
-    /// The whole acquire, unless it is interrupted, in which case a second call follows.
-    First,
-    /// The second call of an acquire that began at this moment.
-    Second(Moment),
-}
 
 /// The wait of a caller that has others ahead of it.
 #[derive(Clone, Copy, Debug)]
@@ -345,6 +319,6 @@ impl Machine {
             None => "busy",
         };
         let lock: Arc<Lock> = acquire.current_lock();
-        self.meter.0.acquire_ended(&lock, outcome, (acquire.began(), acquire.wait.0), self.now);
+        self.meter.0.acquire_ended(&lock, outcome, (acquire.since, acquire.wait.0), self.now);
     }
 }

@@ -7,8 +7,7 @@
 //! (`poll_*`).
 //!
 //! After each input, the host calls [`Machine::run_due`], drains the three queues, and sets its
-//! timer to [`Machine::poll_timeout`]. The two hosts are `session` (native) and `portable` (without
-//! I/O).
+//! timer to [`Machine::poll_timeout`]. The host is `client`.
 //!
 //! Calls, leases and requests are identified by numeric ids. The host chooses the ids of calls.
 
@@ -37,13 +36,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::actions::{Action, ReplyTo, Request, Response, Servers, release_outcome, why};
-pub(crate) use self::attempts::{Caller, GrantChannel};
-#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::attempts::Caller;
 pub(crate) use self::leases::LeaseInfo;
 pub(crate) use self::leases::released;
 pub use self::lock::Lock;
-#[cfg(not(target_family = "wasm"))]
-pub(crate) use self::meter::AcquirePart;
 pub(crate) use self::meter::RequestTimer;
 #[cfg(feature = "model")]
 pub use self::observed::Held;
@@ -56,7 +52,7 @@ use self::background_jobs::BackgroundJobs;
 use self::closing::Closing;
 use self::leases::Leases;
 use self::lingering::Lingering;
-use self::meter::{Meter, Unhashed};
+use self::meter::Meter;
 use self::numbered::Numbered;
 use self::pending_acquires::PendingAcquire;
 use self::token_calls::TokenCall;
@@ -70,17 +66,18 @@ use crate::base::expiry::ExpirySupport;
 use crate::base::log_record::LogRecord;
 pub(crate) use crate::base::numbered;
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::outages::Outages;
 use crate::decisions::urgency::Urgency;
-use crate::protocol::{Granted, Inspection, Signal};
+use crate::protocol::{Inspection, Signal};
 
 /// An outcome that the host must report to its users.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) enum Event {
     /// A call has ended with a lease.
-    Acquired { call: u32, lease: u32, grant: Granted },
+    Acquired { call: u32, lease: u32 },
     /// A call that returns no value has succeeded.
     Done { call: u32 },
     /// A call by token has ended. The lock is held for `valid` from the start of the call, or
@@ -225,24 +222,10 @@ impl Machine {
         self.leases.next_deadline().min(waits).min(background).min(closing)
     }
 
-    /// Whether the machine has work that no caller waits for, so that the host must keep it alive.
+    /// Whether the machine has a lease, or work that no caller waits for.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn is_busy(&self) -> bool {
-        !self.background_jobs.is_empty() || !self.lingering.is_empty()
-    }
-
-    /// Whether `moment` is in the future, and the machine has no work and no output until then.
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn is_idle_until(&self, moment: Moment) -> bool {
-        let is_silent =
-            self.actions.is_empty() && self.events.is_empty() && self.log_records.is_empty();
-        let is_working =
-            self.is_closing() || self.waits.is_woken() || self.lingering.has_pending_requests();
-        is_silent
-            && !is_working
-            && !self.has_measurements()
-            && self.now < moment
-            && moment <= self.poll_timeout()
+        !self.leases.is_empty() || !self.background_jobs.is_empty() || !self.lingering.is_empty()
     }
 
     /// Runs all work that is due.

@@ -4,22 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::attempts::{Caller, GrantChannel};
+use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::leases::Lapse;
-use super::meter::{AcquirePart, Unhashed, Wait};
+use super::meter::Wait;
 use super::phases::{Phase, Phases};
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, why};
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::options::LockOptions;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::{self, applies_to, marker_error};
 use crate::decisions::group::{Step, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
 use crate::decisions::waiter::timed_out;
-use crate::protocol::ENGINE;
 
 /// A single attempt, limited only by the client's response timeout.
 pub(crate) const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
@@ -32,20 +32,11 @@ pub(crate) struct AcquireParams {
     pub(crate) is_try: bool,
     /// When the acquire began. The wait limit counts from here.
     pub(crate) since: Moment,
-    /// Which connection is notified of the first attempt's grant.
-    pub(crate) grant_channel: GrantChannel,
-    pub(crate) counted: AcquirePart,
 }
 
 impl AcquireParams {
     pub(crate) fn new(wait_limit: WaitLimit, is_try: bool, since: Moment) -> Self {
-        Self {
-            wait_limit,
-            is_try,
-            since,
-            grant_channel: GrantChannel::default(),
-            counted: AcquirePart::Whole,
-        }
+        Self { wait_limit, is_try, since }
     }
 }
 
@@ -57,7 +48,6 @@ pub(super) struct PendingAcquire {
     pub(super) wait_limit: WaitLimit,
     pub(super) since: Moment,
     pub(super) is_try: bool,
-    pub(super) grant_channel: GrantChannel,
     /// When acquiring a done marker, the lease of the finished job; otherwise 0.
     job: u32,
     /// The leases acquired so far, in acquisition order.
@@ -71,7 +61,6 @@ pub(super) struct PendingAcquire {
     error: Option<Error>,
     /// Set while the acquire waits in the queue for its current lock.
     pub(super) wait: Unhashed<Option<Wait>>,
-    pub(super) counted: AcquirePart,
 }
 
 /// The progress of an acquire with its current lock.
@@ -101,25 +90,18 @@ impl PendingAcquire {
             lock,
             since: params.since,
             is_try: params.is_try,
-            grant_channel: params.grant_channel,
             job,
             taken: Vec::new(),
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
             wait: Unhashed(None),
-            counted: params.counted,
         }
     }
 
     /// The lock that is being acquired now.
     pub(super) fn current_lock(&self) -> Arc<Lock> {
         self.lock.get(self.lock.index_after(self.taken.len()))
-    }
-
-    /// When the caller began the acquire, for measurements.
-    pub(super) fn began(&self) -> Moment {
-        if let AcquirePart::Second(began) = self.counted { began } else { self.since }
     }
 
     /// The options of the lock that is being acquired now.
@@ -220,18 +202,11 @@ impl Machine {
                 }
                 let (lock, wait_limit, since) =
                     (acquire.lock.get(index), acquire.wait_limit, acquire.since);
-                let mut grant_channel = acquire.grant_channel;
-                if count > 1 {
-                    // Have the grant sent to the engine, as the caller's lane may be connected to
-                    // the server of a different lock.
-                    grant_channel.listener = ENGINE;
-                }
-                acquire.grant_channel = grant_channel.for_engine();
                 // For a single lock, `start_acquire` has already checked whether it lingers.
                 let lingers = count > 1
                     && matches!(caller, Caller::Call(call) if self.acquire_lingering(call, &lock, wait_limit, since));
                 if !lingers {
-                    self.begin_attempt(caller, &lock, wait_limit, since, grant_channel);
+                    self.begin_attempt(caller, &lock, wait_limit, since);
                 }
             }
             Step::Release => {
@@ -350,7 +325,7 @@ impl Machine {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         // The fast path avoids the `Arc` clone in `current_lock`.
         if acquire.lock.count() == 1 && acquire.lock.options.once.is_none() {
-            let (since, wait) = (acquire.began(), acquire.wait.0);
+            let (since, wait) = (acquire.since, acquire.wait.0);
             if let Caller::Call(_) = caller {
                 self.note_acquired(lease, since, wait);
             }
@@ -415,7 +390,7 @@ impl Machine {
     fn add_lease(&mut self, caller: Caller, lease: u32) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
-        let (since, wait) = (acquire.began(), acquire.wait.0.take());
+        let (since, wait) = (acquire.since, acquire.wait.0.take());
         self.note_acquired(lease, since, wait);
         self.acquire_next(caller);
     }
@@ -533,15 +508,12 @@ impl Machine {
         };
         match &outcome {
             Ok(Some(_)) => {}
-            Err(error)
-                if acquire.counted == AcquirePart::First
-                    && error.kind() == ErrorKind::Cancelled => {}
             outcome => self.note_not_acquired(acquire, outcome.as_ref().err().map(Error::kind)),
         }
         let event = match outcome {
             Ok(Some(lease)) => {
-                let Some(grant) = self.leases.deliver(lease, acquire) else { return };
-                Event::Acquired { call, lease, grant }
+                self.leases.deliver(lease, acquire);
+                Event::Acquired { call, lease }
             }
             Ok(None) if acquire.is_try => Event::Busy { call },
             Ok(None) => {

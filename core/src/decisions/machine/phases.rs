@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::attempts::{Caller, GrantChannel};
+use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::pending_acquires::{AcquireStage, PendingAcquire};
 use super::{Machine, ONCE, ReplyTo, Request, Response, release_outcome};
@@ -120,8 +120,7 @@ impl Machine {
     pub(super) fn begin_next_lock_attempt(&mut self, caller: Caller) {
         let Some(acquire) = self.pending_acquires.get(&caller) else { return };
         let Some(phases) = &acquire.phases else { return };
-        let (lock, phase, grant_channel) =
-            (acquire.current_lock(), phases.phase, acquire.grant_channel);
+        let (lock, phase) = (acquire.current_lock(), phases.phase);
         let resumed = phases.resumed.get(acquire.taken.len()).copied().unwrap_or_default();
         let (wait_limit, since) = match (phase, acquire.limit(self.now)) {
             (Phase::Try, (wait_limit, _)) if wait_limit.waits() => (ONCE, self.now),
@@ -144,16 +143,7 @@ impl Machine {
             self.set_expiry(caller, &mut claim, &lock.options, phase)?;
             Ok(claim)
         });
-        // This attempt may not be sent on the caller's lane, so have the grant message sent to the
-        // engine's connection (listener 0).
-        self.begin_claim(
-            caller,
-            &lock,
-            claim,
-            wait_limit,
-            since,
-            GrantChannel { listener: 0, ..grant_channel },
-        );
+        self.begin_claim(caller, &lock, claim, wait_limit, since);
     }
 
     /// Makes a claim request the lock's fixed expiry, or an offer.

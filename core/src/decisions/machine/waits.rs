@@ -47,12 +47,6 @@ impl Waits {
         self.woken.pop_front()
     }
 
-    /// Whether any wait loop must plan now.
-    #[cfg(not(target_family = "wasm"))]
-    pub(super) fn is_woken(&self) -> bool {
-        !self.woken.is_empty()
-    }
-
     fn wake(&mut self, name: &str) {
         self.woken.extend(self.names.get(name));
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::process::background::caught;
+use crate::base::panics::caught;
 
 /// The idle time before TCP keepalive probes start. A peer that vanished without closing the
 /// connection is detected after another 30 s.

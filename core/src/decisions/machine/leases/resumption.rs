@@ -4,11 +4,12 @@
 
 use super::{Error, Lease, Leases, Machine, Moment, PlantedBug, planted_bug};
 use crate::base::expiry::Expiry;
-use crate::decisions::machine::attempts::{Caller, GrantChannel};
-use crate::decisions::machine::meter::{Unhashed, Wait};
+use crate::base::unhashed::Unhashed;
+use crate::decisions::machine::attempts::Caller;
+use crate::decisions::machine::meter::Wait;
 use crate::decisions::machine::pending_acquires::{AcquireParams, PendingAcquire};
 use crate::decisions::machine::phases::{Phase, Phases, ResumedLock};
-use crate::decisions::machine::{Granted, WaitLimit, released};
+use crate::decisions::machine::{WaitLimit, released};
 
 /// The state needed to resume an acquire. It is stored in the lease of the first lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,19 +39,14 @@ impl Lease {
 }
 
 impl Leases {
-    /// Prepares a lease for the caller of this acquire, and returns its grant.
-    pub(in crate::decisions::machine) fn deliver(
-        &mut self,
-        lease: u32,
-        acquire: &PendingAcquire,
-    ) -> Option<Granted> {
-        let lease = self.all.get_mut(&lease)?;
+    /// Prepares a lease for the caller of this acquire.
+    pub(in crate::decisions::machine) fn deliver(&mut self, lease: u32, acquire: &PendingAcquire) {
+        let Some(lease) = self.all.get_mut(&lease) else { return };
         let PendingAcquire { wait_limit, since, is_try, .. } = *acquire;
         let is_last = acquire.phases.as_ref().is_some_and(|phases| phases.is_last);
         let wait = Unhashed(acquire.wait.0.filter(|_| lease.is_offer));
         lease.resume_state =
             Some(ResumeState { wait_limit, since, is_try, is_last, is_accepted: false, wait });
-        Some(lease.grant)
     }
 
     /// Records the queue ticket of a lease's caller, so that a resumed acquire keeps its place.
@@ -117,13 +113,7 @@ impl Machine {
 
     /// Continues the acquire whose lease was not accepted, as a new call that ends as an acquire
     /// does. The lease's number is void from here on.
-    pub(crate) fn resume(
-        &mut self,
-        lease: u32,
-        call: u32,
-        grant_channel: GrantChannel,
-        now: Moment,
-    ) {
+    pub(crate) fn resume(&mut self, lease: u32, call: u32, now: Moment) {
         self.now = now;
         let Some(first) = self.leases.all.get_mut(&lease) else {
             return self.fail(call, released(""));
@@ -141,11 +131,8 @@ impl Machine {
         let in_order = (0..leases.len()).filter_map(|taken| leases.get(lock.index_after(taken)));
         let resumed = in_order.map(|&lease| self.take_back(lease)).collect();
 
-        let mut acquire = PendingAcquire::new(
-            lock,
-            AcquireParams { grant_channel, ..AcquireParams::new(wait_limit, is_try, since) },
-            0,
-        );
+        let mut acquire =
+            PendingAcquire::new(lock, AcquireParams::new(wait_limit, is_try, since), 0);
         let has_time = acquire.has_time_left(now);
         let tries_first = acquire.lock.options.tries_first() || !has_time;
         let phase = if tries_first { Phase::Try } else { Phase::Wait };

@@ -26,20 +26,14 @@ impl Protocol for RedisProtocol {
     }
 
     fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) {
-        #[cfg(feature = "model")]
-        let Some(request) = self.submit_on_lane(id, request, deadline, now) else { return };
         self.start(id, request, Times { sent: now, deadline });
     }
 
     fn cancel(&mut self, id: RequestId, now: Moment) {
-        #[cfg(feature = "model")]
-        self.cancel_on_lane(id, now);
         self.cancel_attempt_in_order(id, now);
     }
 
     fn handle(&mut self, input: Input<'_>, now: Moment) {
-        #[cfg(feature = "model")]
-        self.handle_on_lanes(&input, now);
         match input {
             Input::Connected { connection, .. } if Discovery::owns(connection) => {
                 self.discovery.connected(connection);
@@ -65,8 +59,6 @@ impl Protocol for RedisProtocol {
     fn poll_event(&mut self, now: Moment) -> Option<Event> {
         loop {
             if let Some(event) = self.events.pop_front() {
-                #[cfg(feature = "model")]
-                self.forward_to_lanes(&event, now);
                 return Some(event);
             }
             if let Some(event) = self.discovery.events.pop_front() {
@@ -94,18 +86,12 @@ impl Protocol for RedisProtocol {
     }
 
     fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
-        #[cfg(feature = "model")]
-        if let Some(lane) = self.lanes.poll_transmit(out) {
-            return Some(lane);
-        }
         self.servers.poll_transmit(out).or_else(|| self.discovery.poll_transmit(out))
     }
 
     fn poll_timeout(&self) -> Moment {
         let waiting = self.waiting.iter().filter_map(|number| self.pending.get(number));
         let delayed = self.delayed.first().map_or(Moment::NEVER, |(at, _)| *at);
-        #[cfg(feature = "model")]
-        let delayed = delayed.min(self.lanes.poll_timeout());
         let all = [self.servers.wake_at(), self.discovery.wake_at(), self.topology.next(), delayed];
         waiting.map(super::Pending::connect_deadline).chain(all).fold(Moment::NEVER, Moment::min)
     }
@@ -115,7 +101,6 @@ impl Protocol for RedisProtocol {
         let server = self.servers.all.get(&number);
         ServerStatus {
             number,
-            is_listening: server.is_some_and(|server| server.link.is_some()),
             failed_over_at: server.map_or(Moment::PAST, |server| server.failed_over_at),
         }
     }

@@ -1,7 +1,6 @@
 //! The Redis [`Lane`], a caller's own connection, and the protocol's side of [`LaneSource`].
 
 use std::collections::VecDeque;
-use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +8,11 @@ use super::servers::{KnownScripts, is_same_server, moved, why_broken};
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ListenerId;
 use crate::base::log::log;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::{
-    Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource,
+    Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource, Ticket,
 };
 use crate::protocol::redis::connection::{
     self, ConnectionState, Event, Times, Undo, UnusableReason, timed_out,
@@ -22,12 +22,13 @@ use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::replies::{Exchange, read_acquire, read_release};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{
-    Answer, Claim, Dial, ENGINE, Failure, Request, RequestId, Response, Signal, unparsable_reply,
+    Answer, Claim, ConnectionId, Dial, ENGINE, Failure, Request, RequestId, Response, Signal,
+    unparsable_reply,
 };
 
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
-pub(super) struct RedisLane {
+pub(crate) struct RedisLane {
     connection: ConnectionState<Sent>,
     commands: CommandBuilder,
     /// How the shared connection is notified of grants.
@@ -146,8 +147,7 @@ pub(super) fn closing_for(reason: UnusableReason) -> Closing {
 }
 
 impl Lane for RedisLane {
-    fn submit(&mut self, request: Request, deadline: Moment, now: Moment) -> RequestId {
-        let id = self.connection.last_request().0 + 1;
+    fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) -> Ticket {
         let (call, sent) = match request {
             Request::Attempt { claim, queue } => (
                 self.commands.acquire(&claim, queue, self.mode),
@@ -157,7 +157,7 @@ impl Lane for RedisLane {
                 (self.commands.release(&claim), Sent::Release { id, claim })
             }
             other => {
-                self.events.push_back(LaneEvent::Redirect(0, other));
+                self.events.push_back(LaneEvent::Redirect(id, other));
                 return 0;
             }
         };
@@ -166,34 +166,32 @@ impl Lane for RedisLane {
             .0
     }
 
-    fn cancel(&mut self, id: RequestId, now: Moment) -> Option<Arc<Claim>> {
-        let mut cancelled = None;
-        self.connection.abandon(Some(connection::RequestId(id)), now, |sent| {
-            let Sent::Attempt { claim, .. } = sent else { return None };
+    fn cancel(&mut self, ticket: Ticket, now: Moment) {
+        self.connection.abandon(Some(connection::RequestId(ticket)), now, |sent| {
+            let Sent::Attempt { id, claim, .. } = sent else { return None };
             let call = self.scripts.with_source_once(self.commands.cancel(&claim));
             let deadline = super::withdrawal_deadline(&claim, now);
-            cancelled = Some(claim);
             Some(Undo { call, deadline, reply_receiver: Sent::Withdrawal { id } })
         });
-        cancelled
     }
 
-    fn subscribe(&mut self, listener: u32, now: Moment) {
+    fn subscribe(&mut self, listener: ListenerId, now: Moment) {
         let times = Times { sent: now, deadline: now + self.connect_timeout };
         self.connection.subscribe(&self.commands.subscriptions(listener), times);
     }
 
-    fn receive(&mut self, mut socket: &mut dyn Read) -> io::Result<bool> {
-        self.connection.receive(&mut socket)
+    fn receive(&mut self, bytes: &mut &[u8]) {
+        // Reading from a slice fails only if it is empty.
+        drop(self.connection.receive(bytes));
     }
 
-    fn bytes_to_write(&mut self) -> &[u8] {
+    fn transmit(&mut self, out: &mut Vec<u8>) {
         self.connection.bundle();
-        self.connection.to_write()
-    }
-
-    fn written(&mut self, count: usize) {
-        self.connection.written(count);
+        let bytes = self.connection.to_write();
+        if !bytes.is_empty() {
+            out.extend_from_slice(bytes);
+            self.connection.written(bytes.len());
+        }
     }
 
     fn broken(&mut self, failure: Failure) {
@@ -232,7 +230,7 @@ impl Lane for RedisLane {
                 Event::SlotMoved => Some(LaneEvent::Report(LaneReport::Moved)),
                 Event::Flushed => None,
             };
-            // Reports go first: a caller that has its response reads no further events.
+            // Reports go first, as they may change where a retry is sent.
             match event {
                 Some(event) if self.events.is_empty() => return self.report_unusable(Some(event)),
                 event => self.events.extend(event),
@@ -262,12 +260,7 @@ impl Lane for RedisLane {
 }
 
 impl RedisProtocol {
-    pub(super) fn new_lane(
-        &self,
-        group: LaneGroup,
-        socket: Connected,
-        now: Moment,
-    ) -> Result<RedisLane> {
+    fn new_lane(&self, group: LaneGroup, socket: Connected, now: Moment) -> Result<RedisLane> {
         let number = self.servers.server_of_group(group).ok_or_else(taken_over)?;
         let server = self.servers.all.get(&number).ok_or_else(|| unparsable_reply("a lane"))?;
         let config = &self.servers.config;
@@ -299,6 +292,10 @@ impl LaneSource for RedisProtocol {
         let server =
             self.servers.server_of_group(group).filter(|&server| self.servers.is_open(server))?;
         self.servers.dial(server, now + self.servers.config.connect_timeout)
+    }
+
+    fn next_connection(&mut self) -> ConnectionId {
+        self.servers.next_connection()
     }
 
     fn open(&self, group: LaneGroup, socket: Connected, now: Moment) -> Result<Box<dyn Lane>> {

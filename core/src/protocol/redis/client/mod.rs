@@ -14,7 +14,7 @@ mod events;
 mod lane;
 mod listing;
 #[cfg(feature = "model")]
-pub(crate) mod model_driver;
+mod observed;
 mod opening;
 mod replicating;
 mod route;
@@ -32,6 +32,8 @@ use std::time::Duration;
 use self::calls::{read_response, script_call};
 pub(crate) use self::config::Config;
 use self::discovery::Discovery;
+#[cfg(feature = "model")]
+pub(crate) use self::lane::RedisLane;
 use self::listing::{Listing, Step};
 use self::route::{Route, Topology};
 use self::servers::Servers;
@@ -138,10 +140,6 @@ pub(crate) struct RedisProtocol {
     topology: Topology,
     discovery: Discovery,
     recent_releases: RecentReleases,
-    #[cfg(feature = "model")]
-    pub(crate) own: model_driver::LaneSettings,
-    #[cfg(feature = "model")]
-    lanes: model_driver::Lanes,
     /// The key is twice the request's id, or an odd number for an internal operation.
     pending: Numbered<u64, Pending>,
     last: u64,
@@ -183,10 +181,6 @@ impl RedisProtocol {
             topology,
             discovery: Discovery::new(config),
             recent_releases: RecentReleases::default(),
-            #[cfg(feature = "model")]
-            own: model_driver::LaneSettings::default(),
-            #[cfg(feature = "model")]
-            lanes: model_driver::Lanes::default(),
             pending: Numbered::default(),
             last: 0,
             waiting: VecDeque::new(),

@@ -23,6 +23,10 @@ struct TestDriver {
 }
 
 impl TestDriver {
+    fn is_connected(&self) -> bool {
+        self.client.servers.all.values().any(|server| server.link.is_some())
+    }
+
     fn new(url: &str) -> Self {
         let Ok(Url::Redis(parsed)) = url::parse(url) else { panic!("{url}") };
         let config = Config::new(parsed, &ClientOptions::new(), "c".to_owned(), |_, _| Ok(vec![]));
@@ -142,7 +146,7 @@ fn an_idle_node_is_disconnected() {
     );
     assert_eq!(driver.client.poll_timeout(), Moment::NEVER);
     driver.connect();
-    assert!(driver.client.status("a").is_listening);
+    assert!(driver.is_connected());
 }
 
 #[test]
@@ -172,7 +176,7 @@ fn a_retired_connection_makes_way_on_a_full_server() {
     driver.settle();
     driver.advance(1);
     assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
-    assert!(driver.client.status("a").is_listening);
+    assert!(driver.is_connected());
 }
 
 #[test]
@@ -207,11 +211,7 @@ fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
 fn a_server_that_hangs_up_once_is_not_taken_for_such_a_proxy() {
     let mut driver = TestDriver { hang_ups: 1, ..TestDriver::new("redis://h:1") };
     driver.connect();
-    assert!(
-        driver.client.status("a").is_listening && driver.has_sent("SUBSCRIBE"),
-        "{:?}",
-        driver.commands
-    );
+    assert!(driver.is_connected() && driver.has_sent("SUBSCRIBE"), "{:?}", driver.commands);
 }
 
 #[test]

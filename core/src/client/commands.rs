@@ -1,0 +1,175 @@
+//! The calls that a program can make, and how they are cancelled.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::lanes::HAS_LANES;
+use super::requests::{Query, Submission};
+use super::{AcquireParams, Client, Lock, ONCE, Route, TokenRequest};
+use crate::base::clock::Moment;
+use crate::base::error::Result;
+use crate::base::ids::{CallId, LeaseId};
+use crate::decisions::attempt::WaitLimit;
+use crate::protocol::Request;
+
+/// A call. It ends with one [`Output::Ended`](super::Output::Ended), unless it is cancelled.
+pub(crate) enum Command<'a> {
+    /// Connects, unless the client is already connected.
+    Connect,
+    /// Acquires a lock that [`Settings::check_lock`](super::Settings::check_lock) has accepted.
+    Acquire(&'a Arc<Lock>, AcquireParams),
+    /// Continues the acquire whose lease was not [accepted](Client::accept).
+    Resume(LeaseId),
+    /// Releases a lease. After `limit` the call fails, and the release continues in the background.
+    Release { lease: LeaseId, limit: Option<Duration> },
+    /// Renews a lease now, for its full TTL.
+    Renew(LeaseId),
+    /// Marks a lease's job as done, so that no other client runs it again.
+    MarkDone(LeaseId),
+    /// Ends a lease, and leaves its lock taken for this long.
+    #[cfg(not(target_family = "wasm"))]
+    AbandonFor(LeaseId, Duration),
+    /// Ends a lease, and leaves its lock taken for `keep`. `text` is set at once, and adopts the
+    /// lease if the call succeeds.
+    Detach { lease: LeaseId, keep: Option<Duration>, text: &'a mut String },
+    /// Acts on a lock by its owner token alone.
+    ByToken(TokenRequest<'a>),
+    /// Waits until the id of a lock's first holder differs from `known`, which is empty for a free
+    /// lock. Without `known`, any state counts.
+    Watch { name: &'a str, known: Option<&'a str> },
+    /// Looks up a lock's holders and its number of waiters.
+    Inspect(&'a str),
+    /// Ends the current holder's lease, and grants the lock to the next waiter.
+    ForceRelease(&'a str),
+    /// Sends a request as it is, with this response timeout.
+    #[cfg(not(target_family = "wasm"))]
+    Query(Request, Duration),
+    /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for this grace
+    /// period. Then it releases the remaining leases and closes the connections, within 1 s. A
+    /// further call can shorten the grace period.
+    Close(Duration),
+}
+
+/// Converts a timeout: `None` is no limit, and zero makes one attempt.
+pub(crate) fn wait_limit(timeout: Option<Duration>) -> WaitLimit {
+    match timeout {
+        None => WaitLimit::Forever,
+        Some(Duration::ZERO) => ONCE,
+        Some(time) => WaitLimit::For(time),
+    }
+}
+
+#[cfg(not(target_family = "wasm"))]
+impl Command<'_> {
+    /// The lock that the call names.
+    pub(crate) fn lock(&self) -> Option<&str> {
+        match self {
+            Self::Acquire(lock, _) => Some(&lock.name),
+            Self::ByToken(TokenRequest { name, .. })
+            | Self::Watch { name, .. }
+            | Self::Inspect(name)
+            | Self::ForceRelease(name) => Some(name),
+            Self::Query(request, _) => request.lock(),
+            _ => None,
+        }
+    }
+
+    /// When this call usually has ended, if it starts now. Retries can make it last longer.
+    pub(crate) fn expected_end(&self, response_timeout: Duration, now: Moment) -> Moment {
+        match self {
+            Self::Acquire(_, AcquireParams { wait_limit: WaitLimit::Once(time), .. }) => {
+                now + response_timeout.min(*time)
+            }
+            Self::Acquire(_, params) => params.wait_limit.until(params.since),
+            Self::Resume(_) | Self::Watch { .. } => Moment::NEVER,
+            _ => now + response_timeout,
+        }
+    }
+}
+
+impl Client {
+    /// Starts a call, whose id the host chooses. `route` says which requests its caller can send.
+    ///
+    /// # Errors
+    ///
+    /// If the call is refused, as for an invalid name. It then has no output.
+    pub(crate) fn start(
+        &mut self,
+        call: CallId,
+        command: Command<'_>,
+        route: Route,
+        now: Moment,
+    ) -> Result<()> {
+        self.now = now;
+        let started = self.begin(call, command, now);
+        if !self.dispatch(route, Some(call)) && route == (Route::Thread { stays: false }) {
+            self.continuing.push(call);
+        }
+        started
+    }
+
+    fn begin(&mut self, call: CallId, command: Command<'_>, now: Moment) -> Result<()> {
+        let (machine, settings) = (&mut self.machine, &*self.settings.0);
+        match command {
+            Command::Connect => {
+                return self.query(call, Query::new(Request::Connect, settings.connect_timeout));
+            }
+            Command::Acquire(lock, params) => machine.acquire(call, lock, params, now),
+            Command::Resume(lease) => machine.resume(lease, call, now),
+            Command::Release { lease, limit } => {
+                machine.release(lease, call, limit, now);
+                self.note_ended(lease);
+            }
+            Command::Renew(lease) => machine.renew(lease, call, now),
+            Command::MarkDone(lease) => machine.mark_done(lease, call, now),
+            #[cfg(not(target_family = "wasm"))]
+            Command::AbandonFor(lease, keep) => {
+                machine.let_lapse_for(lease, call, keep, now);
+                self.note_ended(lease);
+            }
+            Command::Detach { lease, keep, text } => {
+                *text = machine.detach(lease, call, keep, now)?;
+                self.note_ended(lease);
+            }
+            Command::ByToken(request) => {
+                settings.check_name(request.name)?;
+                let request = TokenRequest { min_replicas: settings.min_replicas, ..request };
+                machine.act_on_token(call, request, now).map_err(|error| error.at(request.name))?;
+            }
+            Command::Watch { name, known } => {
+                settings.check_name(name)?;
+                machine.watch(call, name, known, now);
+            }
+            Command::Inspect(name) => {
+                settings.check_name(name)?;
+                let request = Request::Inspect { name: name.into() };
+                return self.query(call, Query::new(request, settings.response_timeout));
+            }
+            Command::ForceRelease(name) => {
+                settings.check_name(name)?;
+                let request = Request::ForceRelease { name: name.into() };
+                return self.query(call, Query::new(request, settings.response_timeout));
+            }
+            #[cfg(not(target_family = "wasm"))]
+            Command::Query(request, timeout) => {
+                return self.query(call, Query::new(request, timeout));
+            }
+            Command::Close(grace) => {
+                machine.close(call, grace, now);
+                self.queue(Submission::Closing);
+                if HAS_LANES {
+                    self.settle_all_lanes();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels an acquire or a watch: it has no further output, and a lock that it gets is released.
+    /// Any other call continues.
+    pub(crate) fn cancel(&mut self, call: CallId, route: Route, now: Moment) {
+        self.now = now;
+        self.machine.give_up(call, now);
+        self.dispatch(route, None);
+    }
+}

@@ -1,0 +1,367 @@
+//! The rules for lanes, on a backend that a test scripts.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Duty, LaneOutput, LaneUser};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::expiry::ExpirySupport;
+use crate::base::ids::{CallId, LeaseId, ListenerId};
+use crate::base::options::{ClientOptions, LockOptions};
+use crate::base::sync::Mutex;
+use crate::client::{
+    AcquireParams, Client, Command, Lock, Outcome, Output, Route, Settings, Tokens,
+};
+use crate::decisions::attempt::WaitLimit;
+use crate::protocol::factory::AnyProtocol;
+use crate::protocol::lane::{
+    Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource, Ticket,
+};
+use crate::protocol::{
+    Address, Answer, Capabilities, ConnectionId, Dial, ENGINE, Event, Failure, Granted, Input,
+    Obstacle, Protocol, Released, Request, RequestId, Response,
+};
+
+const LANE: ConnectionId = 7;
+const THREAD: Route = Route::Thread { stays: true };
+const LOOP: Route = Route::Loop(Some(1));
+
+/// What the client has sent, and what the test has scripted.
+#[derive(Debug, Default)]
+struct Script {
+    shared: Vec<(RequestId, Request)>,
+    on_lane: VecDeque<(RequestId, Request)>,
+    cancelled: Vec<Ticket>,
+    unwritten: bool,
+    is_broken: bool,
+    events: VecDeque<Event>,
+    lane_events: VecDeque<LaneEvent>,
+}
+
+/// The protocol, and its only lane.
+#[derive(Clone, Debug, Default)]
+struct Backend(Arc<Mutex<Script>>);
+
+impl Protocol for Backend {
+    fn capabilities(&self) -> Capabilities {
+        let (expiries, check_options) = (ExpirySupport::Lease, |_: &_| Ok(()));
+        Capabilities { name: "", lingers: false, expiries, inspects_in_bulk: false, check_options }
+    }
+
+    fn submit(&mut self, id: RequestId, request: Request, _: Moment, _: Moment) {
+        self.0.lock().shared.push((id, request));
+    }
+
+    fn cancel(&mut self, _: RequestId, _: Moment) {}
+
+    fn handle(&mut self, _: Input<'_>, _: Moment) {}
+
+    fn poll_event(&mut self, _: Moment) -> Option<Event> {
+        self.0.lock().events.pop_front()
+    }
+
+    fn poll_transmit(&mut self, _: &mut Vec<u8>) -> Option<ConnectionId> {
+        None
+    }
+
+    fn poll_timeout(&self) -> Moment {
+        Moment::NEVER
+    }
+
+    fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
+        Some(self)
+    }
+}
+
+impl LaneSource for Backend {
+    fn group(&mut self, _: Option<&str>) -> Option<LaneGroup> {
+        Some(1)
+    }
+
+    fn dial(&self, _: LaneGroup, _: Moment) -> Option<Dial> {
+        let (to, name) = (Address::Socket(String::new()), String::new());
+        Some(Dial { to, name, tls: false, deadline: Moment::NEVER })
+    }
+
+    fn next_connection(&mut self) -> ConnectionId {
+        LANE
+    }
+
+    fn open(&self, _: LaneGroup, _: Connected, _: Moment) -> Result<Box<dyn Lane>> {
+        Ok(Box::new(self.clone()))
+    }
+
+    fn delivers_grants(&self, _: LaneGroup) -> bool {
+        true
+    }
+
+    fn report(&mut self, _: LaneGroup, _: LaneReport, _: Moment) {}
+}
+
+impl Lane for Backend {
+    fn submit(&mut self, id: RequestId, request: Request, _: Moment, _: Moment) -> Ticket {
+        let mut script = self.0.lock();
+        script.on_lane.push_back((id, request));
+        script.unwritten = true;
+        id
+    }
+
+    fn cancel(&mut self, ticket: Ticket, _: Moment) {
+        let mut script = self.0.lock();
+        script.cancelled.push(ticket);
+        script.unwritten = true;
+    }
+
+    fn subscribe(&mut self, _: ListenerId, _: Moment) {
+        self.0.lock().lane_events.push_back(LaneEvent::Subscribed);
+    }
+
+    fn receive(&mut self, bytes: &mut &[u8]) {
+        *bytes = &[];
+    }
+
+    fn transmit(&mut self, out: &mut Vec<u8>) {
+        out.extend(std::mem::take(&mut self.0.lock().unwritten).then_some(0));
+    }
+
+    fn broken(&mut self, _: Failure) {
+        self.0.lock().is_broken = true;
+    }
+
+    fn end(&mut self, _: Error) {}
+
+    fn expire(&mut self, _: Moment) {}
+
+    fn poll_event(&mut self, _: Moment) -> Option<LaneEvent> {
+        self.0.lock().lane_events.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Moment {
+        Moment::NEVER
+    }
+
+    fn silence_limit(&self) -> Moment {
+        Moment::NEVER
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.0.lock().on_lane.is_empty()
+    }
+
+    fn is_usable(&self) -> bool {
+        !self.has_ended()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.0.lock().is_broken
+    }
+}
+
+/// A client with one open lane.
+struct Test {
+    client: Client,
+    script: Arc<Mutex<Script>>,
+    now: Moment,
+    last_call: CallId,
+}
+
+impl Test {
+    fn new(user: LaneUser) -> Self {
+        let (backend, now) = (Backend::default(), Moment::from_nanos(1));
+        let settings =
+            Settings::new(String::new(), 0, &ClientOptions::new(), backend.capabilities());
+        let (script, protocol) = (backend.0.clone(), AnyProtocol::Other(Box::new(backend)));
+        let mut client = Client::new(settings.into(), protocol, Tokens::draw(), "".into(), now);
+        (0..3).for_each(|_| client.count_miss(1, user));
+        client.lane_connected(LANE, Connected { round_trip: Duration::ZERO, local: None }, now);
+        let mut test = Self { client, script, now, last_call: 0 };
+        assert_eq!(test.duty(), None);
+        test.outputs();
+        test
+    }
+
+    fn start(&mut self, command: Command<'_>, route: Route) -> CallId {
+        self.last_call += 1;
+        self.client.start(self.last_call, command, route, self.now).unwrap();
+        self.last_call
+    }
+
+    fn acquire(&mut self, route: Route) -> CallId {
+        let lock = Arc::new(Lock::single("a".into(), LockOptions::default()));
+        let params = AcquireParams::new(WaitLimit::Forever, false, self.now);
+        self.start(Command::Acquire(&lock, params), route)
+    }
+
+    fn duty(&mut self) -> Option<Duty> {
+        self.client.poll_lane(LANE, &mut Vec::new(), self.now)
+    }
+
+    /// Runs the protocol, and returns the client's outputs.
+    fn outputs(&mut self) -> Vec<Output> {
+        assert!(self.client.poll_protocol(self.now).is_none());
+        std::iter::from_fn(|| self.client.poll_output()).collect()
+    }
+
+    /// Responds to the oldest request on the lane, and returns that request.
+    fn respond(&mut self, response: Response) -> Request {
+        let (id, request) = self.script.lock().on_lane.pop_front().unwrap();
+        self.script.lock().lane_events.push_back(LaneEvent::Response(id, Ok(response)));
+        self.client.lane_received(LANE, b" ", self.now);
+        request
+    }
+
+    fn respond_queued(&mut self) -> Request {
+        let (later, obstacle) = (self.now + Duration::from_secs(3), Obstacle::Lease);
+        let queued =
+            Answer::Queued { ticket: Some(5), poll_at: later, granted_until: later, obstacle };
+        self.respond(Response::Attempt(queued))
+    }
+
+    fn lease(&mut self, route: Route) -> LeaseId {
+        self.acquire(route);
+        self.duty();
+        let valid_until = self.now + Duration::from_secs(10);
+        self.respond(Response::Attempt(Answer::Granted { grant: Granted::alone(1), valid_until }));
+        self.duty();
+        let Some(Output::Ended(_, Ok(Outcome::Lease(lease)))) = self.outputs().pop() else {
+            unreachable!("the lock was granted")
+        };
+        lease
+    }
+
+    fn advance(&mut self, millis: u64) -> Vec<Output> {
+        self.now = self.now + Duration::from_millis(millis);
+        if self.client.poll_timeout() <= self.now {
+            self.client.handle_timeout(self.now);
+        }
+        self.outputs()
+    }
+
+    fn shared(&mut self) -> Vec<Request> {
+        self.outputs();
+        self.script.lock().shared.iter().map(|(_, request)| request.clone()).collect()
+    }
+}
+
+fn listener_of(request: &Request) -> Option<ListenerId> {
+    if let Request::Attempt { claim, .. } = request { Some(claim.listener) } else { None }
+}
+
+#[test]
+fn a_waiting_thread_keeps_its_lane_and_its_next_wait_names_it() {
+    let mut test = Test::new(LaneUser::Thread);
+    for listener in [ENGINE, LANE] {
+        test.acquire(THREAD);
+        assert_eq!(test.duty(), Some(Duty::Read));
+        assert_eq!(listener_of(&test.respond_queued()), Some(listener));
+        assert_eq!(test.duty(), Some(Duty::Listen));
+        test.client.stop_waiting_on(LANE);
+        assert_eq!(test.duty(), None);
+    }
+    test.acquire(Route::Thread { stays: false });
+    assert_eq!(test.duty(), Some(Duty::Read));
+    assert_eq!(listener_of(&test.respond_queued()), Some(ENGINE), "nobody would read the grant");
+    assert_eq!(test.duty(), None);
+}
+
+#[test]
+fn a_waiter_whose_listener_ended_before_its_response_moves_to_the_shared_connection() {
+    let mut test = Test::new(LaneUser::Loop(1));
+    let first = test.acquire(LOOP);
+    test.respond_queued();
+    test.client.cancel(first, Route::Background, test.now);
+    test.acquire(LOOP);
+    let end = LaneEnd { why: Error::closed(), how: Closing::Finish };
+    test.script.lock().events.push_back(Event::EndLanes(1, end));
+    assert!(test.shared().iter().all(|request| listener_of(request).is_none()));
+    assert_eq!(listener_of(&test.respond_queued()), Some(LANE));
+    let joins = |request: &Request| matches!(request, Request::Attempt { claim, .. } if (claim.ticket, claim.listener) == (5, ENGINE));
+    assert!(test.shared().iter().any(joins));
+}
+
+#[test]
+fn an_attempt_is_withdrawn_on_its_lane_after_its_thread_has_left() {
+    let mut test = Test::new(LaneUser::Thread);
+    let call = test.acquire(Route::Thread { stays: false });
+    assert_eq!(test.duty(), Some(Duty::Read));
+    test.client.stop_waiting_on(LANE);
+    assert_eq!(test.duty(), None);
+    test.outputs();
+    test.client.cancel(call, Route::Background, test.now);
+    assert!(matches!(
+        test.outputs()[..],
+        [Output::Lane(LANE, LaneOutput::Lend { for_call: false })]
+    ));
+    assert_eq!(test.duty(), Some(Duty::Write { is_small: true }));
+    assert_eq!(test.script.lock().cancelled.len(), 1);
+    assert!(test.shared().is_empty());
+}
+
+#[test]
+fn no_attempt_takes_a_lane_while_it_could_overtake_a_release() {
+    let mut test = Test::new(LaneUser::Loop(1));
+    let lease = test.lease(LOOP);
+    test.client.drop_lease(lease, Route::Leaving(None), test.now);
+    test.acquire(LOOP);
+    assert!(matches!(test.shared()[..], [Request::Release { .. }, Request::Attempt { .. }]));
+    let (id, response) = (test.script.lock().shared[0].0, Ok(Response::Released(Released::Freed)));
+    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
+    test.outputs();
+    test.acquire(LOOP);
+    assert_eq!(test.script.lock().on_lane.len(), 1);
+}
+
+#[test]
+fn a_release_is_not_sent_on_a_lane_that_has_broken_unnoticed() {
+    let mut test = Test::new(LaneUser::Thread);
+    let lease = test.lease(THREAD);
+    test.advance(100);
+    test.start(Command::Release { lease, limit: None }, THREAD);
+    assert_eq!(test.duty(), Some(Duty::Check));
+    test.client.lane_broken(LANE, Failure::Broken(String::new()), test.now);
+    assert_eq!(test.duty(), None);
+    assert!(test.script.lock().on_lane.is_empty());
+    assert!(matches!(test.shared()[..], [Request::Release { .. }]), "it is no retry");
+}
+
+#[test]
+fn the_host_reads_an_unawaited_response_less_and_less_often() {
+    let mut test = Test::new(LaneUser::Loop(1));
+    let lease = test.lease(LOOP);
+    test.client.drop_lease(lease, Route::Leaving(Some(LaneUser::Loop(1))), test.now);
+    test.outputs();
+    let mut reads = Vec::new();
+    for millis in 1..=700 {
+        if matches!(test.advance(1)[..], [Output::Lane(LANE, LaneOutput::Read)]) {
+            test.client.check_lane(LANE, test.now);
+            reads.push(millis);
+        }
+    }
+    assert_eq!(reads, [20, 60, 140, 300, 500, 700]);
+}
+
+#[test]
+fn a_lane_is_read_before_its_request_times_out() {
+    let mut test = Test::new(LaneUser::Loop(1));
+    test.acquire(LOOP);
+    test.outputs();
+    assert!(test.advance(1_000).is_empty(), "the loop reads for its own callers");
+    assert!(matches!(test.advance(10_000)[..], [Output::Lane(LANE, LaneOutput::Read)]));
+}
+
+#[test]
+fn the_end_of_a_loop_fails_its_acquire_and_closes_its_lane_after_the_withdrawal() {
+    let mut test = Test::new(LaneUser::Loop(1));
+    let call = test.acquire(LOOP);
+    test.outputs();
+    test.client.lane_abandoned(LANE, test.now);
+    let outputs = test.outputs();
+    let [Output::Lane(LANE, LaneOutput::Write), Output::Ended(ended, Err(_))] = outputs[..] else {
+        unreachable!("{outputs:?}")
+    };
+    assert_eq!((ended, test.script.lock().cancelled.len()), (call, 1));
+    test.respond(Response::Done);
+    assert!(matches!(test.outputs()[..], [Output::Lane(LANE, LaneOutput::Close)]));
+}

@@ -1,0 +1,127 @@
+//! The operations on a lease that end at once, without a response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Client, LeaseInfo, Lock, Output, Route};
+use crate::base::clock::Moment;
+use crate::base::error::Result;
+use crate::base::ids::LeaseId;
+use crate::decisions::machine::Machine;
+
+impl Client {
+    /// Calls the machine, and sends the requests that follow from that.
+    fn apply<T>(&mut self, route: Route, now: Moment, change: impl FnOnce(&mut Machine) -> T) -> T {
+        self.now = now;
+        let result = change(&mut self.machine);
+        self.dispatch(route, None);
+        result
+    }
+
+    /// Reports a lease that its holder has ended. That precedes a loss that the same call finds.
+    pub(super) fn note_ended(&mut self, lease: LeaseId) {
+        self.outputs.push_back(Output::LeaseEnded(lease, None));
+    }
+
+    /// The properties of a lease that never change; `None` once its id is invalid.
+    pub(crate) fn lease_info(&self, lease: LeaseId) -> Option<LeaseInfo> {
+        self.machine.lease_info(lease)
+    }
+
+    /// Checks that the lease is still held. Only a failed check can have an output.
+    ///
+    /// # Errors
+    ///
+    /// `Lost` with the reason, or `NotHeld` after a release.
+    pub(crate) fn check(&mut self, lease: LeaseId, now: Moment) -> Result<()> {
+        let held = self.machine.check(lease, now);
+        if held.is_err() {
+            self.apply(Route::Background, now, |_| ());
+        }
+        held
+    }
+
+    /// How long the lease lasts without a renewal; zero if it is not held.
+    pub(crate) fn remaining(&mut self, lease: LeaseId, now: Moment) -> Duration {
+        self.machine.remaining(lease, now)
+    }
+
+    /// Takes the next lease that was acquired together with this one, in the order the locks were
+    /// given.
+    pub(crate) fn take_other(&mut self, lease: LeaseId) -> Option<LeaseId> {
+        self.machine.take_other(lease)
+    }
+
+    /// Takes a lingering lock that no call is using, without a request.
+    pub(crate) fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<LeaseId> {
+        self.apply(Route::Background, now, |machine| machine.take_lingering(lock, now))
+    }
+
+    /// Whether an acquire may return this lease to its caller, who runs now. If not, the lease is
+    /// only an offer or has ended, and the acquire has to be [resumed](super::Command::Resume).
+    pub(crate) fn accept(&mut self, lease: LeaseId, now: Moment) -> bool {
+        let is_accepted = self.machine.accept(lease, now);
+        if !is_accepted {
+            self.apply(Route::Background, now, |_| ());
+        }
+        is_accepted
+    }
+
+    /// Notes that an accepted lease has reached the program, so that its acquire can't be resumed.
+    pub(crate) fn end_acquire(&mut self, lease: LeaseId) {
+        self.machine.end_acquire(lease);
+    }
+
+    /// Returns a lingering lock to the client, and invalidates the lease's id. Returns false, and
+    /// does nothing, if the lock does not linger or the lease is lost.
+    pub(crate) fn hand_on(&mut self, lease: LeaseId, now: Moment) -> bool {
+        let has_ended = self.apply(Route::Background, now, |machine| machine.hand_on(lease, now));
+        if has_ended {
+            self.note_ended(lease);
+        }
+        has_ended
+    }
+
+    /// Ends a held lease if its lock lingers or has `confirm_release` off, and invalidates its id.
+    /// Otherwise returns false, and does nothing.
+    pub(crate) fn leave(&mut self, lease: LeaseId, route: Route, now: Moment) -> bool {
+        let has_ended = self.apply(route, now, |machine| machine.leave(lease, now));
+        if has_ended {
+            self.note_ended(lease);
+        }
+        has_ended
+    }
+
+    /// Invalidates a lease's id. A held lease is released in the background.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn drop_lease(&mut self, lease: LeaseId, route: Route, now: Moment) {
+        self.apply(route, now, |machine| machine.drop_lease(lease, now));
+        self.note_ended(lease);
+    }
+
+    /// Invalidates a lease's id. A held lease is left to expire, as the program may rely on it.
+    pub(crate) fn discard(&mut self, lease: LeaseId, now: Moment) {
+        self.apply(Route::Background, now, |machine| machine.discard(lease, now));
+        self.note_ended(lease);
+    }
+
+    /// Checks the lease for a fenced write, and returns the lock's name with the client's prefix.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
+    pub(crate) fn fenced_name(
+        &mut self,
+        lease: LeaseId,
+        has_mark: bool,
+        now: Moment,
+    ) -> Result<String> {
+        self.check(lease, now)?;
+        self.machine.fenced_name(lease, has_mark, now)
+    }
+
+    /// Has the server confirm a lease soon, because a resource has refused its fence.
+    pub(crate) fn confirm(&mut self, lease: LeaseId, now: Moment) {
+        self.apply(Route::Background, now, |machine| machine.confirm(lease, now));
+    }
+}

@@ -1,0 +1,284 @@
+//! The client without I/O, which every language runs, and the simulator too.
+//!
+//! It joins the [`Machine`] and a protocol. It validates calls, owns the requests in flight,
+//! cancels them, and decides which connection each one takes. Its *host* has the sockets, the
+//! threads and the clock: `native` in a process, or `portable` in WebAssembly and in tests.
+//!
+//! After any input, the host drains [`poll_output`](Client::poll_output). A call never runs the
+//! protocol, so it is cheap on any thread. When the client [needs a poll](Client::needs_poll), or at
+//! its [timeout](Client::poll_timeout), the owner of the shared connections calls
+//! [`poll_protocol`](Client::poll_protocol) and [`poll_transmit`](Client::poll_transmit).
+
+mod commands;
+mod lanes;
+mod leases;
+#[cfg(feature = "model")]
+mod observed;
+mod output;
+mod requests;
+mod settings;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+pub(crate) use self::commands::{Command, wait_limit};
+#[cfg(any(feature = "model", not(target_family = "wasm")))]
+pub(crate) use self::lanes::{Duty, LaneOutput, LaneUser};
+use self::lanes::{HAS_LANES, Lanes};
+#[cfg(feature = "model")]
+pub use self::observed::Held;
+pub(crate) use self::output::{ConnectionEvent, Outcome, Output};
+pub(crate) use self::requests::Route;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::requests::Sender;
+use self::requests::{Requests, Submission};
+pub(crate) use self::settings::{Settings, group_order, parse_url};
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+use crate::base::ids::CallId;
+use crate::base::measurement::Measurement;
+use crate::base::unhashed::Unhashed;
+pub use crate::decisions::machine::Lock;
+use crate::decisions::machine::Machine;
+pub(crate) use crate::decisions::machine::{
+    AcquireParams, LeaseInfo, ONCE, TokenRequest, Tokens, released,
+};
+use crate::decisions::urgency::Urgency;
+use crate::protocol::factory::AnyProtocol;
+use crate::protocol::{ConnectionId, Event, Input, Protocol, Signal};
+
+/// A client of one backend, driven by its host.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(crate) struct Client {
+    settings: Unhashed<Arc<Settings>>,
+    /// The time that the host last reported.
+    now: Moment,
+    machine: Machine,
+    protocol: AnyProtocol,
+    phase: Phase,
+    /// Whether the protocol may have events, or bytes to send.
+    needs_poll: bool,
+    requests: Requests,
+    lanes: Lanes,
+    outputs: VecDeque<Output>,
+    /// The calls to report as [continuing](Output::Continues), after the outcomes.
+    continuing: Vec<CallId>,
+}
+
+/// How far the protocol is with its shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Phase {
+    Open,
+    /// The shutdown begins once the host has taken the last bytes, and may last until this moment.
+    Flushing(Moment),
+    ShuttingDown,
+    Closed,
+}
+
+impl Client {
+    /// Creates a client that connects on first use. `label` is that of locks without one.
+    pub(crate) fn new(
+        settings: Arc<Settings>,
+        protocol: AnyProtocol,
+        tokens: Tokens,
+        label: Arc<str>,
+        now: Moment,
+    ) -> Self {
+        let backend = settings.backend;
+        let mut machine =
+            Machine::new(settings.response_timeout, backend.lingers, backend.expiries, tokens, now);
+        machine.set_backend(backend.name);
+        machine.set_prefix(&settings.prefix);
+        machine.set_url(&settings.server);
+        machine.set_default_label(label);
+        Self {
+            settings: Unhashed(settings),
+            now,
+            machine,
+            protocol,
+            phase: Phase::Open,
+            needs_poll: false,
+            requests: Requests::default(),
+            lanes: Lanes::default(),
+            outputs: VecDeque::new(),
+            continuing: Vec::new(),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> &Arc<Settings> {
+        &self.settings.0
+    }
+
+    /// Replaces the source of owner tokens.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn set_tokens(&mut self, tokens: Tokens) {
+        self.machine.set_tokens(tokens);
+    }
+
+    /// Turns measuring on or off. Leases and waits that were counted always report their end.
+    pub(crate) fn set_measuring(&mut self, is_on: bool) {
+        self.machine.set_measuring(is_on);
+    }
+
+    /// Takes the measurements since the last call, if there are any.
+    pub(crate) fn take_measurements(&mut self) -> Option<Vec<Measurement>> {
+        self.machine.has_measurements().then(|| self.machine.take_measurements())
+    }
+
+    /// How soon the renewed leases and the waiters need the client to run. It may be too soon,
+    /// unless it was just [refreshed](Self::refresh_urgency).
+    pub(crate) fn urgency(&self) -> Urgency {
+        self.machine.urgency()
+    }
+
+    /// Makes [`urgency`](Self::urgency) exact, by a scan of all leases and waiters.
+    pub(crate) fn refresh_urgency(&mut self) {
+        self.machine.refresh_urgency();
+    }
+
+    /// Whether the client has no lease, no request and no background work.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn is_unused(&self) -> bool {
+        self.requests.is_empty() && !self.machine.is_busy()
+    }
+
+    /// Whether a request waits for its response.
+    #[cfg(test)]
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Whether a close has begun.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.machine.is_closing()
+    }
+
+    /// Whether a close has ended, so that no connection is left.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.phase == Phase::Closed
+    }
+
+    /// Handles what has happened on a shared connection.
+    pub(crate) fn handle(&mut self, input: Input<'_>, now: Moment) {
+        (self.now, self.needs_poll) = (now, true);
+        self.protocol.handle(input, now);
+    }
+
+    /// Handles a signal that does not come from the protocol: from the file store, or the system.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn handle_signal(&mut self, signal: Signal, now: Moment) {
+        self.now = now;
+        self.signal(signal);
+        self.dispatch(Route::Background, None);
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        if HAS_LANES && signal == Signal::Reconnected {
+            self.lanes.close_retired_soon(self.now);
+        }
+        let protocol = &self.protocol;
+        self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);
+    }
+
+    /// Handles the timeout that [`poll_timeout`](Self::poll_timeout) gave. An early call is
+    /// harmless. Pass on what has arrived first, or a response that is there may time out.
+    pub(crate) fn handle_timeout(&mut self, now: Moment) {
+        self.now = now;
+        if self.protocol_timeout() <= now {
+            self.handle(Input::Timeout, now);
+        }
+        if HAS_LANES {
+            self.run_lane_timers();
+        }
+        self.machine.handle_timeout(now);
+        self.dispatch(Route::Background, None);
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout); [`Moment::NEVER`] if there is nothing
+    /// to wait for.
+    pub(crate) fn poll_timeout(&self) -> Moment {
+        self.protocol_timeout().min(self.next_deadline())
+    }
+
+    /// As [`poll_timeout`](Self::poll_timeout), but in constant time, and without the protocol's
+    /// timeout. That changes only together with [`needs_poll`](Self::needs_poll).
+    pub(crate) fn next_deadline(&self) -> Moment {
+        self.machine.poll_timeout().min(self.lanes.next_check())
+    }
+
+    fn protocol_timeout(&self) -> Moment {
+        if self.is_closed() { Moment::NEVER } else { self.protocol.poll_timeout() }
+    }
+
+    /// Whether [`poll_protocol`](Self::poll_protocol) has work to do.
+    pub(crate) fn needs_poll(&self) -> bool {
+        self.needs_poll
+    }
+
+    /// Runs the protocol until it needs the host to act on a connection, or has nothing left to do.
+    pub(crate) fn poll_protocol(&mut self, now: Moment) -> Option<ConnectionEvent> {
+        loop {
+            self.submit_queued(now);
+            let Some(event) = self.protocol.poll_event(now) else {
+                if self.retry_queries() {
+                    continue;
+                }
+                self.needs_poll = false;
+                return None;
+            };
+            match event {
+                Event::Connect(id, dial) => return Some(ConnectionEvent::Connect(id, dial)),
+                Event::StartTls(id, host) => return Some(ConnectionEvent::StartTls(id, host)),
+                Event::IdentifyPeer(id) => return Some(ConnectionEvent::IdentifyPeer(id)),
+                Event::Close(id) => return Some(ConnectionEvent::Close(id)),
+                Event::Response { id, response, is_last: true } => self.respond(id, response),
+                Event::Response { id, response, .. } => self.respond_in_part(id, response),
+                Event::Signal(signal) => self.signal(signal),
+                Event::EndLanes(group, end) if HAS_LANES => self.end_lanes(Some(group), &end),
+                Event::EndLanes(..) => {}
+                Event::Closed => {
+                    self.phase = Phase::Closed;
+                    self.outputs.push_back(Output::Closed);
+                    self.machine.handle_shutdown();
+                }
+            }
+            self.dispatch(Route::Background, None);
+        }
+    }
+
+    /// Hands the queued requests to the protocol.
+    ///
+    /// The protocol measures a server's silence from then on. If calls submitted their requests
+    /// themselves, a stalled host would make a healthy connection look dead.
+    pub(crate) fn submit_queued(&mut self, now: Moment) {
+        self.now = now;
+        while let Some(submission) = self.requests.queue.pop_front() {
+            match submission {
+                Submission::Request(id, request, _) if self.is_closed() => {
+                    self.respond(id, request.failed(Error::closed()));
+                    self.dispatch(Route::Background, None);
+                }
+                Submission::Request(id, request, deadline) => {
+                    self.protocol.submit(id, request, deadline, now);
+                }
+                Submission::Cancel(id) => self.protocol.cancel(id, now),
+                Submission::Closing => self.protocol.handle(Input::Closing, now),
+            }
+        }
+    }
+
+    /// Appends the bytes that one shared connection has to send, and returns that connection.
+    pub(crate) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
+        let connection = self.protocol.poll_transmit(out);
+        self.needs_poll |= connection.is_some();
+        if let (None, Phase::Flushing(until)) = (connection, self.phase) {
+            self.phase = Phase::ShuttingDown;
+            if HAS_LANES {
+                self.close_lanes();
+            }
+            self.handle(Input::Shutdown { until }, self.now);
+        }
+        connection
+    }
+}

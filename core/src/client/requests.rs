@@ -1,0 +1,366 @@
+//! The one table of requests in flight: where each was sent, who gets its response, and how it is
+//! cancelled.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::lanes::{HAS_LANES, LaneUser, OnLane};
+use super::{Client, Outcome, Output, Phase};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::expiry::ExpirySupport;
+use crate::base::ids::{CallId, LoopId};
+use crate::base::numbered::Numbered;
+use crate::decisions::machine::{Action, Caller, ReplyTo, RequestTimer};
+use crate::protocol::{
+    ConnectionId, Protocol, Released, Request, RequestId, Response, release_outcome, why,
+};
+
+/// Limits the retries of a query, so that it ends in a program that blocks all the time.
+const MAX_RETRIES: u8 = 3;
+
+/// Which requests the caller of an input can send itself. A hop to the host's background thread and
+/// back costs more than all the rest of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Route {
+    /// None: all requests take the shared connections.
+    Background,
+    /// A thread that blocks for its response. If it `stays`, it also waits for the grant.
+    Thread { stays: bool },
+    /// A caller on an event loop; `None` if the loop can't have a lane.
+    Loop(Option<LoopId>),
+    /// A caller that waits for no response. Its releases must precede its next request.
+    Leaving(Option<LaneUser>),
+    /// A call whose response has just come on this lane, which can take its next request, too.
+    Lane(ConnectionId),
+}
+
+/// On whose behalf a request is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Sender {
+    /// The caller waits for the response to this attempt or release.
+    Caller(CallId),
+    /// The caller has caused this release, but does not wait for it.
+    Unawaited,
+    Background,
+}
+
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) struct Requests {
+    in_flight: Numbered<RequestId, InFlight>,
+    last_id: RequestId,
+    /// What the protocol gets at its next poll, in order.
+    pub(super) queue: VecDeque<Submission>,
+    /// The number of unawaited releases on the shared connections.
+    pub(super) shared_releases: u32,
+    /// The queries to send again. They wait until the protocol has no more events, as the failure
+    /// of the old connection may be among them, and would fail them, too.
+    retries: Vec<(CallId, Query)>,
+}
+
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) enum Submission {
+    Request(RequestId, Request, Moment),
+    Cancel(RequestId),
+    Closing,
+}
+
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) struct InFlight {
+    pub(super) receiver: Receiver,
+    pub(super) sender: Sender,
+    /// `None` on a shared connection, and in the file store.
+    pub(super) lane: Option<OnLane>,
+    /// Whether the caller's thread blocks only until the response.
+    is_brief: bool,
+}
+
+/// Who gets a response.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) enum Receiver {
+    /// The second field is set if the request is measured.
+    Machine(ReplyTo, Option<RequestTimer>),
+    Query(CallId, Box<Query>),
+}
+
+/// A call that is a single request, about which the machine has nothing to decide.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) struct Query {
+    request: Request,
+    timeout: Duration,
+    retries: u8,
+    /// Whether the host was blocked since the request was sent, so that a failure says nothing about
+    /// the server.
+    was_blocked: bool,
+}
+
+impl Query {
+    pub(super) fn new(request: Request, timeout: Duration) -> Self {
+        Self { request, timeout, retries: 0, was_blocked: false }
+    }
+
+    fn should_retry(&self, response: &Result<Response>) -> bool {
+        // A second release by force could end the lease of the next holder.
+        matches!(self.request, Request::Connect | Request::Inspect { .. })
+            && self.was_blocked
+            && self.retries < MAX_RETRIES
+            && response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable)
+    }
+
+    fn outcome(&self, response: Result<Response>) -> Result<Outcome> {
+        let outcome = match (&self.request, response) {
+            (Request::Connect, Ok(_)) => Ok(Outcome::Done),
+            (Request::Inspect { .. }, Ok(Response::Inspection(seen))) => {
+                Ok(Outcome::Inspection(seen.into()))
+            }
+            (Request::Inspect { .. }, response) => Err(why(response)),
+            (Request::ForceRelease { .. }, response) => release_outcome(response)
+                .map(|how| Outcome::Held((how != Released::NotHeld).then_some(Duration::ZERO))),
+            (_, response) => response.map(|response| Outcome::Response(response.into())),
+        };
+        outcome.map_err(|error| self.name_lock(error))
+    }
+
+    fn name_lock(&self, error: Error) -> Error {
+        match self.request.lock() {
+            Some(name) => error.at(name),
+            None => error,
+        }
+    }
+}
+
+impl Requests {
+    pub(super) fn is_empty(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut InFlight> {
+        self.in_flight.get_mut(&id)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &InFlight> {
+        self.in_flight.values()
+    }
+
+    fn insert(&mut self, id: RequestId, request: InFlight) {
+        self.last_id = self.last_id.max(id);
+        self.in_flight.insert(id, request);
+    }
+}
+
+impl Route {
+    /// Returns the sender of a request that an input of `call` has caused.
+    fn sender(self, call: Option<CallId>, reply_to: &ReplyTo, request: &Request) -> Sender {
+        let is_release = matches!(request, Request::Release { .. });
+        let is_own = |call: &CallId| match reply_to {
+            ReplyTo::Attempt { caller, .. } => *caller == Caller::Call(*call),
+            ReplyTo::Token { call: of } => is_release && of == call,
+            reply_to => matches!(reply_to, ReplyTo::Release { .. }),
+        };
+        match (self, call.filter(is_own)) {
+            (Self::Background, _) => Sender::Background,
+            (Self::Thread { .. } | Self::Loop(_) | Self::Lane(_), Some(call)) => {
+                Sender::Caller(call)
+            }
+            _ if is_release => Sender::Unawaited,
+            _ => Sender::Background,
+        }
+    }
+}
+
+impl Client {
+    /// Runs the machine's due work, and sends its requests. `call` is the one that the input was for.
+    /// Returns false if that call's caller has no request of its own.
+    pub(super) fn dispatch(&mut self, route: Route, mut call: Option<CallId>) -> bool {
+        loop {
+            self.machine.run_due(!self.requests.is_empty());
+            let Some(action) = self.machine.poll_action() else { return call.is_none() };
+            match action {
+                Action::Request { request_id, reply_to, request, deadline } => {
+                    let sender = route.sender(call, &reply_to, &request);
+                    // A caller waits for one response at a time.
+                    let is_own = call.take_if(|call| sender == Sender::Caller(*call)).is_some();
+                    let is_brief = is_own && route == Route::Thread { stays: false };
+                    let timer = self.machine.request_begun(&reply_to, &request);
+                    let receiver = Receiver::Machine(reply_to, timer);
+                    self.requests
+                        .insert(request_id, InFlight { receiver, sender, lane: None, is_brief });
+                    self.send(request_id, request, deadline, sender, route);
+                }
+                Action::Cancel { request_id, reply_to } => self.withdraw(request_id, reply_to),
+                Action::Shutdown { until } => {
+                    (self.phase, self.needs_poll) = (Phase::Flushing(until), true);
+                }
+            }
+        }
+    }
+
+    fn send(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        deadline: Moment,
+        sender: Sender,
+        route: Route,
+    ) {
+        // A server that stores expiries keeps an abandoned lock without being asked. A drop-in
+        // abandons every lease, and must not wake the host for that.
+        if matches!(request, Request::LetLapse { .. })
+            && self.settings.0.backend.expiries == ExpirySupport::Stored
+        {
+            self.respond(id, Ok(Response::Done));
+        } else if self.settings.0.is_file {
+            self.outputs.push_back(Output::Execute { id, request, deadline, sender });
+        } else if HAS_LANES && let Some(lane) = self.choose_lane(&request, sender, route) {
+            self.send_on_lane(lane, (id, request, deadline), sender, route);
+        } else {
+            self.send_shared(id, request, deadline, sender);
+        }
+    }
+
+    pub(super) fn send_shared(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        deadline: Moment,
+        sender: Sender,
+    ) {
+        self.queue(Submission::Request(id, request, deadline));
+        if sender == Sender::Unawaited && self.protocol.lanes().is_some() {
+            self.outputs.push_back(Output::Flush);
+        }
+        self.requests.shared_releases += u32::from(sender == Sender::Unawaited);
+    }
+
+    pub(super) fn queue(&mut self, submission: Submission) {
+        self.requests.queue.push_back(submission);
+        self.needs_poll = true;
+    }
+
+    /// Cancels an attempt. Its withdrawal follows it on the same connection, as on another one the
+    /// withdrawal could arrive first. `reply_to` gets the response to either.
+    fn withdraw(&mut self, id: RequestId, reply_to: ReplyTo) {
+        let Some(request) = self.requests.get_mut(id) else { return };
+        request.receiver = Receiver::Machine(reply_to, None);
+        let sender = std::mem::replace(&mut request.sender, Sender::Background);
+        match request.lane {
+            Some(on_lane) if HAS_LANES => self.cancel_on_lane(id, on_lane, sender),
+            _ if self.settings.0.is_file => {}
+            _ => self.queue(Submission::Cancel(id)),
+        }
+    }
+
+    /// Whether this attempt was cancelled, so that the file store need not run it.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn is_cancelled(&self, id: RequestId) -> bool {
+        let receiver = self.requests.in_flight.get(&id).map(|request| &request.receiver);
+        matches!(receiver, Some(Receiver::Machine(ReplyTo::Cancel { .. }, _)))
+    }
+
+    /// Handles the response to an [`Output::Execute`]. `route` is for the next request of its call.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn handle_executed(
+        &mut self,
+        id: RequestId,
+        response: Result<Response>,
+        route: Route,
+        now: Moment,
+    ) {
+        self.now = now;
+        let call = self.requests.get_mut(id).and_then(|request| request.sender.call());
+        self.respond(id, response);
+        self.dispatch(route, call);
+    }
+
+    /// Ends a request with its last response.
+    pub(super) fn respond(&mut self, id: RequestId, response: Result<Response>) {
+        let Some(InFlight { receiver, sender, lane, is_brief }) =
+            self.requests.in_flight.remove(&id)
+        else {
+            return;
+        };
+        self.continuing.extend(sender.call().filter(|_| is_brief));
+        let is_shared = lane.is_none() && !self.settings.0.is_file;
+        self.requests.shared_releases -= u32::from(is_shared && sender == Sender::Unawaited);
+        let (protocol, now) = (&self.protocol, self.now);
+        let servers = |lock: &str| protocol.status(lock);
+        match receiver {
+            Receiver::Machine(reply_to, timer) => {
+                if let Some(timer) = timer {
+                    self.machine.request_ended(timer, &response, now);
+                }
+                self.machine.handle_response(reply_to, response, &servers, now);
+            }
+            Receiver::Query(call, query) if query.should_retry(&response) && !self.is_closing() => {
+                let query = Query { retries: query.retries + 1, was_blocked: false, ..*query };
+                self.requests.retries.push((call, query));
+            }
+            Receiver::Query(call, query) => {
+                if let Some(lock) = query.request.lock() {
+                    self.machine.note_host_response(lock, &response, &servers, now);
+                }
+                self.end_call(call, query.outcome(response));
+            }
+        }
+    }
+
+    /// Passes on a part of a response that is not its last.
+    pub(super) fn respond_in_part(&mut self, id: RequestId, response: Result<Response>) {
+        if let Some(InFlight { receiver: Receiver::Machine(reply_to, _), .. }) =
+            self.requests.in_flight.get(&id)
+        {
+            let servers = |lock: &str| self.protocol.status(lock);
+            self.machine.handle_response(reply_to.clone(), response, &servers, self.now);
+        }
+    }
+
+    /// The calls whose attempts are in flight on this lane.
+    pub(super) fn acquires_on(&self, connection: ConnectionId) -> Vec<CallId> {
+        let is_attempt = |request: &&InFlight| {
+            request.lane.is_some_and(|lane| lane.connection == connection)
+                && matches!(request.receiver, Receiver::Machine(ReplyTo::Attempt { .. }, _))
+        };
+        self.requests.all().filter(is_attempt).filter_map(|request| request.sender.call()).collect()
+    }
+
+    pub(super) fn query(&mut self, call: CallId, query: Query) -> Result<()> {
+        self.machine.check_open().map_err(|error| query.name_lock(error))?;
+        self.send_query(call, query);
+        Ok(())
+    }
+
+    fn send_query(&mut self, call: CallId, query: Query) {
+        // The machine's requests have the even ids.
+        let id = (self.requests.last_id + 1) | 1;
+        let (request, deadline) = (query.request.clone(), self.now + query.timeout);
+        let (receiver, sender) = (Receiver::Query(call, query.into()), Sender::Background);
+        self.requests.insert(id, InFlight { receiver, sender, lane: None, is_brief: false });
+        self.send(id, request, deadline, sender, Route::Background);
+    }
+
+    /// Sends one of the queries that are to be retried. Returns false if there is none.
+    pub(super) fn retry_queries(&mut self) -> bool {
+        self.requests.retries.pop().map(|(call, query)| self.send_query(call, query)).is_some()
+    }
+
+    /// Notes that the host's thread was blocked. A query that then fails is retried, if that is safe.
+    pub(crate) fn note_block(&mut self) {
+        for request in self.requests.in_flight.values_mut() {
+            if let Receiver::Query(_, query) = &mut request.receiver {
+                query.was_blocked = true;
+            }
+        }
+    }
+}
+
+impl Sender {
+    /// The call that waits for the response.
+    pub(super) fn call(self) -> Option<CallId> {
+        if let Self::Caller(call) = self { Some(call) } else { None }
+    }
+}

@@ -1,0 +1,111 @@
+//! The work that follows from a change of the client, and runs once its mutex is released.
+
+use std::sync::Arc;
+
+use super::call::{CallSlot, Outcome};
+use super::event_loop::LoopLane;
+use super::lanes;
+use super::lease::EndCallback;
+use super::session::Session;
+use super::store::Execution;
+use super::task;
+use super::thread::ThreadLane;
+use crate::base::error::{LossReason, Result};
+use crate::base::log_record::LogRecord;
+use crate::base::measurement::Measurement;
+use crate::process::background::log_panic;
+use crate::process::event_loop::SharedLoop;
+use crate::process::measuring;
+use crate::protocol::{ConnectionId, Dial};
+
+#[derive(Default)]
+pub(super) struct Deferred {
+    /// Most changes defer one piece of work, which needs no allocation here.
+    first: Option<Work>,
+    others: Vec<Work>,
+    pub(super) wakes_task: bool,
+    pub(super) errand: Option<Errand>,
+}
+
+/// The I/O that a thread performs for its own call.
+pub(super) enum Errand {
+    Lane(Box<ThreadLane>),
+    Store(Execution),
+}
+
+pub(super) enum Work {
+    /// Delivers an outcome. Without a slot it is dropped, which releases its lease.
+    End(Option<Arc<CallSlot>>, Result<Outcome>),
+    Spin(Arc<CallSlot>),
+    Unblock(Arc<CallSlot>),
+    Notify(Vec<(u64, EndCallback)>, Option<LossReason>),
+    Log(LogRecord),
+    Report(Vec<Measurement>),
+    /// Opens a lane for this event loop, or else for threads.
+    OpenLane(ConnectionId, Box<Dial>, Option<Arc<SharedLoop>>),
+    /// Performs the duties of a borrowed lane, none of which blocks.
+    Serve(Box<ThreadLane>),
+    CloseThreadLane(Box<ThreadLane>),
+    Loop(Arc<LoopLane>, fn(&LoopLane)),
+    Execute {
+        execution: Execution,
+        begins_here: bool,
+    },
+    Flush,
+    CloseStore,
+}
+
+impl Deferred {
+    pub(super) fn push(&mut self, work: Work) {
+        match self.first {
+            None => self.first = Some(work),
+            Some(_) => self.others.push(work),
+        }
+    }
+
+    pub(super) fn extend(&mut self, work: Option<Work>) {
+        if let Some(work) = work {
+            self.push(work);
+        }
+    }
+
+    /// Runs the work in order, and returns the errand. No mutex may be held, as a callback or a
+    /// logger may use fencelock.
+    #[inline]
+    pub(super) fn run(&mut self, session: &Arc<Session>) -> Option<Errand> {
+        if self.wakes_task {
+            session.wake.notify_one();
+        }
+        if let Some(first) = self.first.take() {
+            // One failing callback must not keep other callers from their outcomes.
+            log_panic(|| first.run(session));
+            self.others.drain(..).for_each(|work| log_panic(|| work.run(session)));
+        }
+        self.errand.take()
+    }
+}
+
+impl Work {
+    fn run(self, session: &Arc<Session>) {
+        match self {
+            Self::End(Some(slot), outcome) => slot.fill(outcome),
+            Self::End(None, outcome) => drop(outcome),
+            Self::Spin(slot) => slot.wake_to_spin(),
+            Self::Unblock(slot) => slot.unblock(),
+            Self::Notify(callbacks, reason) => {
+                callbacks.into_iter().for_each(|(_, callback)| callback(reason));
+            }
+            Self::Log(record) => record.log(),
+            Self::Report(measurements) => measuring::report(measurements),
+            Self::OpenLane(connection, dial, event_loop) => {
+                lanes::open(session, connection, *dial, event_loop);
+            }
+            Self::Serve(lane) => lane.finish(session),
+            Self::CloseThreadLane(lane) => drop(lane),
+            Self::Loop(lane, act) => act(&lane),
+            Self::Execute { execution, begins_here } => execution.spawn(session, begins_here),
+            Self::Flush => task::flush(session),
+            Self::CloseStore => session.store.iter().for_each(crate::embedded::Store::close),
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Plays the threads and event loops of a native program, for the simulator and the model checker.
+//! To their host, lanes are further connections. The rules for them are the client's.
+
+use std::time::Duration;
+
+use super::{Client, Event};
+use crate::base::clock::Moment;
+use crate::client::{ConnectionEvent, Duty, LaneOutput, LaneUser, Route};
+use crate::protocol::Input;
+use crate::protocol::lane::Connected;
+
+/// The kind of caller that makes a client's next calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum CallerKind {
+    /// A caller without lanes, as in WebAssembly.
+    #[default]
+    Hosted,
+    /// A thread that blocks until its call ends.
+    Thread,
+    /// A thread that blocks only for its first response, as Go's do.
+    BriefThread,
+    /// A caller on the event loop with this number.
+    Loop(u64),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Callers {
+    kind: CallerKind,
+    /// The call that is being started.
+    call: Option<u32>,
+    /// The borrowed lanes, each with the call that blocks on it.
+    borrowed: Vec<(u32, Option<u32>)>,
+    /// The lanes of event loops, with their loops.
+    loops: Vec<(u32, u64)>,
+    /// Whether requests are buffered instead of written.
+    is_corked: bool,
+    /// Whether this is the model checker's client, which keeps all its lanes open.
+    keeps_lanes: bool,
+    has_opened_lanes: bool,
+}
+
+impl Client {
+    /// Sets who makes the next calls, and returns who did before.
+    pub fn set_caller(&mut self, kind: CallerKind) -> CallerKind {
+        std::mem::replace(&mut self.callers.kind, kind)
+    }
+
+    /// Opens a lane for each request that finds none, up to the usual limit.
+    pub fn open_lanes_eagerly(&mut self) {
+        self.client.open_lanes_eagerly();
+    }
+
+    /// Makes the callers threads with `count` lanes, which open with the client's first call, never
+    /// become idle, and receive their grant messages if `hear` is set.
+    pub fn enable_lanes(&mut self, count: u32, hear: bool) {
+        self.client.keep_lanes_open(count as usize, hear);
+        (self.callers.kind, self.callers.keeps_lanes) = (CallerKind::Thread, true);
+    }
+
+    /// Whether this connection is a lane.
+    pub fn is_lane(&self, connection: u32) -> bool {
+        self.client.is_lane(connection)
+    }
+
+    /// The event loop that reads this connection, if it is a loop's lane.
+    pub fn loop_of(&self, connection: u32) -> Option<u64> {
+        self.callers.loops.iter().find(|(lane, _)| *lane == connection).map(|(_, of)| *of)
+    }
+
+    /// Ends an event loop, and so its lanes.
+    pub fn end_loop(&mut self, event_loop: u64, now: Moment) {
+        let lanes = self.callers.loops.iter().filter(|(_, of)| *of == event_loop);
+        for lane in lanes.map(|(lane, _)| *lane).collect::<Vec<_>>() {
+            self.with_client(now, |client| client.lane_abandoned(lane, now));
+        }
+    }
+
+    /// While the client is corked, it writes nothing. Its requests then go out together, as those
+    /// of one turn of a native event loop do, and may form bundles.
+    pub fn set_corked(&mut self, is_corked: bool) {
+        self.callers.is_corked = is_corked;
+        self.with_client(self.now, |_| ());
+    }
+
+    pub(super) fn begin_call(&mut self, call: u32) -> Route {
+        self.callers.call = Some(call);
+        match self.callers.kind {
+            CallerKind::Hosted => Route::Background,
+            CallerKind::Thread => Route::Thread { stays: true },
+            CallerKind::BriefThread => Route::Thread { stays: false },
+            CallerKind::Loop(id) => Route::Loop(Some(id)),
+        }
+    }
+
+    pub(super) fn leaving_route(&self) -> Route {
+        match self.callers.kind {
+            CallerKind::Hosted => Route::Background,
+            CallerKind::Thread | CallerKind::BriefThread => Route::Leaving(Some(LaneUser::Thread)),
+            CallerKind::Loop(id) => Route::Leaving(Some(LaneUser::Loop(id))),
+        }
+    }
+
+    /// Notes that no thread blocks for this call any more.
+    pub(super) fn end_call(&mut self, call: u32) {
+        for (lane, _) in self.callers.borrowed.iter().filter(|(_, of)| *of == Some(call)) {
+            self.client.stop_waiting_on(*lane);
+        }
+        if self.callers.keeps_lanes && !std::mem::replace(&mut self.callers.has_opened_lanes, true)
+        {
+            self.client.open_all_lanes();
+        }
+    }
+
+    pub(super) fn handle_lane_output(&mut self, lane: u32, output: LaneOutput) {
+        match output {
+            LaneOutput::Open(dial, user) => {
+                if let LaneUser::Loop(id) = user {
+                    self.callers.loops.push((lane, id));
+                }
+                self.open(lane, *dial);
+            }
+            LaneOutput::Lend { for_call } => {
+                self.callers.borrowed.push((lane, self.callers.call.filter(|_| for_call)));
+            }
+            LaneOutput::Write | LaneOutput::WriteLater => {}
+            LaneOutput::Read => self.client.check_lane(lane, self.now),
+            LaneOutput::Close => {
+                self.callers.loops.retain(|(known, _)| *known != lane);
+                self.handle_connection_event(ConnectionEvent::Close(lane));
+            }
+        }
+    }
+
+    /// Passes an input to its lane. Returns one that is for a shared connection.
+    pub(super) fn handle_on_lane<'a>(
+        &mut self,
+        input: Input<'a>,
+        now: Moment,
+    ) -> Option<Input<'a>> {
+        match input {
+            Input::Connected { connection, local } if self.is_lane(connection) => {
+                let socket = Connected { round_trip: Duration::ZERO, local };
+                self.with_client(now, |client| client.lane_connected(connection, socket, now));
+            }
+            Input::Received(lane, bytes) if self.is_lane(lane) => {
+                self.with_client(now, |client| client.lane_received(lane, bytes, now));
+            }
+            Input::Broken(lane, failure) if self.is_lane(lane) => {
+                self.with_client(now, |client| client.lane_broken(lane, failure, now));
+                // The host has closed the connection.
+                self.events
+                    .retain(|event| !matches!(event, Event::Close(closed) if *closed == lane));
+            }
+            input => return Some(input),
+        }
+        None
+    }
+
+    /// Performs the duties of borrowers, and takes the lanes' bytes. Returns false if it is corked.
+    pub(super) fn serve_lanes(&mut self) -> bool {
+        self.callers.call = None;
+        let mut at = 0;
+        // A thread writes at once.
+        while let Some(&(lane, _)) = self.callers.borrowed.get(at) {
+            let mut bytes = Vec::new();
+            let duty = self.client.poll_lane(lane, &mut bytes, self.now);
+            if !bytes.is_empty() {
+                self.buffer(lane, &mut bytes);
+            }
+            match duty {
+                Some(Duty::Read | Duty::Listen) => at += 1,
+                Some(Duty::Write { .. }) => {}
+                Some(Duty::Check) => {
+                    self.client.check_lane(lane, self.now);
+                    self.take_outputs();
+                    at = 0;
+                }
+                None => {
+                    self.callers.borrowed.remove(at);
+                    self.take_outputs();
+                    at = 0;
+                }
+            }
+        }
+        if self.callers.keeps_lanes {
+            self.client.normalize_lanes();
+        }
+        if self.callers.is_corked {
+            return false;
+        }
+        for (lane, _) in self.callers.loops.clone() {
+            let mut bytes = Vec::new();
+            self.client.transmit_lane(lane, &mut bytes);
+            if !bytes.is_empty() {
+                self.buffer(lane, &mut bytes);
+            }
+        }
+        true
+    }
+
+    /// When a thread that blocks on its lane finds a request late.
+    pub(super) fn borrowed_lanes_timeout(&self) -> Moment {
+        let timeouts =
+            self.callers.borrowed.iter().map(|(lane, _)| self.client.lane_timeout(*lane));
+        timeouts.min().unwrap_or(Moment::NEVER)
+    }
+
+    pub(super) fn check_borrowed_lanes(&mut self, now: Moment) {
+        for (lane, _) in self.callers.borrowed.clone() {
+            if self.client.lane_timeout(lane) <= now {
+                self.client.check_lane(lane, now);
+            }
+        }
+    }
+}
