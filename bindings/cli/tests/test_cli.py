@@ -147,6 +147,22 @@ def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
     assert time.monotonic() - begun > 0.45
 
 
+def test_done_on_success_retries_a_job_until_it_succeeds() -> None:
+    once = ["run", "report", "--once-every", "1h", "--done-on-success", "--"]
+    assert fencelock(*once, "./missing").returncode == 127
+    scripts = ["exit 1", "exit 75", "kill -9 $$", "exit 0", "exit 1"]
+    runs = [fencelock(*once, "sh", "-c", f"echo ran; {script}") for script in scripts]
+    assert [run.returncode for run in runs] == [1, 75, 137, 0, 0]
+    assert [run.stdout for run in runs] == ["ran\n"] * 4 + [""]
+
+
+@pytest.mark.parametrize("others", [[], ["--shared"], ["--slots", "2"]])
+def test_done_on_success_needs_once_every(others: list[str]) -> None:
+    done = fencelock("run", "report", "--done-on-success", *others, "--", "echo", "ran")
+    assert (done.returncode, done.stdout) == (64, "")
+    assert (others or ["--once-every"])[0] in done.stderr.partition("Usage")[0]
+
+
 def test_a_job_that_nearly_fills_its_period_runs_each_time(workdir: Path, start: Start) -> None:
     once = ["run", "report", "--once-every", "2s", "--", "sh", "-c"]
     # Two hosts queue behind a holder, so that both have come in the first period.

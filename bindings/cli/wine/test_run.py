@@ -136,6 +136,15 @@ def test_the_exit_code_is_whole_and_only_a_crash_leaves_the_job_undone(
     assert bool(show("job:done")["holders"]) == is_done
 
 
+@pytest.mark.parametrize("code", [0, 1, 256])
+def test_with_done_on_success_only_code_0_is_done(stage: Stage, code: int) -> None:
+    shell = stage.shell()
+    shell.start("fencelock run job --once-every 1h --done-on-success -- actor command")
+    stage.meet("command").send(f"exit {code}")
+    assert shell.code() == code
+    assert bool(show("job:done")["holders"]) == (code == 0)
+
+
 def test_a_command_that_cannot_run_is_named() -> None:
     Path("notes.txt").write_text("no program")
     for name, code in [("nowhere", 127), ("notes.txt", 126)]:

@@ -88,6 +88,10 @@ pub(crate) struct Run {
     /// Run the command once in each such period, on one host of many: for the same crontab on all hosts
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["shared", "slots"])]
     once_every: Option<Duration>,
+    /// With --once-every, count the job as done only if the command exits with 0, so that the next
+    /// run retries a failed one. By default, a command that fails by itself is done, too
+    #[arg(long, requires = "once_every", conflicts_with_all = ["shared", "slots"])]
+    done_on_success: bool,
     /// What `fencelock show` and `ls` show of the holder; by default the host's name
     #[arg(long)]
     label: Option<String>,
@@ -357,12 +361,7 @@ impl Run {
         if let Some(foreground) = foreground {
             foreground.restore();
         }
-        // If the command was killed, another host runs the job. A command that failed by itself
-        // counts as done: an operator decides whether to repeat it.
-        if self.once_every.is_some()
-            && system::is_normal_exit(outcome.code())
-            && !outcome.was_terminated
-        {
+        if self.once_every.is_some() && self.counts_as_done(&outcome) {
             lease.mark_done_with(None)?;
         }
         match lease.release() {
@@ -370,6 +369,15 @@ impl Run {
             Err(error) if error.loss().is_some() && !outcome.was_terminated => Err(error.into()),
             _ => Ok(outcome),
         }
+    }
+
+    /// Whether the other runs of this period skip the job. A command that was killed is always run
+    /// again. By default, one that failed by itself is not: an operator decides whether to repeat it.
+    fn counts_as_done(&self, outcome: &supervisor::Outcome) -> bool {
+        let code = outcome.code();
+        let has_finished =
+            if self.done_on_success { code == 0 } else { system::is_normal_exit(code) };
+        has_finished && !outcome.was_terminated
     }
 }
 
