@@ -92,6 +92,21 @@ jobs:
             pip install --no-index --find-links /dist fencelock
             python -c "import fencelock; fencelock.connect(\"memory:\").lock(\"a\").acquire().release()"'
 
+  static:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v7
+      - run: rustup target add "$(uname -m)-unknown-linux-musl"
+      - run: scripts/release/dist.sh static
+      - run: scripts/release/test-static.sh
+      - run: docker build --file bindings/cli/Dockerfile --tag localhost/fencelock dist
+      - run: docker run --rm localhost/fencelock run a --url memory:test -- /fencelock --version
+      - uses: actions/upload-artifact@v7
+        with: { name: "static-${{ matrix.runner }}", path: dist }
+
   jar:
     needs: build
     runs-on: ubuntu-24.04
@@ -110,7 +125,7 @@ jobs:
         with: { name: jar, path: dist/*.zip }
 
   dry-run:
-    needs: [alpine, jar]
+    needs: [alpine, static, jar]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
@@ -211,7 +226,27 @@ jobs:
       - uses: actions/checkout@v7
       - run: for tag in $(scripts/release/release.sh go-tags); do git push origin "HEAD:refs/tags/$tag"; done
 
-  # The C library has no registry.
+  # The Dockerfile runs nothing, so one machine builds both platforms without an emulator.
+  image:
+    if: github.event_name == 'push'
+    needs: [ci, dry-run]
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions: { contents: read, packages: write }
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
+        with: { pattern: "static-*", path: dist, merge-multiple: true }
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - run: docker buildx create --use
+      - run: |
+          docker buildx build --file bindings/cli/Dockerfile --platform linux/amd64,linux/arm64 \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --tag "ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" --push dist
+
+  # The archives of the C library and of the static command have no registry.
   github:
     if: github.event_name == 'push'
     needs: [ci, dry-run]
@@ -220,7 +255,7 @@ jobs:
     permissions: { contents: write }
     steps:
       - uses: actions/download-artifact@v8
-        with: { pattern: "c-*", merge-multiple: true }
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes fencelock-c-*.tar.gz
+        with: { pattern: "{c,static}-*", merge-multiple: true }
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes fencelock-{c,static}-*.tar.gz
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Builds the published packages into dist/: dist.sh [PART…]. Without a part: python node command c common.
+# Builds the published packages into dist/: dist.sh [PART…]. Without a part: python node command c common, and static on Linux.
 #   python, node, c   the wheel, the npm package with the native module, the archive of the C library
 #   free-threaded     the wheel for Python 3.14 without the GIL
 #   command           the program `fencelock`, as a wheel and as an npm package
+#   static            the program for any Linux, linked statically with musl, in the archive that bindings/cli/Dockerfile reads
 #   gem               the gem, and in dist/native its library, of which scripts/release/jar.sh makes the jar
 #   common            what all platforms share: Python's sources, the two npm packages that users name, the crate
 # TARGET is the platform, such as x86_64-unknown-linux-musl; FENCELOCK_PROFILE is cargo's profile; DIST is another folder.
@@ -62,6 +63,21 @@ dist_command() {
     npm_packages bindings/cli/npm/packages.mjs "$npm_target" "$built/fencelock$exe" "$work/$notice"
 }
 
+dist_static() {
+    local cpu="${target%%-*}" files="$work/static"
+    # The flags apply only to the program, so its dependencies are those of the other packages for musl. zig links its own
+    # musl, so Rust must not add its start files.
+    cargo rustc --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" -p fencelock-cli --bin fencelock -- \
+        -C target-feature=+crt-static -C link-self-contained=no
+    mkdir "$files"
+    cp "$built/fencelock" LICENSE-* "$files"
+    notices fencelock-cli "$files/$notice"
+    { printf '\n\nmusl\n\n' && cat "${CARGO_ZIGBUILD_ZIG_PATH%/*}/lib/libc/musl/COPYRIGHT"; } >>"$files/$notice"
+    # The archive has Docker's name for the processor, and any user of a container may run the program.
+    cpu="${cpu/x86_64/amd64}" cpu="${cpu/aarch64/arm64}"
+    (cd "$files" && tar --owner=0 --group=0 --mode=a+rX -czf "$dist/fencelock-static-$version-linux-$cpu.tar.gz" -- *)
+}
+
 dist_c() {
     local name="fencelock-c-$version-$target"
     if [[ "$target" == *-linux-* ]]; then
@@ -116,14 +132,22 @@ dist_common() {
     cp "$CARGO_TARGET_DIR/package/fencelock-$version.crate" "$dist"
 }
 
-[[ $# != 0 ]] || set -- python node command c common
+if [[ $# == 0 ]]; then
+    set -- python node command c common
+    [[ "$target" != *-linux-* ]] || set -- "$@" static
+fi
 for part; do declare -F "dist_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"; done
-use_target "$target"
-built="$CARGO_TARGET_DIR/$target/${FENCELOCK_PROFILE/#dev/debug}"
+[[ " $* " != *" static "* || "$(uname -s) $target" == Linux*-linux-* ]] || fail "the part static is built on Linux, for Linux"
 mkdir -p "$dist"
 dist="$(cd "$dist" && pwd)"
 for part; do
-    say "$part for $target"
-    "dist_$part"
+    (
+        # A static glibc would still load libraries to resolve a host name.
+        [[ "$part" != static ]] || target="${target%%-*}-unknown-linux-musl"
+        use_target "$target"
+        built="$CARGO_TARGET_DIR/$target/${FENCELOCK_PROFILE/#dev/debug}"
+        say "$part for $target"
+        "dist_$part"
+    )
 done
 (cd "$dist" && du -h -- *.*)

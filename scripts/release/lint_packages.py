@@ -48,12 +48,17 @@ def unpack(name: str, data: bytes) -> Files:
     return unpack("data.tar.gz", files["data.tar.gz"]) if name.endswith(".gem") else files
 
 
-def check_elf(data: bytes, is_musl: bool) -> Iterator[str]:
+def check_elf(where: str, data: bytes) -> Iterator[str]:
     with tempfile.NamedTemporaryFile() as file:
         file.write(data)
         file.flush()
         command = ["readelf", "--wide", "--segments", "--dynamic", "--version-info", "--relocs"]
         output = subprocess.check_output([*command, file.name], text=True)
+    if where.startswith("fencelock-static-"):
+        if "(NEEDED)" in output or "program interpreter" in output:
+            yield "is not linked statically"
+        return
+    is_musl = "musl" in where
     for needed in re.findall(r"\(NEEDED\).*\[(.*)\]", output):
         if not (needed == "libc.so" if is_musl else GLIBC_FILES.fullmatch(needed)):
             yield f"needs {needed}"
@@ -88,7 +93,7 @@ def check_binary(where: str, data: bytes) -> Iterator[str]:
     if is_mac:
         yield from check_mach_o(data)
     elif not is_windows:
-        yield from check_elf(data, "musl" in where)
+        yield from check_elf(where, data)
 
 
 def check_package(name: str, files: Files) -> Iterator[str]:
@@ -140,6 +145,7 @@ def expected_patterns() -> Iterator[str]:
     yield from (f"fencelock-{VERSION}.{end}" for end in ("tar.gz", "tgz", "crate"))
     yield from (f"fencelock_cli-{VERSION}.tar.gz", f"fencelock-cli-{VERSION}.tgz")
     yield f"fencelock-maven-{VERSION}.zip"
+    yield from (f"fencelock-static-{VERSION}-linux-{cpu}.tar.gz" for cpu in ("amd64", "arm64"))
     for target, (wheel, npm, gem) in PLATFORMS.items():
         yield from (f"fencelock-{VERSION}-*-{abi}-{wheel}.whl" for abi in ("abi3", "cp314t"))
         yield f"fencelock_cli-{VERSION}-*-{wheel}.whl"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs this machine's packages from dist/ (or DIST) without Rust, as users do, and runs the pages' examples. It prints
 # each package's sizes, and the time to install it and take a first lock.
-#   test-dist.sh [--redis] [PART…]    parts: python node command c gem jar; by default the first four, which `make dist` builds
+#   test-dist.sh [--redis] [PART…]    parts: python node command c gem jar; by default the first four
 # The examples run on a file, and with --redis also on a private Redis.
 set -euo pipefail
 # shellcheck source=scripts/common.sh

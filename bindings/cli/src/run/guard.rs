@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::mpsc::Sender;
 use std::thread;
@@ -52,14 +53,26 @@ impl Drop for Guard {
     }
 }
 
+/// Returns the path of this program, which the guard runs, too. Linux has it in `/proc`, without
+/// which the command's family couldn't be found either.
+fn own_program() -> Result<PathBuf, Failure> {
+    std::env::current_exe().map_err(|error| {
+        let what = if cfg!(target_os = "linux") {
+            format!("fencelock run needs /proc to supervise the command; mount it ({error})")
+        } else {
+            format!("fencelock run can't find its own program, to supervise the command: {error}")
+        };
+        Failure::new(NOT_EXECUTABLE, what)
+    })
+}
+
 impl Guard {
     pub(super) fn start(events: Sender<Event>) -> Result<Self, Failure> {
         let cannot =
             |error| Failure::new(NOT_EXECUTABLE, format!("can't start a process: {error}"));
         let (socket, guard_socket) = UnixStream::pair().map_err(cannot)?;
         fcntl_setfd(&guard_socket, FdFlags::empty()).map_err(|error| cannot(error.into()))?;
-        let program = std::env::current_exe().map_err(cannot)?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(own_program()?);
         command.arg0(NAME).arg(GUARD).arg(guard_socket.as_raw_fd().to_string());
         if !has_terminal() {
             // A signal that kills our group must not kill the guard.
