@@ -220,9 +220,8 @@ impl TestKubernetes {
         body
     }
 
-    /// Starts kube-scheduler, which elects its leader by client-go, in this Lease. It is killed when
-    /// this process exits.
-    pub fn start_scheduler(&self, namespace: &str, lease: &str, options: &[&str]) -> Child {
+    /// Writes the administrator's kubeconfig for a program, and returns the option that names it.
+    fn kubeconfig(&self, program: &str) -> String {
         let server = format!("https://127.0.0.1:{}", self.port);
         let cluster = json!({"server": server, "certificate-authority": self.authority.ca()});
         let config = json!({
@@ -231,9 +230,28 @@ impl TestKubernetes {
             "users": [{"name": "test", "user": {"token": ADMIN}}],
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
         });
-        write(&self.dir.join("kubeconfig"), &config.to_string());
+        let file = format!("{program}.kubeconfig");
+        write(&self.dir.join(&file), &config.to_string());
+        format!("--kubeconfig={file}")
+    }
+
+    /// Starts kube-controller-manager with these controllers, separated by commas. It is killed
+    /// when this process exits.
+    pub fn start_controllers(&self, controllers: &str) -> Child {
+        let options = [
+            self.kubeconfig("kube-controller-manager"),
+            "--secure-port=0".to_owned(),
+            "--leader-elect=false".to_owned(),
+            format!("--controllers={controllers}"),
+        ];
+        self.spawn("kube-controller-manager", &options)
+    }
+
+    /// Starts kube-scheduler, which elects its leader by client-go, in this Lease. It is killed when
+    /// this process exits.
+    pub fn start_scheduler(&self, namespace: &str, lease: &str, options: &[&str]) -> Child {
         let mut all = vec![
-            "--kubeconfig=kubeconfig".to_owned(),
+            self.kubeconfig("kube-scheduler"),
             "--secure-port=0".to_owned(),
             format!("--leader-elect-resource-namespace={namespace}"),
             format!("--leader-elect-resource-name={lease}"),
