@@ -7,10 +7,12 @@
 
 mod access;
 mod faults;
+mod kubelet;
 mod locks;
 mod manual;
 mod released;
 mod slow;
+mod workloads;
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};

@@ -26,5 +26,8 @@ fn the_server_accepts_each_manifest_and_the_role_is_the_one_that_tests_use() {
         }
         kinds.push(kind);
     }
-    assert_eq!(kinds, ["ServiceAccount", "Role", "RoleBinding", "Deployment", "CronJob"]);
+    assert_eq!(
+        kinds,
+        ["ServiceAccount", "Role", "RoleBinding", "Deployment", "Deployment", "CronJob"]
+    );
 }
