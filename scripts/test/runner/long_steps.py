@@ -180,7 +180,7 @@ _CROSS = "FENCELOCK_PROFILE=dev scripts/release/dist.sh python node command c ge
 RELEASE = [
     _release("manifests", "scripts/release/release.sh manifests"),
     _release("glibc", 'rm -rf "$DIST"; scripts/release/dist.sh common python node command c gem'),
-    _release("musl", f'TARGET="$(uname -m)-unknown-linux-musl" {_CROSS}', "glibc"),
+    _release("musl", f'TARGET="$(uname -m)-unknown-linux-musl" {_CROSS} static', "glibc"),
     _release("macos", f"TARGET=aarch64-apple-darwin {_CROSS}", "glibc"),
     _release("jars", "scripts/release/jar.sh", "musl macos"),
     _release("dry-run", "scripts/release/release.sh dry-run", "jars"),
@@ -188,6 +188,7 @@ RELEASE = [
         "install", "scripts/release/test-dist.sh --redis python node command c gem jar", "jars"
     ),
     _release("load-by-musl", "scripts/release/test-musl.sh", "jars"),
+    _release("empty-root", "scripts/release/test-static.sh", "musl"),
     _release("sources", "FENCELOCK_PROFILE=dev scripts/release/test-sources.sh", "glibc"),
     _release("wine", "scripts/test/windows.sh"),
     _release("wine-packages", "env -u DIST scripts/release/test-windows-dist.sh"),
