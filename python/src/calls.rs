@@ -84,7 +84,7 @@ pub(crate) fn run_checked_wait<T: Send>(
             && checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
         if is_due && raised.is_none() {
             raised = Python::attach(|py| {
-                let ending = py.import("fencelock._ending");
+                let ending = py.import("fencelock._process._ending");
                 ending.and_then(|ending| ending.call_method1("check_wait", (&lock,))).err()
             });
             checked_at = Some(Instant::now());
@@ -93,7 +93,7 @@ pub(crate) fn run_checked_wait<T: Send>(
     };
     let outcome = run_unless_exiting(py, || work(Some(&mut interrupt)));
     if checked_at.is_some() {
-        py.import("fencelock._ending")?.call_method0("end_wait")?;
+        py.import("fencelock._process._ending")?.call_method0("end_wait")?;
     }
     // A lease that arrived in spite of the exception is dropped, which releases it.
     raised.map_or(outcome, Err)
@@ -128,7 +128,7 @@ pub(crate) fn with_signal_checks<T>(
 fn handle_signals(py: Python<'_>) -> PyResult<()> {
     if IN_SIGNAL_HANDLER.get() {
         // This wait was started by a signal handler.
-        py.import("fencelock._own_waits")?.call_method0("refuse_behind_interrupted")?;
+        py.import("fencelock._scopes._own_waits")?.call_method0("refuse_behind_interrupted")?;
     }
     let before = IN_SIGNAL_HANDLER.replace(true);
     let result = py.check_signals();

@@ -24,7 +24,7 @@ pub(crate) type InspectionParts = (Vec<HolderParts>, u64);
 #[pymethods]
 impl Client {
     /// Connects. A lazy client connects at its first use. `credentials` is the id of a function in
-    /// `fencelock/_credentials.py`.
+    /// `fencelock/_process/_credentials.py`.
     #[new]
     #[pyo3(signature = (url, prefix, connect_timeout, response_timeout, tls, lazy, credentials=None, /))]
     #[expect(clippy::too_many_arguments, reason = "each is an argument of Python's")]

@@ -1,4 +1,4 @@
-//! Passes the core's requests for credentials to `fencelock/_credentials.py`.
+//! Passes the core's requests for credentials to `fencelock/_process/_credentials.py`.
 //!
 //! The program's function runs on a daemon thread of Python, while the core's thread waits for it.
 //! Before Python 3.14, the exit would abort the process if that function ran below Rust's frames.
@@ -44,7 +44,7 @@ pub(crate) fn fetch(id: u64) -> Result<Credentials, String> {
             return Err("the interpreter is exiting".to_owned());
         }
         Python::try_attach(|py| {
-            let started = py.import("fencelock._credentials").and_then(|module| {
+            let started = py.import("fencelock._process._credentials").and_then(|module| {
                 module.call_method1("start_call", (id, CredentialsRequest(sender)))
             });
             started.map(drop).map_err(|error| format!("it could not be started: {error}"))

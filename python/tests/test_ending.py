@@ -13,7 +13,7 @@ import pytest
 
 import fencelock
 from conftest import HANG_LIMIT, Program, eventually
-from fencelock._no_gil import NO_GIL
+from fencelock._process._no_gil import NO_GIL
 
 pytestmark = pytest.mark.ci
 
@@ -84,7 +84,7 @@ leases = slots.acquire(), slots.acquire()
 threading.Thread(target=work, args=[slots]).start()
 """,
     "beside an idle daemon thread": """
-fencelock._ending.DAEMON_GRACE = 0.5
+fencelock._process._ending.DAEMON_GRACE = 0.5
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 lease = lock.acquire()
 threading.Thread(target=work).start()
@@ -95,7 +95,7 @@ lease = lock.acquire()
 beside(joining, work, True)
 """,
     "a joined thread, beside a busy daemon thread": """
-fencelock._ending.DAEMON_GRACE = 0.5
+fencelock._process._ending.DAEMON_GRACE = 0.5
 threading.Thread(target=time.sleep, args=[600], daemon=True).start()
 lease = lock.acquire()
 beside(joining, work)
@@ -128,7 +128,7 @@ beside(asyncio.run, main())
     "a task of trio": "import trio; lease = lock.acquire(); beside(trio.run, awork)",
     "a task of uvloop": """
 import uvloop
-fencelock._ending.DAEMON_GRACE = 0.5
+fencelock._process._ending.DAEMON_GRACE = 0.5
 lease = lock.acquire()
 beside(uvloop.run, awork())
 """,
@@ -270,7 +270,7 @@ def test_wait_continues_while_a_thread_can_wake_up(
 ) -> None:
     # Without the GIL, a loop's timers can't be read, so only the usual grace period protects them.
     grace = 10 if NO_GIL and released == "by a timer of the loop" else 0.2
-    begin = f"{BEGIN}fencelock._ending.DAEMON_GRACE = {grace}\nlease = lock.acquire()\n"
+    begin = f"{BEGIN}fencelock._process._ending.DAEMON_GRACE = {grace}\nlease = lock.acquire()\n"
     code, output = program(begin + RELEASED_LATER[released]).end()
     assert (code, output.splitlines()[-1]) == (0, "worked"), output
 
@@ -342,7 +342,7 @@ def test_wait_for_the_slot_of_another_process_continues(
 
 
 STORED_DEEP = """
-fencelock._ending.DAEMON_GRACE = 600
+fencelock._process._ending.DAEMON_GRACE = 600
 state = {"a": {"b": {"c": {"d": {"e": [lock.acquire()]}}}}}
 
 def keep():
@@ -369,7 +369,7 @@ def test_lease_of_a_daemon_thread_is_kept_wherever_it_is_stored(
 BESIDE_A_RUNNING_THREAD = """
 import logging
 logging.basicConfig(stream=sys.stdout, format="%(message)s")
-fencelock._ending.DAEMON_GRACE = 0.2
+fencelock._process._ending.DAEMON_GRACE = 0.2
 lease = lock.acquire()
 threading.Thread(target=work).start()
 threading.Thread(target=lambda: (sys.stdin.readline(), lease.release())).start()
@@ -418,7 +418,7 @@ def keep(lease):
 threading.Thread(target=keep, args=[lock.acquire()]).start()
 """,
     "to a daemon thread": """
-fencelock._ending.DAEMON_GRACE = 600
+fencelock._process._ending.DAEMON_GRACE = 600
 
 def keep(order):
     with client.lock(sys.argv[1] + "-2"):

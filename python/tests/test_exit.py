@@ -15,7 +15,7 @@ import sys, threading
 import fencelock
 
 # The exit gives the event thread 1 s. Without that limit, a needless wait shows as a hang.
-fencelock._greenlets.join = lambda thread, _: thread.join()
+fencelock._process._greenlets.join = lambda thread, _: thread.join()
 
 client = fencelock.connect()
 name = sys.argv[1]

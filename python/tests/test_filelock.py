@@ -255,7 +255,7 @@ threading.Thread(target=FileLock(PATH).acquire, daemon=True).start()
 while not client.inspect(_holds.lock_name(_holds.resolve(PATH))).waiters:
     time.sleep(0.01)
 # The thread gets time to log whatever it would.
-fencelock._events.at_stop(lambda: time.sleep(0.3))
+fencelock._process._events.at_stop(lambda: time.sleep(0.3))
 """
 
 

@@ -177,7 +177,7 @@ import os, sys, threading, time
 import fencelock
 
 # The exit gives the event thread 1 s. Without that limit, a needless wait shows as a hang.
-fencelock._greenlets.join = lambda thread, _: thread.join()
+fencelock._process._greenlets.join = lambda thread, _: thread.join()
 
 client = fencelock.connect()
 lock = client.lock(sys.argv[1])

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from conftest import LONG, Program
-from fencelock._no_gil import NO_GIL
+from fencelock._process._no_gil import NO_GIL
 
 pytestmark = pytest.mark.unix("fork")
 

@@ -17,7 +17,8 @@ import redis.lock
 
 import fencelock
 import fencelock.aio
-from fencelock import DistributedLock, _hints
+from fencelock import DistributedLock
+from fencelock._arguments import _hints
 
 
 def options(function: Callable[..., object], *without: str) -> list[str]:

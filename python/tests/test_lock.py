@@ -17,7 +17,7 @@ import redis
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, Run, Server, eventually, waiters
-from fencelock._scopes import Entries
+from fencelock._scopes._tracking import Entries
 
 
 def test_acquire_excludes_until_release(client: fencelock.Client, name: str) -> None:

@@ -157,7 +157,7 @@ start, threading.Thread.start = threading.Thread.start, refuse
 client = fencelock.connect()
 lost = queue.SimpleQueue()
 leases = [client.lock(sys.argv[1], ttl=600, on_lost=lost.put).acquire()]
-assert leases[0].is_held() and not fencelock._events.started_generation
+assert leases[0].is_held() and not fencelock._process._events.started_generation
 client.force_release(sys.argv[1])
 threading.Thread.start = start
 leases.append(client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire())
@@ -172,7 +172,7 @@ logger = logging.getLogger("fencelock")
 logger.addHandler(Exits())
 # A new client logs its first loss at once.
 leases.append(fencelock.connect().lock(sys.argv[1], ttl=0.1, renew=False).acquire())
-while fencelock._events.started_generation:
+while fencelock._process._events.started_generation:
     time.sleep(0.01)
 lease = client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire()
 assert lost.get(timeout=HANG_LIMIT) is lease

@@ -647,7 +647,7 @@ while r.zcard("{%s}:fl:q" % name) < 2:
     time.sleep(0.01)
 r.close()
 # The threads get time to print whatever they would.
-fencelock._events.at_stop(lambda: time.sleep(0.3))
+fencelock._process._events.at_stop(lambda: time.sleep(0.3))
 """
 
 

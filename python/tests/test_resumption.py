@@ -9,7 +9,7 @@ import redis
 
 import fencelock
 from conftest import Program, eventually, waiters
-from fencelock._no_gil import NO_GIL
+from fencelock._process._no_gil import NO_GIL
 
 pytestmark = pytest.mark.unix("gevent, and a read of the C library")
 

@@ -75,7 +75,7 @@ def pay(*_request: object) -> int:
 
 def lose(client: fencelock.Client, name: str = "a") -> None:
     """Takes a lock away, and waits until its holder knows."""
-    leases = [one() for one in fencelock._ending.leases.copy()]
+    leases = [one() for one in fencelock._process._ending.leases.copy()]
     client.force_release(name)
     eventually(lambda: not any(one and one.name == name and one.is_held() for one in leases))
 

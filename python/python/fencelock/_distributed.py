@@ -10,11 +10,20 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
 from weakref import WeakKeyDictionary, ref
 
-from fencelock import _events, _greenlets, _hints, _native, _servers
-from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, check_url, optional_seconds, to_seconds
-from fencelock._redis_clients import RedisClient, Server, library_of
-from fencelock._scopes import (
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._arguments import _hints
+from fencelock._arguments._options import (
+    DEFAULT_GROUP,
+    Duration,
+    check_url,
+    optional_seconds,
+    to_seconds,
+)
+from fencelock._process import _events, _greenlets
+from fencelock._process._no_gil import NO_GIL
+from fencelock._redis._clients import RedisClient, Server, library_of
+from fencelock._scopes._tracking import (
     CallerId,
     Entries,
     FrameInfo,

@@ -10,10 +10,10 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
-from fencelock._commits import CommitGuard, call_scope
-from fencelock._deferred import refuse_deferred_work
-from fencelock._names import StrictNameFormatter
-from fencelock._options import Duration, deferred_kind, timeout_seconds
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._names import StrictNameFormatter
+from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
+from fencelock._scopes._commits import CommitGuard, call_scope
 from fencelock.errors import InvalidArgumentError, NotHeldError
 from fencelock.lease import Lease
 

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never
 
-from fencelock import _greenlets, _hints, _native, _servers
-from fencelock._base import ClientBase, live_clients
-from fencelock._credentials import CredentialsFunction
-from fencelock._locked import LockName, P, R, locked
-from fencelock._options import (
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase, live_clients
+from fencelock._arguments import _hints
+from fencelock._arguments._options import (
     DEFAULT_GROUP,
     Duration,
     Pem,
@@ -22,9 +22,12 @@ from fencelock._options import (
     tls_parts,
     to_seconds,
 )
+from fencelock._locked import LockName, P, R, locked
 from fencelock._pickles import keep_setstate
-from fencelock._redis_clients import RedisClient
-from fencelock._scopes import enclosing_leases, is_in_event_loop, is_in_signal_handler
+from fencelock._process import _greenlets
+from fencelock._process._credentials import CredentialsFunction
+from fencelock._redis._clients import RedisClient
+from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock

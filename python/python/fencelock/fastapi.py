@@ -13,12 +13,13 @@ from fastapi import Depends, HTTPException
 from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 
-from fencelock import _servers, aio
-from fencelock._commits import CommitGuard, check_not_lost
-from fencelock._deferred import has_kind
-from fencelock._names import NameFormatter
-from fencelock._options import Duration, timeout_seconds
-from fencelock._redis_clients import NO_TLS
+from fencelock import aio
+from fencelock._api import _servers
+from fencelock._arguments._deferred import has_kind
+from fencelock._arguments._names import NameFormatter
+from fencelock._arguments._options import Duration, timeout_seconds
+from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._commits import CommitGuard, check_not_lost
 from fencelock.aio import Lease
 from fencelock.errors import (
     AcquireTimeoutError,

@@ -7,10 +7,12 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from fencelock import _events, _greenlets, _hints, _native, _options
-from fencelock._base import LeaseBase
-from fencelock._options import Duration, optional_seconds
-from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
+from fencelock import _native
+from fencelock._api._base import LeaseBase
+from fencelock._arguments import _hints, _options
+from fencelock._arguments._options import Duration, optional_seconds
+from fencelock._process import _events, _greenlets
+from fencelock._scopes._tracking import begin_scope, current_caller, end_scope, task_scopes
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 
@@ -96,7 +98,7 @@ class Lease(LeaseBase):
             raise
         except ClosedError as error:
             # `_exit` imports this module.
-            from fencelock import _exit
+            from fencelock._api import _exit
 
             # The exit releases every lease itself, and an error would only print a traceback.
             if not _exit.has_cut_off(error):

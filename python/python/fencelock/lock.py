@@ -8,14 +8,17 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
-from fencelock import _commits, _ending, _events, _greenlets, _hints, _native, _own_waits
-from fencelock._base import LockBase
-from fencelock._commits import CommitGuard, acquire_hooks, call_scope
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
-from fencelock._own_waits import explain_own_wait, this_thread
-from fencelock._scopes import (
+from fencelock import _native
+from fencelock._api._base import LockBase
+from fencelock._arguments import _hints
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
+from fencelock._process import _ending, _events, _greenlets
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes import _commits, _own_waits
+from fencelock._scopes._commits import CommitGuard, acquire_hooks, call_scope
+from fencelock._scopes._own_waits import explain_own_wait, this_thread
+from fencelock._scopes._tracking import (
     CallerId,
     FrameInfo,
     begin_scope,

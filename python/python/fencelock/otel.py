@@ -21,7 +21,8 @@ except ImportError as error:
         name="opentelemetry",
     ) from error
 
-from fencelock import __version__, _spans, measurements
+from fencelock import __version__, measurements
+from fencelock._api import _spans
 from fencelock.errors import InvalidArgumentError
 from fencelock.measurements import INSTRUMENTS, Series
 

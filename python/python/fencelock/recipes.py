@@ -10,20 +10,27 @@ from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
-from fencelock import _greenlets, _native
-from fencelock._base import LeaseBase, LockBase
-from fencelock._commits import CommitGuard, acquire_hooks, open_transaction
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import (
+from fencelock import _native
+from fencelock._api._base import LeaseBase, LockBase
+from fencelock._api._watch import Watch
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._options import (
     Duration,
     check_callback,
     check_str,
     optional_seconds,
     timeout_seconds,
 )
-from fencelock._scopes import CallerId, Entries, FrameInfo, check_not_nested, current_caller
-from fencelock._watch import Watch
+from fencelock._process import _greenlets
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
+from fencelock._scopes._tracking import (
+    CallerId,
+    Entries,
+    FrameInfo,
+    check_not_nested,
+    current_caller,
+)
 from fencelock.errors import InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock

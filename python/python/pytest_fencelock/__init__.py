@@ -95,7 +95,7 @@ def fencelock_url(pytestconfig: pytest.Config, _fencelock_operator: Client) -> I
 
     After the test, its locks are free, and its jobs of `once` are forgotten.
     """
-    from fencelock._base import LeaseBase
+    from fencelock._api._base import LeaseBase
 
     names: set[str] = set()
     original_init = LeaseBase.__init__

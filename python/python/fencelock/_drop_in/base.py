@@ -9,12 +9,12 @@ import os
 import sys
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
-from fencelock import _servers
-from fencelock._base import ClientBase, LeaseBase, LockBase
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase, LeaseBase, LockBase
+from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._options import check_bool, short_repr
-from fencelock._redis_clients import find_replaced_method, is_fake, is_mock, library_of
+from fencelock._redis._clients import find_replaced_method, is_fake, is_mock, library_of
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)

@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 if TYPE_CHECKING:
     from fencelock import _native
-    from fencelock._base import LeaseBase
+    from fencelock._api._base import LeaseBase
 
 PRUNE_AT: Final = 64
 """How many renewed leases are kept before the lost ones are first pruned."""

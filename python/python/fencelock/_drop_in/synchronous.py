@@ -5,9 +5,10 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock import _exit, _greenlets
+from fencelock._api import _exit
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._process import _greenlets
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError
 

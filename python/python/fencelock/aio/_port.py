@@ -14,9 +14,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any, ParamSpec, TypeAlias, cast
 from weakref import ref
 
-from fencelock import _events, _forks, _native
-from fencelock._completions import BeginOperation, CompletionQueue, Receiver
-from fencelock._scopes import trio_task
+from fencelock import _native
+from fencelock._process import _events, _forks
+from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver
+from fencelock._scopes._tracking import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import UnsupportedError
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
-from fencelock import _hints, _native, _servers
-from fencelock._base import ClientBase
-from fencelock._credentials import CredentialsFunction, RunCoroutine
-from fencelock._locked import LockName, P, R, locked_async
-from fencelock._options import (
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase
+from fencelock._arguments import _hints
+from fencelock._arguments._options import (
     DEFAULT_GROUP,
     Duration,
     Pem,
@@ -20,7 +20,9 @@ from fencelock._options import (
     tls_parts,
     to_seconds,
 )
-from fencelock._redis_clients import RedisClient
+from fencelock._locked import LockName, P, R, locked_async
+from fencelock._process._credentials import CredentialsFunction, RunCoroutine
+from fencelock._redis._clients import RedisClient
 from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable

@@ -7,10 +7,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
-from fencelock import _hints, _options
-from fencelock._base import LeaseBase
-from fencelock._options import Duration, optional_seconds
-from fencelock._scopes import begin_scope, current_caller, end_scope
+from fencelock._api._base import LeaseBase
+from fencelock._arguments import _hints, _options
+from fencelock._arguments._options import Duration, optional_seconds
+from fencelock._scopes._tracking import begin_scope, current_caller, end_scope
 from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio._port import (
     call_on_loss,

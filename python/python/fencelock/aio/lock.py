@@ -19,13 +19,14 @@ from typing import (
     get_args,
 )
 
-from fencelock import _ending, _hints
-from fencelock._base import ClientBase, LockBase, OnLost
-from fencelock._commits import CommitGuard
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
-from fencelock._scopes import (
+from fencelock._api._base import ClientBase, LockBase, OnLost
+from fencelock._arguments import _hints
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
+from fencelock._process import _ending
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._tracking import (
     CallerId,
     FrameInfo,
     begin_scope,

@@ -9,11 +9,11 @@ from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from fencelock._commits import CommitGuard
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, check_callback, timeout_seconds
-from fencelock._scopes import (
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._options import Duration, check_callback, timeout_seconds
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._tracking import (
     CallerId,
     Entries,
     FrameInfo,

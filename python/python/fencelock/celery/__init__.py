@@ -18,12 +18,14 @@ import celery
 from celery.exceptions import Retry
 from kombu.utils import json
 
-from fencelock import _events, _native, _servers
-from fencelock._commits import CommitGuard, open_transaction
-from fencelock._deferred import refuse_deferred_work
-from fencelock._names import NameFormatter
-from fencelock._options import Duration, deferred_kind, timeout_seconds, to_seconds
-from fencelock._redis_clients import NO_TLS
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._names import NameFormatter
+from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds, to_seconds
+from fencelock._process import _events
+from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._commits import CommitGuard, open_transaction
 from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
 from fencelock.errors import (

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from fencelock import _frames
+from fencelock._process import _frames
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase, LockBase
+    from fencelock._api._base import LeaseBase, LockBase
 
 
 class Wait:

@@ -14,7 +14,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeAlias
 from weakref import WeakValueDictionary
 
-from fencelock import _events, _greenlets, _native
+from fencelock import _native
+from fencelock._process import _events, _greenlets
 from fencelock.errors import InvalidArgumentError
 
 Login: TypeAlias = tuple[str | bytes | None, str | bytes] | tuple[str | bytes]

@@ -5,11 +5,12 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Self
 
-from fencelock import _greenlets, _native
+from fencelock import _native
+from fencelock._process import _greenlets
 from fencelock.errors import ClosedError
 
 if TYPE_CHECKING:
-    from fencelock._base import ClientBase
+    from fencelock._api._base import ClientBase
     from fencelock.client import Holder
 
 
@@ -48,7 +49,7 @@ class Watch(WatchBase):
             return self._record(hub.run(native.begin_await_change, self._name, self._known))
         except ClosedError as error:
             # `_exit` imports this module.
-            from fencelock import _exit
+            from fencelock._api import _exit
 
             if _exit.has_cut_off(error):
                 threading.Event().wait()

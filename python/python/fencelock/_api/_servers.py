@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
-from fencelock import _native, _redis_clients
-from fencelock._base import ClientBase
-from fencelock._options import TlsParts, check_url
-from fencelock._redis_clients import Server
+from fencelock import _native
+from fencelock._api._base import ClientBase
+from fencelock._arguments._options import TlsParts, check_url
+from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 
@@ -24,23 +24,23 @@ _provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionar
 
 def resolve(given: object, tls: TlsParts) -> Server:
     """Returns the server of a URL, of a Redis client, or of the environment for None."""
-    if _redis_clients.library_of(given):
-        return _redis_clients.read_server(given, tls)
+    if library_of(given):
+        return read_server(given, tls)
     return Server(_native.resolve_url(None if given is None else check_url(given)), tls)
 
 
 def login_of(client: object) -> object:
     """Returns the login and the provider in a Redis client's pool, which a program may change."""
     settings = getattr(getattr(client, "connection_pool", client), "connection_kwargs", {})
-    return _redis_clients.read_login(settings), id(settings.get("credential_provider"))
+    return read_login(settings), id(settings.get("credential_provider"))
 
 
 def server_of(client: object) -> Server:
     """Returns the server of a Redis client. A pool is read again only if its login has changed."""
-    source, login = _redis_clients.settings_source(client), login_of(client)
+    source, login = settings_source(client), login_of(client)
     cached = _server_cache.get(source)
     if cached is None or cached[0] != login:
-        server = _redis_clients.read_server(client)
+        server = read_server(client)
         if server.provider is not None and server.provider.is_plain:
             # The URL has this login, so pools with equal providers can share one client.
             server = Server(server.url, server.tls)

@@ -15,7 +15,7 @@ _registered_pid = 0
 
 
 def _on_worker_exit() -> None:
-    from fencelock import _ending
+    from fencelock._process import _ending
 
     if _ending.non_daemon_threads():
         # Other threads may still hold locks, and Python joins them only after the finalizers.

@@ -13,12 +13,12 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 from weakref import ref
 
-from fencelock import _events
-from fencelock._scopes import deadlock_error
+from fencelock._process import _events
+from fencelock._scopes._tracking import deadlock_error
 from fencelock.errors import AcquireTimeoutError
 
 if TYPE_CHECKING:
-    from fencelock._scopes import LockKey
+    from fencelock._scopes._tracking import LockKey
     from fencelock.lease import Lease
 
 WARN_AFTER: Final = 2.0

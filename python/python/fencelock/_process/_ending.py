@@ -14,12 +14,13 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock import _events, _forks, _frames, _greenlets, _native, _stalls
-from fencelock._stalls import LoopWait, Stall, Wait
+from fencelock import _native
+from fencelock._process import _events, _forks, _frames, _greenlets, _stalls
+from fencelock._process._stalls import LoopWait, Stall, Wait
 from fencelock.errors import WouldDeadlockError
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase, LockBase
+    from fencelock._api._base import LeaseBase, LockBase
 
 _ENDLESS_GRACE: Final = 1e9
 """A grace period that is effectively infinite, in seconds."""
@@ -93,7 +94,7 @@ def _on_main_thread_end() -> None:
 
 def _close_clients() -> None:
     """Ends every wait with `ClosedError`. Leases are kept until their holders release them."""
-    from fencelock._base import live_clients
+    from fencelock._api._base import live_clients
 
     for client in list(live_clients):
         client._native.begin_close(_native.Port(), 0, _ENDLESS_GRACE)

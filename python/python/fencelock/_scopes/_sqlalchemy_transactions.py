@@ -5,7 +5,7 @@ from __future__ import annotations
 from sqlalchemy import event
 from sqlalchemy.engine import Connection, Engine
 
-from fencelock._commits import before_commit
+from fencelock._scopes._commits import before_commit
 from fencelock.errors import LockLostError
 
 

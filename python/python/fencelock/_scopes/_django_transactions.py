@@ -23,12 +23,12 @@ from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from fencelock import _events
-from fencelock._commits import acquire_hooks, before_commit, check_not_lost
+from fencelock._process import _events
+from fencelock._scopes._commits import acquire_hooks, before_commit, check_not_lost
 from fencelock.errors import FencelockError, LockLostError, LossReason
 
 if TYPE_CHECKING:
-    from fencelock._base import LockBase
+    from fencelock._api._base import LockBase
     from fencelock.lease import Lease
     from fencelock.lock import Lock
 

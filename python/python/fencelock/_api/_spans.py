@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
 
 from fencelock import aio
-from fencelock._base import LeaseBase, LockBase
+from fencelock._api._base import LeaseBase, LockBase
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
 

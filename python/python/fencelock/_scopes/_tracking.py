@@ -17,11 +17,11 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
-from fencelock import _ending, _greenlets
+from fencelock._process import _ending, _greenlets
 from fencelock.errors import NotHeldError, WouldDeadlockError, WouldDeadlockTimeoutError
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase
+    from fencelock._api._base import LeaseBase
 
 
 class SupportsIsHeld(Protocol):

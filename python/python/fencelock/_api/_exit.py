@@ -5,7 +5,8 @@ from __future__ import annotations
 import atexit
 import threading
 
-from fencelock import _ending, _events, _workers, client
+from fencelock import client
+from fencelock._process import _ending, _events, _workers
 from fencelock.errors import FencelockError
 
 has_shut_down = False

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
-from fencelock._options import deferred_kind
+from fencelock._arguments._options import deferred_kind
 
 if TYPE_CHECKING:
     import asyncio

@@ -18,8 +18,9 @@ from importlib import import_module
 from typing import Any, ParamSpec
 from weakref import WeakKeyDictionary, ref
 
-from fencelock import _forks, _native
-from fencelock._completions import BeginOperation, CompletionQueue
+from fencelock import _native
+from fencelock._process import _forks
+from fencelock._process._completions import BeginOperation, CompletionQueue
 
 P = ParamSpec("P")
 

@@ -17,10 +17,11 @@ from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
 
-from fencelock import _forks, _greenlets, _native
+from fencelock import _native
+from fencelock._process import _forks, _greenlets
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase
+    from fencelock._api._base import LeaseBase
     from fencelock.lease import Lease
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")

@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, Any, Self
 from fencelock.errors import LossReason, NotHeldError
 
 if TYPE_CHECKING:
-    from fencelock._base import LeaseBase, LockBase
-    from fencelock._django_transactions import Transaction
+    from fencelock._api._base import LeaseBase, LockBase
+    from fencelock._scopes._django_transactions import Transaction
     from fencelock.lease import Lease
     from fencelock.lock import Lock
 
 _guards: ContextVar[tuple[CommitGuard, ...]] = ContextVar("fencelock.commits", default=())
 
 _missing_hooks = {
-    "django.db": "fencelock._django_transactions",
-    "sqlalchemy": "fencelock._sqlalchemy_transactions",
+    "django.db": "fencelock._scopes._django_transactions",
+    "sqlalchemy": "fencelock._scopes._sqlalchemy_transactions",
 }
 """For each ORM that has no hook yet, the module whose import installs it."""
 
@@ -101,7 +101,7 @@ def open_transaction() -> Transaction | None:
     """Returns the transaction of Django that the caller is in; None if there is none."""
     if "django.db" not in sys.modules:
         return None
-    from fencelock._django_transactions import Transaction
+    from fencelock._scopes._django_transactions import Transaction
 
     return Transaction.of_caller()
 

@@ -11,7 +11,7 @@ import threading
 from types import FrameType
 from typing import Final
 
-from fencelock._no_gil import NO_GIL
+from fencelock._process._no_gil import NO_GIL
 
 _TRIO_LONGEST_SLEEP: Final = 24 * 60 * 60
 """The seconds for which trio's loop sleeps if it has no deadline."""

@@ -13,7 +13,7 @@ import sys
 from contextlib import nullcontext
 from typing import Any, Final, NamedTuple
 
-from fencelock._redis_clients import find_replaced_method, is_mock, library_of
+from fencelock._redis._clients import find_replaced_method, is_mock, library_of
 from fencelock.errors import InvalidArgumentError
 
 _FIRST_KEY: Final = 3

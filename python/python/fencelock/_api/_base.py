@@ -8,14 +8,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
 from weakref import WeakSet, ref
 
-from fencelock import _ending, _events, _greenlets, _hints, _native, _options, _scopes, _workers
-from fencelock._credentials import (
-    CredentialsFunction,
-    CredentialSource,
-    RunCoroutine,
-    run_in_new_loop,
-)
-from fencelock._options import (
+from fencelock import _native
+from fencelock._arguments import _hints, _options
+from fencelock._arguments._options import (
     DEFAULT_GROUP,
     Duration,
     LockOptions,
@@ -24,8 +19,16 @@ from fencelock._options import (
     lock_options,
     optional_seconds,
 )
-from fencelock._redis_clients import Provider
-from fencelock._scopes import CallerId, Entries, LockKey
+from fencelock._process import _ending, _events, _greenlets, _workers
+from fencelock._process._credentials import (
+    CredentialsFunction,
+    CredentialSource,
+    RunCoroutine,
+    run_in_new_loop,
+)
+from fencelock._redis._clients import Provider
+from fencelock._scopes import _tracking
+from fencelock._scopes._tracking import CallerId, Entries, LockKey
 from fencelock.errors import LossReason
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
@@ -106,7 +109,7 @@ class ClientBase(metaclass=_hints.HintedMeta):
 
     def _is_used_by_caller(self) -> bool:
         """Whether the caller's scope holds a lease of this client, which `close` would await."""
-        return any(lease._lock._client is self for lease in _scopes.enclosing_leases())
+        return any(lease._lock._client is self for lease in _tracking.enclosing_leases())
 
     def _begin_close(self, grace: float) -> None:
         """Starts closing in the background. At exit, Python waits out the grace period."""

@@ -1,0 +1,1 @@
+"""The private parts of the public classes, most of which both APIs share."""

@@ -1,0 +1,1 @@
+"""Checks what a program passes in, and explains its mistakes."""
