@@ -47,7 +47,7 @@ fn every_language_has_every_option_of_a_lock() {
             ("core/src/api/lock.rs", format!("pub fn {name}(")),
             ("core/src/api/blocking/mod.rs", format!("pub fn {name}(")),
             ("python/python/fencelock/client.py", format!("{name}:")),
-            ("node/lib/options.ts", format!("{camel}?:")),
+            ("node/lib/api/options.ts", format!("{camel}?:")),
             ("bindings/go/options.go", format!("func {pascal}(")),
             ("bindings/uniffi/src/options.rs", format!("pub {name}:")),
             (

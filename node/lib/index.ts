@@ -16,10 +16,28 @@
  * ```
  */
 
-export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./client.js";
-export type { Credentials, CredentialsFunction } from "./credentials.js";
-export type { AcquireMessage, LossMessage } from "./diagnostics.js";
-export { DistributedLock, type DistributedLockOptions } from "./distributed.js";
+export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./api/client.js";
+export type { AcquireMessage, LossMessage } from "./api/diagnostics.js";
+export { DistributedLock, type DistributedLockOptions } from "./api/distributed.js";
+export { Fenced, type FencedCommand, fenced } from "./api/fenced.js";
+export { FencedFile } from "./api/fenced-file.js";
+export { Lease } from "./api/lease.js";
+export { Lock } from "./api/lock.js";
+export type {
+    AcquireOptions,
+    CloseOptions,
+    ConnectOptions,
+    DetachOptions,
+    ElectionOptions,
+    FencedOptions,
+    FencedTarget,
+    LockOptions,
+    OnceOptions,
+    Pem,
+    TryAcquireOptions,
+    WatchOptions,
+} from "./api/options.js";
+export { Election, Locks } from "./api/recipes.js";
 export {
     AcquireCancelledError,
     AcquireTimeoutError,
@@ -37,27 +55,9 @@ export {
     UnavailableError,
     UnsupportedError,
     WouldDeadlockError,
-} from "./error.js";
-export { Fenced, type FencedCommand, fenced } from "./fenced.js";
-export { FencedFile } from "./fenced-file.js";
-export { Lease } from "./lease.js";
-export { Lock } from "./lock.js";
-export { type LogLevel, type LogRecord, setLog } from "./log.js";
-export * as measurements from "./measurements.js";
-export type {
-    AcquireOptions,
-    CloseOptions,
-    ConnectOptions,
-    DetachOptions,
-    ElectionOptions,
-    FencedOptions,
-    FencedTarget,
-    LockOptions,
-    OnceOptions,
-    Pem,
-    TryAcquireOptions,
-    WatchOptions,
-} from "./options.js";
-export { Election, Locks } from "./recipes.js";
-export type { RedisClient } from "./redis-clients.js";
-export type { Body } from "./scope.js";
+} from "./base/error.js";
+export type { Credentials, CredentialsFunction } from "./engine/credentials.js";
+export { type LogLevel, type LogRecord, setLog } from "./engine/log.js";
+export * as measurements from "./engine/measurements.js";
+export type { RedisClient } from "./redis/clients.js";
+export type { Body } from "./scopes/scope.js";

@@ -19,11 +19,11 @@ import {
     type TracerProvider,
     trace,
 } from "@opentelemetry/api";
-import { type AcquireMessage, setTracer } from "./diagnostics.js";
-import type { Lease } from "./lease.js";
-import { warnOfObserverError } from "./log.js";
-import { flush, instruments, type Series, subscribe } from "./measurements.js";
-import { checkInstrumentation } from "./options.js";
+import { type AcquireMessage, setTracer } from "./api/diagnostics.js";
+import type { Lease } from "./api/lease.js";
+import { checkInstrumentation } from "./api/options.js";
+import { warnOfObserverError } from "./engine/log.js";
+import { flush, instruments, type Series, subscribe } from "./engine/measurements.js";
 
 const SCOPE = "fencelock";
 const VERSION: string = require("../package.json").version;

@@ -155,7 +155,7 @@ test("a timeout and its release need no global that test frameworks replace or r
         const { connect } = require("fencelock");
         const client = await connect();
         // Only the file of DistributedLock is loaded again, with globals that never call back.
-        const file = require.resolve("./dist/distributed.js");
+        const file = require.resolve("./dist/api/distributed.js");
         delete require.cache[file];
         const [{ setImmediate, queueMicrotask }, { nextTick }] = [globalThis, process];
         globalThis.queueMicrotask = process.nextTick = () => {};

@@ -45,7 +45,8 @@ function writeManualExamples(): Example[] {
 /** Writes each `@example` of the doc comments. Its `// prints:` comments, in order, are its expected output. */
 function writeApiExamples(): Example[] {
     const found: Example[] = [];
-    for (const source of readdirSync(join(PACKAGE, "lib")).filter((name) => name.endsWith(".ts"))) {
+    const sources = readdirSync(join(PACKAGE, "lib"), { recursive: true, encoding: "utf8" });
+    for (const source of sources.filter((name) => name.endsWith(".ts"))) {
         const file = `node/lib/${source}`;
         const text = readFileSync(join(ROOT, file), "utf8");
         for (const block of text.matchAll(/@example\n *\* ```ts\n(.*?)^ *\* ```$/gms)) {
@@ -82,7 +83,7 @@ test("the manual has examples", () => assert.ok(manualExamples.length > 5));
 test("Client, Lock and Lease have examples with checked output", () => {
     for (const file of ["client.ts", "lock.ts", "lease.ts"]) {
         assert.ok(
-            apiExamples.some(({ name, output }) => name.startsWith(`node/lib/${file}:`) && output),
+            apiExamples.some(({ name, output }) => name.startsWith(`node/lib/api/${file}:`) && output),
             file,
         );
     }

@@ -22,8 +22,8 @@ function readTable(table: string): Map<string, TableEntry> {
 }
 
 const require = createRequire(import.meta.url);
-const { native } = require(join(PACKAGE, "dist/binary.js"));
-const { toError } = require(join(PACKAGE, "dist/error.js"));
+const { native } = require(join(PACKAGE, "dist/engine/binary.js"));
+const { toError } = require(join(PACKAGE, "dist/base/error.js"));
 
 test("the error classes match errors.toml and the engine", () => {
     const kinds = readTable("kind");

@@ -92,7 +92,7 @@ test("the native module may come in the package of its platform", () => {
     const main = JSON.parse(readFileSync(join(published, "fencelock/package.json"), "utf8"));
     assert.equal(main.optionalDependencies[`fencelock-${platform}`], main.version);
     // Tools that trace a program's files, such as Vercel's, only find a `require` with a literal name.
-    const loads = readFileSync(join(published, "fencelock/dist/binary.js"), "utf8");
+    const loads = readFileSync(join(published, "fencelock/dist/engine/binary.js"), "utf8");
     for (const name of Object.keys(main.optionalDependencies)) {
         assert.ok(loads.includes(`require("${name}")`), name);
     }

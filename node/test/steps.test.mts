@@ -1,4 +1,4 @@
-// Tests which lease release() ends when many functions share one DistributedLock. See `lib/steps.ts`.
+// Tests which lease release() ends when many functions share one DistributedLock. See `lib/scopes/steps.ts`.
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";

@@ -1,9 +1,9 @@
 /** Finds the fencelock client for what a program passes to a drop-in: a real client, or a test double. */
 
-import { type Client, URL_VARIABLE } from "../client.js";
-import { InvalidArgumentError } from "../error.js";
-import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis-clients.js";
-import { clientFor, clientOf } from "../shared-clients.js";
+import { type Client, URL_VARIABLE } from "../api/client.js";
+import { clientFor, clientOf } from "../api/shared-clients.js";
+import { InvalidArgumentError } from "../base/error.js";
+import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis/clients.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;

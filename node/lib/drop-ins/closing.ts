@@ -3,10 +3,10 @@
  * own, which other Redis clients share, so they stay open.
  */
 
-import { onAbort, reasonOf } from "../abort.js";
-import { ClosedError } from "../error.js";
-import { setTimeout } from "../globals.js";
-import { isKnownRedisClient } from "../redis-clients.js";
+import { onAbort, reasonOf } from "../base/abort.js";
+import { ClosedError } from "../base/error.js";
+import { setTimeout } from "../base/globals.js";
+import { isKnownRedisClient } from "../redis/clients.js";
 
 /** The members of a Redis client that show its state. Each library has only some. */
 interface Closable {

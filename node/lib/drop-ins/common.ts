@@ -3,9 +3,9 @@
  * owner token. So such a lock outlasts its object and its process, and expires without a warning.
  */
 
-import type { Client, DropInOptions, TokenAction } from "../client.js";
-import { InvalidArgumentError, LockLostError, UnsupportedError } from "../error.js";
-import type { Lease } from "../lease.js";
+import type { Client, DropInOptions, TokenAction } from "../api/client.js";
+import type { Lease } from "../api/lease.js";
+import { InvalidArgumentError, LockLostError, UnsupportedError } from "../base/error.js";
 
 /** The type of a value that the replaced libraries declare in different ways, or by a package that fencelock can't import. */
 // biome-ignore lint/suspicious/noExplicitAny: no other type fits the code that was written for each of those declarations.

@@ -7,10 +7,10 @@
 
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { type Client, type DropInOptions, TokenAction } from "../client.js";
-import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../error.js";
-import { clearInterval, performance, setInterval } from "../globals.js";
-import type { Lease } from "../lease.js";
+import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
+import type { Lease } from "../api/lease.js";
+import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../base/error.js";
+import { clearInterval, performance, setInterval } from "../base/globals.js";
 import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {

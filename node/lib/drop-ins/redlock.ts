@@ -4,10 +4,10 @@
  */
 
 import { EventEmitter } from "node:events";
-import { type Client, type DropInOptions, TokenAction } from "../client.js";
-import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
-import type { Lease } from "../lease.js";
-import { isKnownRedisClient, readRedisClient } from "../redis-clients.js";
+import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
+import type { Lease } from "../api/lease.js";
+import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
+import { isKnownRedisClient, readRedisClient } from "../redis/clients.js";
 import { type AnyClient, isOwnClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import {

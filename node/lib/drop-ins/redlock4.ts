@@ -1,9 +1,9 @@
 /** A drop-in for the package `redlock` 4. It uses the same keys, so old and new processes exclude each other. All times are in ms. */
 
 import { EventEmitter } from "node:events";
-import { type Client, TokenAction } from "../client.js";
-import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
-import { nextTick } from "../globals.js";
+import { type Client, TokenAction } from "../api/client.js";
+import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
+import { nextTick } from "../base/globals.js";
 import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import { actByTokens, expiringOptions, remainingOf, tokensOf, type Untyped } from "./common.js";

@@ -1,9 +1,9 @@
 /** Acquires resources with the settings of redlock, for the drop-ins of its versions 4 and 5. */
 
 import { isUtf8 } from "node:buffer";
-import { type Client, type DropInOptions, TokenAction } from "../client.js";
-import { FencelockError, InvalidArgumentError, UnsupportedError } from "../error.js";
-import type { Lease } from "../lease.js";
+import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
+import type { Lease } from "../api/lease.js";
+import { FencelockError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import type { AnyClient } from "./clients.js";
 import { closeSignalOf } from "./closing.js";
 import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";

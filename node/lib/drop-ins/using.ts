@@ -3,8 +3,8 @@
  * `acquire` recognizes a `using` by its settings object, and then has the engine renew the lock if it can. A timer extends any other.
  */
 
-import { clearTimeout, setTimeout } from "../globals.js";
-import type { Lease } from "../lease.js";
+import type { Lease } from "../api/lease.js";
+import { clearTimeout, setTimeout } from "../base/globals.js";
 import { MAX_TIMER_MS } from "./common.js";
 
 /** The members of a lock that the timer needs. A test double may lack both. */

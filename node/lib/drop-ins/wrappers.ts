@@ -6,12 +6,12 @@
 
 import { createHash, randomUUID } from "node:crypto";
 import { promisify } from "node:util";
-import { onAbort, reasonOf } from "../abort.js";
-import { TokenAction } from "../client.js";
-import { InvalidArgumentError, UnavailableError } from "../error.js";
-import { kindOf, type RedisClient, type UntypedFields } from "../redis-clients.js";
-import { clientOf } from "../shared-clients.js";
-import { quoted } from "../text.js";
+import { TokenAction } from "../api/client.js";
+import { clientOf } from "../api/shared-clients.js";
+import { onAbort, reasonOf } from "../base/abort.js";
+import { InvalidArgumentError, UnavailableError } from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
 import { outageOf } from "./clients.js";
 
 /** How a replaced library calls its client. A wrapper may rely on the form of the arguments. @internal */

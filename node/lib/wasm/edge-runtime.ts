@@ -1,6 +1,6 @@
-/** Replaces `runtime.ts` in edge workers. */
+/** Replaces `base/runtime.ts` in edge workers. */
 
-import type * as Runtime from "../runtime.js";
+import type * as Runtime from "../base/runtime.js";
 
 /** @internal */
 export const mainGlobals: typeof Runtime.mainGlobals = globalThis;

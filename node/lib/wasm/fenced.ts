@@ -1,6 +1,6 @@
 /** Implements the functions of `native.d.ts` for fenced writes on the WebAssembly module. */
 
-import { isBytes } from "../globals.js";
+import { isBytes } from "../base/globals.js";
 import type * as Native from "../native.js";
 import { Field } from "./exports.js";
 import { withoutClient } from "./module.js";

@@ -4,7 +4,7 @@
  */
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
-import { queueMicrotask } from "../globals.js";
+import { queueMicrotask } from "../base/globals.js";
 import { GUARD_THREAD_SOURCE } from "./embedded.js";
 import { Kind } from "./exports.js";
 import { load } from "./module.js";

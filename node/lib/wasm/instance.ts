@@ -1,6 +1,6 @@
 /** An instance of the module: its imports, its memory and its clock. This layer has no sockets and makes no decisions. */
 
-import { isError, randomBytes, TextDecoder, TextEncoder, wallClock } from "../globals.js";
+import { isError, randomBytes, TextDecoder, TextEncoder, wallClock } from "../base/globals.js";
 import type { Failure } from "../native.js";
 import { type Exports, Field, Kind, Stat, VERSION } from "./exports.js";
 import { platform } from "./platform.js";

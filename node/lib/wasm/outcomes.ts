@@ -1,6 +1,6 @@
 /** Queues the events of this thread's clients, and delivers them as outcomes in the native module's format: mostly numbers. */
 
-import { queueMicrotask } from "../globals.js";
+import { queueMicrotask } from "../base/globals.js";
 import type * as Native from "../native.js";
 import { Kind } from "./exports.js";
 import type { ModuleEvent } from "./runner.js";

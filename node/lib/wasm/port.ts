@@ -1,6 +1,6 @@
 /** Implements `Port` of `native.d.ts`: tracks the pending operations and the leases of this thread's clients by number. */
 
-import { setInterval } from "../globals.js";
+import { setInterval } from "../base/globals.js";
 import type * as Native from "../native.js";
 import { CredentialsRequest } from "./credentials.js";
 import { type Exports, Kind } from "./exports.js";

@@ -1,6 +1,6 @@
 /** Drives a client on one thread: calls the module, opens its connections, writes its bytes, and wakes it at its timeout. */
 
-import { clearTimeout, queueMicrotask, setTimeout, TextEncoder } from "../globals.js";
+import { clearTimeout, queueMicrotask, setTimeout, TextEncoder } from "../base/globals.js";
 import { CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";

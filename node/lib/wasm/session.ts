@@ -1,6 +1,6 @@
 /** The life of one client in an instance of the module, on the program's thread. After a trap, the client gets a new session. */
 
-import { queueMicrotask, setImmediate } from "../globals.js";
+import { queueMicrotask, setImmediate } from "../base/globals.js";
 import type { Client, ConnectParts, Failure } from "../native.js";
 import { type Exports, Kind } from "./exports.js";
 import { Instance, messageOf } from "./instance.js";

@@ -3,7 +3,7 @@
  * only one thread calls it at a time.
  */
 
-import { TextEncoder } from "../globals.js";
+import { TextEncoder } from "../base/globals.js";
 
 import { concatBytes } from "./instance.js";
 

@@ -3,7 +3,7 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { connect, type NetConnectOpts, type Socket, type SocketConnectOpts } from "node:net";
 import * as tls from "node:tls";
-import { queueMicrotask } from "../globals.js";
+import { queueMicrotask } from "../base/globals.js";
 import { messageOf } from "./instance.js";
 import { type Address, Cause, type Connection, type ConnectionHandler, type TlsSettings } from "./runner.js";
 

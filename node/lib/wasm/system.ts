@@ -3,7 +3,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { readFileSync, statSync } from "node:fs";
 import { homedir, hostname, userInfo } from "node:os";
-import { hrtime } from "../globals.js";
+import { hrtime } from "../base/globals.js";
 import { readClocks } from "./instance.js";
 import type { Environment, Platform } from "./platform.js";
 import { checkTls, dial } from "./sockets.js";

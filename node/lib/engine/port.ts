@@ -5,11 +5,11 @@
  */
 
 import { native } from "#binary";
-import { onAbort, reasonOf } from "./abort.js";
+import { onAbort, reasonOf } from "../base/abort.js";
+import { toError } from "../base/error.js";
+import type { CredentialsRequest, Failure, Port, RecordParts } from "../native.js";
 import { respondWithCredentials } from "./credentials.js";
-import { toError } from "./error.js";
 import { logEngineRecord } from "./log.js";
-import type { CredentialsRequest, Failure, Port, RecordParts } from "./native.js";
 
 /** Builds a result from an outcome's numbers: whether a lease was granted, its number, its fencing token, the ms that it waited. */
 type Decode<T> = (granted: number, lease: number, fence: number, waited: number) => T;

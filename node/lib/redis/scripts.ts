@@ -1,7 +1,7 @@
 /** Sends a script by the program's client of ioredis, iovalkey or node-redis, without importing these packages. */
 
-import { InvalidArgumentError, UnavailableError } from "./error.js";
-import { kindOf, type RedisClient, refuseClient, type UntypedFields } from "./redis-clients.js";
+import { InvalidArgumentError, UnavailableError } from "../base/error.js";
+import { kindOf, type RedisClient, refuseClient, type UntypedFields } from "./clients.js";
 
 /** The arguments of `EVAL` or `EVALSHA`: the script, the number of keys, at least one key, and the script's arguments. @internal */
 export type ScriptArguments = (string | Uint8Array)[];

@@ -1,10 +1,10 @@
 /** Shared clients for locks that are given a URL or a Redis client: one per server and login, which connects at the first acquire. */
 
+import type { CredentialsFunction } from "../engine/credentials.js";
+import { isRedisClient, type RedisClient, readRedisClient, selectedDatabase } from "../redis/clients.js";
+import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
-import type { CredentialsFunction } from "./credentials.js";
 import { type ConnectOptions, checkText } from "./options.js";
-import { isRedisClient, type RedisClient, readRedisClient, selectedDatabase } from "./redis-clients.js";
-import { toTarget } from "./redis-target.js";
 
 const fixedLoginClients = new Map<string, Client>();
 /** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */

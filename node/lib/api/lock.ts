@@ -1,15 +1,18 @@
 /** `Lock`: a lock's name and options, and the ways to acquire it. */
 
 import { native } from "#binary";
-import { onAbort, reasonOf } from "./abort.js";
-import { prepareStackCheck } from "./async-stack.js";
+import { onAbort, reasonOf } from "../base/abort.js";
+import { AcquireTimeoutError, InvalidArgumentError, markAsTimeout, unwrap } from "../base/error.js";
+import { clearTimeout, setTimeout } from "../base/globals.js";
+import { quoted } from "../base/text.js";
+import { warn } from "../engine/log.js";
+import { abortableOutcome, numbers, outcome, port } from "../engine/port.js";
+import type { Lock as Native } from "../native.js";
+import { prepareStackCheck } from "../scopes/async-stack.js";
+import { type Body, findDeadlock, isInScope, mayDeadlock, runBody } from "../scopes/scope.js";
 import type { Client } from "./client.js";
 import { isObserved, observe } from "./diagnostics.js";
-import { AcquireTimeoutError, InvalidArgumentError, markAsTimeout, unwrap } from "./error.js";
-import { clearTimeout, setTimeout } from "./globals.js";
 import { Lease } from "./lease.js";
-import { warn } from "./log.js";
-import type { Lock as Native } from "./native.js";
 import {
     type AcquireOptions,
     checkAcquire,
@@ -17,9 +20,6 @@ import {
     type LockOptions,
     type TryAcquireOptions,
 } from "./options.js";
-import { abortableOutcome, numbers, outcome, port } from "./port.js";
-import { type Body, findDeadlock, isInScope, mayDeadlock, runBody } from "./scope.js";
-import { quoted } from "./text.js";
 
 /** The longest interval in ms between two deadlock checks of a wait. */
 const MAX_CHECK_INTERVAL_MS = 10_000;

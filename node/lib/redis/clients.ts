@@ -3,10 +3,10 @@
  * would allow two holders, so a setting that can't be read is refused.
  */
 
-import type { CredentialsFunction } from "./credentials.js";
-import { InvalidArgumentError } from "./error.js";
-import { URL } from "./globals.js";
-import { functionOf, isFixedLogin } from "./redis-credentials.js";
+import { InvalidArgumentError } from "../base/error.js";
+import { URL } from "../base/globals.js";
+import type { CredentialsFunction } from "../engine/credentials.js";
+import { functionOf, isFixedLogin } from "./credentials.js";
 
 /** A client of ioredis, iovalkey or node-redis: for one server, for Sentinels or for a cluster. */
 export interface RedisClient {

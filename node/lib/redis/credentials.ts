@@ -1,6 +1,6 @@
 /** Turns a `credentialsProvider` of node-redis into a credentials function. */
 
-import type { Credentials, CredentialsFunction } from "./credentials.js";
+import type { Credentials, CredentialsFunction } from "../engine/credentials.js";
 
 interface BasicAuth {
     username?: string | undefined;

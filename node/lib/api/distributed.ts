@@ -3,27 +3,27 @@
  *
  * Each `acquire()` pairs with one `release()`, even if the acquire fails. The release that pairs with a failed acquire frees nothing,
  * because the sequence "acquired, failed, released" is ambiguous: one function may have acquired twice, or two jobs may share the
- * object while the first still works. The next release frees the lease that the failed call waited for. `steps.ts` tracks which
+ * object while the first still works. The next release frees the lease that the failed call waited for. `scopes/steps.ts` tracks which
  * calls are visible to a function.
  */
 
 import * as timers from "node:timers";
-import { Client, URL_VARIABLE } from "./client.js";
 import {
     AcquireCancelledError,
     AcquireTimeoutError,
     InvalidArgumentError,
     LockLostError,
     NotHeldError,
-} from "./error.js";
+} from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { warn } from "../engine/log.js";
+import { isRedisClient, type RedisClient } from "../redis/clients.js";
+import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "../scopes/steps.js";
+import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { warn } from "./log.js";
 import { checkMs, checkOptions, checkText } from "./options.js";
-import { isRedisClient, type RedisClient } from "./redis-clients.js";
 import { clientFor, clientOf } from "./shared-clients.js";
-import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "./steps.js";
-import { quoted } from "./text.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;

@@ -1,9 +1,9 @@
 /** Converts the settings of another library's Redis client to a URL and options. */
 
 import { resolve } from "node:path";
-import { isBytes } from "./globals.js";
-import { type ConnectOptions, checkConnect } from "./options.js";
-import { type Host, refuseClient, type Settings } from "./redis-clients.js";
+import { type ConnectOptions, checkConnect } from "../api/options.js";
+import { isBytes } from "../base/globals.js";
+import { type Host, refuseClient, type Settings } from "./clients.js";
 
 /** Returns the arguments for `connect`. The given options override those of the Redis client. @internal */
 export function toTarget(settings: Settings, given: ConnectOptions): [url: string, options: ConnectOptions] {

@@ -2,12 +2,12 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { inspect } from "node:util";
+import type { Lease } from "../api/lease.js";
+import type { Lock } from "../api/lock.js";
+import { LockLostError, lossWithCause, WouldDeadlockError } from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { warn } from "../engine/log.js";
 import { countAwaitingBodies, runAwaited } from "./async-stack.js";
-import { LockLostError, lossWithCause, WouldDeadlockError } from "./error.js";
-import type { Lease } from "./lease.js";
-import type { Lock } from "./lock.js";
-import { warn } from "./log.js";
-import { quoted } from "./text.js";
 
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;

@@ -1,9 +1,9 @@
 /** `FencedFile`: a file that only the newest holder of a lock can replace. */
 
 import { native } from "#binary";
-import { InvalidArgumentError, unwrap } from "./error.js";
+import { InvalidArgumentError, unwrap } from "../base/error.js";
+import type { FencedFile as Native } from "../native.js";
 import { Lease } from "./lease.js";
-import type { FencedFile as Native } from "./native.js";
 import { checkBytes, checkFileFence, checkText } from "./options.js";
 
 /** `Buffer`, or `Uint8Array` in a project without Node's type declarations. */

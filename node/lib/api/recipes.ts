@@ -1,11 +1,11 @@
 /** Patterns built on locks: several locks at once, a leader election, and a job that runs once. */
 
+import { InvalidArgumentError } from "../base/error.js";
+import type { Body } from "../scopes/scope.js";
 import type { Holder } from "./client.js";
-import { InvalidArgumentError } from "./error.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import { type AcquireOptions, checkAcquire, checkWatch, type TryAcquireOptions, type WatchOptions } from "./options.js";
-import type { Body } from "./scope.js";
 
 /** How many locks are read from the iterable: more than the engine accepts, even for a drop-in's semaphore with 1,024 permits. */
 const MAX_LOCKS_READ = 2000;

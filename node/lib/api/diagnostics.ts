@@ -2,11 +2,11 @@
 
 import type { TracingChannel } from "node:diagnostics_channel";
 import { channels } from "#runtime";
-import { reasonOf } from "./abort.js";
-import { FencelockError, type LockLostError } from "./error.js";
+import { reasonOf } from "../base/abort.js";
+import { FencelockError, type LockLostError } from "../base/error.js";
+import { subscribe } from "../engine/measurements.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { subscribe } from "./measurements.js";
 import type { AcquireOptions } from "./options.js";
 
 /** A message of the tracing channel `fencelock:acquire`. All events of one acquire have the same object. */

@@ -5,9 +5,9 @@
 
 import { native } from "#binary";
 import { repeat } from "#runtime";
-import { InvalidArgumentError } from "./error.js";
+import { InvalidArgumentError } from "../base/error.js";
+import type { Meter } from "../native.js";
 import { warnOfObserverError } from "./log.js";
-import type { Meter } from "./native.js";
 
 /** The description of one metric. */
 export interface Instrument {

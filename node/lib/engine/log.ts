@@ -2,10 +2,10 @@
 
 import { inspect } from "node:util";
 import { native } from "#binary";
-import { InvalidArgumentError } from "./error.js";
-import { nextTick } from "./globals.js";
-import type { RecordParts } from "./native.js";
-import { escapeControls, quoted } from "./text.js";
+import { InvalidArgumentError } from "../base/error.js";
+import { nextTick } from "../base/globals.js";
+import { escapeControls, quoted } from "../base/text.js";
+import type { RecordParts } from "../native.js";
 
 /** The severity of a record. */
 export type LogLevel = "error" | "warn" | "info" | "debug" | "trace";

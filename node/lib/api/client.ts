@@ -1,14 +1,18 @@
 /** `connect` and `Client`: the connection to the server of one URL. */
 
 import { module, native } from "#binary";
+import { InvalidArgumentError, unwrap } from "../base/error.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
-import type { Module } from "./binary.js";
-import type { CredentialsFunction } from "./credentials.js";
-import { InvalidArgumentError, unwrap } from "./error.js";
+import type { Module } from "../engine/binary.js";
+import type { CredentialsFunction } from "../engine/credentials.js";
+import { LockHandles } from "../engine/lock-handles.js";
+import { abortableOutcome, outcome, port } from "../engine/port.js";
+import type { HolderParts, InspectionParts, LockParts, Client as Native } from "../native.js";
+import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
+import { toTarget } from "../redis/target.js";
+import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
-import { LockHandles } from "./lock-handles.js";
-import type { HolderParts, InspectionParts, LockParts, Client as Native } from "./native.js";
 import {
     type CloseOptions,
     type ConnectOptions,
@@ -22,11 +26,7 @@ import {
     lockParts,
     type OnceOptions,
 } from "./options.js";
-import { abortableOutcome, outcome, port } from "./port.js";
 import { Election, Locks, runOnce } from "./recipes.js";
-import { isRedisClient, type RedisClient, readRedisClient } from "./redis-clients.js";
-import { toTarget } from "./redis-target.js";
-import type { Body } from "./scope.js";
 
 /** The environment variable with the default URL. */
 export const URL_VARIABLE = "FENCELOCK_URL";

@@ -4,8 +4,8 @@
  */
 
 import { module, native } from "#binary";
-import { toError, unwrap } from "./error.js";
-import type { LockParts, Client as NativeClient, Lock as NativeLock } from "./native.js";
+import { toError, unwrap } from "../base/error.js";
+import type { LockParts, Client as NativeClient, Lock as NativeLock } from "../native.js";
 import { port } from "./port.js";
 
 /** How many sets of options a client remembers. */

@@ -1,6 +1,6 @@
 /** Calls the program's credentials functions when the engine asks. The engine handles caching, timeouts and failures. */
 
-import type { CredentialsRequest } from "./native.js";
+import type { CredentialsRequest } from "../native.js";
 
 /** A login for Redis or PostgreSQL. On Kubernetes, the password is the bearer token. */
 export interface Credentials {

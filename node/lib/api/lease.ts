@@ -1,13 +1,13 @@
 /** A lease: a lock that is held. */
 
 import { native } from "#binary";
+import { FencelockError, LockLostError, type LossReason, NotHeldError, toError, unwrap } from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { warn } from "../engine/log.js";
+import { outcome, port, unwatch, watch } from "../engine/port.js";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
-import { FencelockError, LockLostError, type LossReason, NotHeldError, toError, unwrap } from "./error.js";
 import type { Lock } from "./lock.js";
-import { warn } from "./log.js";
 import { checkDetach, type DetachOptions } from "./options.js";
-import { outcome, port, unwatch, watch } from "./port.js";
-import { quoted } from "./text.js";
 
 /** How many ms the end of a scope waits for the server to confirm the release. */
 const RELEASE_TIMEOUT_MS = 1000;

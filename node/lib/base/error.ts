@@ -4,8 +4,8 @@
  * Every error is a {@link FencelockError}, and says what happened, to which lock, and what to do.
  */
 
+import type { Failure } from "../native.js";
 import { isError } from "./globals.js";
-import type { Failure } from "./native.js";
 
 /** Why a lease was lost. */
 export type LossReason =

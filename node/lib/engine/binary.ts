@@ -5,7 +5,7 @@
 
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import type * as Native from "./native.js";
+import type * as Native from "../native.js";
 
 /** Returns the platform's name in packages, such as `linux-x64-gnu`. */
 function platformName(): string {
@@ -52,14 +52,14 @@ function chooseModule(): ChosenModule {
             }
         }
     }
-    return { native: require("./wasm/node.js").native, module: "wasm" };
+    return { native: require("../wasm/node.js").native, module: "wasm" };
 }
 
 function loadNative(): typeof Native {
     const name = platformName();
     let failure: unknown = "there is none for this platform";
     try {
-        const beside = join(__dirname, "..", `fencelock.${name}.node`);
+        const beside = join(__dirname, "..", "..", `fencelock.${name}.node`);
         if (existsSync(beside)) {
             return require(beside);
         }
@@ -100,19 +100,19 @@ function loadBundledCopy(name: string): typeof Native | undefined {
     try {
         switch (name) {
             case "linux-x64-gnu":
-                return require("../fencelock.linux-x64-gnu.node"); // Make fencelock external.
+                return require("../../fencelock.linux-x64-gnu.node"); // Make fencelock external.
             case "linux-arm64-gnu":
-                return require("../fencelock.linux-arm64-gnu.node"); // Make fencelock external.
+                return require("../../fencelock.linux-arm64-gnu.node"); // Make fencelock external.
             case "linux-x64-musl":
-                return require("../fencelock.linux-x64-musl.node"); // Make fencelock external.
+                return require("../../fencelock.linux-x64-musl.node"); // Make fencelock external.
             case "linux-arm64-musl":
-                return require("../fencelock.linux-arm64-musl.node"); // Make fencelock external.
+                return require("../../fencelock.linux-arm64-musl.node"); // Make fencelock external.
             case "darwin-x64":
-                return require("../fencelock.darwin-x64.node"); // Make fencelock external.
+                return require("../../fencelock.darwin-x64.node"); // Make fencelock external.
             case "darwin-arm64":
-                return require("../fencelock.darwin-arm64.node"); // Make fencelock external.
+                return require("../../fencelock.darwin-arm64.node"); // Make fencelock external.
             case "win32-x64-msvc":
-                return require("../fencelock.win32-x64-msvc.node"); // Make fencelock external.
+                return require("../../fencelock.win32-x64-msvc.node"); // Make fencelock external.
         }
     } catch {
         // The caller throws an error with advice.

@@ -1,12 +1,12 @@
 /** `fenced`: commands that Redis runs only for a lock's holder, sent by the program's own Redis client. */
 
 import { native } from "#binary";
-import { BackendError, InvalidArgumentError, toError, unwrap } from "./error.js";
-import { isBytes } from "./globals.js";
+import { BackendError, InvalidArgumentError, toError, unwrap } from "../base/error.js";
+import { isBytes } from "../base/globals.js";
+import type { RedisClient } from "../redis/clients.js";
+import { type ScriptArguments, type SendScript, scriptSender } from "../redis/scripts.js";
 import { Lease } from "./lease.js";
 import { checkFenced, checkFencedTarget, type FencedOptions, type FencedTarget } from "./options.js";
-import type { RedisClient } from "./redis-clients.js";
-import { type ScriptArguments, type SendScript, scriptSender } from "./redis-scripts.js";
 
 /** A Redis command as a list of words, beginning with its name: `["SET", "total", 5]`. */
 export type FencedCommand = readonly (string | Uint8Array | number | bigint)[];

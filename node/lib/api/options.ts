@@ -1,11 +1,11 @@
 /** The option types, and their validation. */
 
-import { type CredentialsFunction, registerCredentials } from "./credentials.js";
-import { InvalidArgumentError } from "./error.js";
-import { isBytes } from "./globals.js";
-import type { ConnectParts, LockParts } from "./native.js";
-import { isRedisClient } from "./redis-clients.js";
-import { quoted } from "./text.js";
+import { InvalidArgumentError } from "../base/error.js";
+import { isBytes } from "../base/globals.js";
+import { quoted } from "../base/text.js";
+import { type CredentialsFunction, registerCredentials } from "../engine/credentials.js";
+import type { ConnectParts, LockParts } from "../native.js";
+import { isRedisClient } from "../redis/clients.js";
 
 /** Certificates or a key in PEM: a file's path, or the text. */
 export type Pem = string | Uint8Array;

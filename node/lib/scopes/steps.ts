@@ -8,7 +8,7 @@
  */
 
 import { AsyncLocalStorage, executionAsyncResource } from "node:async_hooks";
-import type { Lease } from "./lease.js";
+import type { Lease } from "../api/lease.js";
 
 /** For how many locks a context keeps the last step. The limit bounds the memory of an endless loop that keeps using new locks. */
 const MAX_LOCKS = 32;
