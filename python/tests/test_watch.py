@@ -98,7 +98,7 @@ class AfterTheExit:
 
     def __del__(self):
         thread.join(0.5)
-        print(fencelock._api._exit.has_shut_down, thread.is_alive())
+        print(fencelock._process._clients.has_shut_down, thread.is_alive())
 
 atexit.register(AfterTheExit())
 """

@@ -18,7 +18,8 @@ from fencelock.errors import InvalidArgumentError, NotHeldError
 from fencelock.lease import Lease
 
 if TYPE_CHECKING:
-    from fencelock import aio
+    from fencelock.aio.lease import Lease as AsyncLease
+    from fencelock.aio.lock import Lock as AsyncLock
     from fencelock.lock import Lock
 
 P = ParamSpec("P")
@@ -29,7 +30,7 @@ LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
 
 _sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
-_async_lease: ContextVar[aio.Lease] = ContextVar("fencelock.aio.current_lease")
+_async_lease: ContextVar[AsyncLease] = ContextVar("fencelock.aio.current_lease")
 
 
 def current_lease() -> Lease:
@@ -41,7 +42,7 @@ def current_lease() -> Lease:
     return _innermost(_sync_lease, "fencelock.aio.current_lease() in an `async def`")
 
 
-def current_async_lease() -> aio.Lease:
+def current_async_lease() -> AsyncLease:
     """Returns the lease of the innermost coroutine function that `Client.locked` has decorated.
 
     Raises:
@@ -160,7 +161,7 @@ def locked(
 
 
 def locked_async(
-    create: Callable[[str], aio.Lock], name: LockName, timeout: Duration | None
+    create: Callable[[str], AsyncLock], name: LockName, timeout: Duration | None
 ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
     """Returns the decorator for coroutine functions. `create` makes the lock with a name."""
     limit = timeout_seconds(timeout)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Never
 
 from fencelock import _native
 from fencelock._api import _servers
-from fencelock._api._base import ClientBase, live_clients
+from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
 from fencelock._arguments._options import (
     DEFAULT_GROUP,
@@ -25,6 +25,7 @@ from fencelock._arguments._options import (
 from fencelock._locked import LockName, P, R, locked
 from fencelock._pickles import keep_setstate
 from fencelock._process import _greenlets
+from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
 from fencelock._redis._clients import RedisClient
 from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler

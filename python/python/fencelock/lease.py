@@ -12,6 +12,7 @@ from fencelock._api._base import LeaseBase
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._process import _events, _greenlets
+from fencelock._process._clients import has_cut_off
 from fencelock._scopes._tracking import begin_scope, current_caller, end_scope, task_scopes
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
@@ -97,11 +98,8 @@ class Lease(LeaseBase):
             self._keep_until_notified()
             raise
         except ClosedError as error:
-            # `_exit` imports this module.
-            from fencelock._api import _exit
-
             # The exit releases every lease itself, and an error would only print a traceback.
-            if not _exit.has_cut_off(error):
+            if not has_cut_off(error):
                 raise
 
     def detach(self, keep: Duration | None = None) -> str:

@@ -6,7 +6,7 @@ import itertools
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
-from weakref import WeakSet, ref
+from weakref import ref
 
 from fencelock import _native
 from fencelock._arguments import _hints, _options
@@ -20,6 +20,7 @@ from fencelock._arguments._options import (
     optional_seconds,
 )
 from fencelock._process import _ending, _events, _greenlets, _workers
+from fencelock._process._clients import live_clients
 from fencelock._process._credentials import (
     CredentialsFunction,
     CredentialSource,
@@ -38,9 +39,6 @@ _callback_ids = itertools.count(1)
 
 _leases_awaiting_callbacks: set[LeaseBase] = set()
 """Lost leases whose callbacks have not run yet. The program may have dropped these leases."""
-
-live_clients: WeakSet[ClientBase] = WeakSet()
-"""Every client, to be closed at the interpreter's exit."""
 
 
 class ClientBase(metaclass=_hints.HintedMeta):

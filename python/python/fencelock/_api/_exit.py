@@ -6,27 +6,14 @@ import atexit
 import threading
 
 from fencelock import client
-from fencelock._process import _ending, _events, _workers
-from fencelock.errors import FencelockError
-
-has_shut_down = False
-"""Whether the exit has closed the clients, or is closing them. All exit handlers have run then."""
-
-
-def has_cut_off(error: FencelockError) -> bool:
-    """Whether the interpreter's exit has ended a daemon thread's call with this error.
-
-    Such a call should not raise the error, which would only print a traceback.
-    """
-    return error.kind == "closed" and has_shut_down and threading.current_thread().daemon
+from fencelock._process import _clients, _ending, _events, _workers
 
 
 def _shut_down() -> None:
-    global has_shut_down
     try:
         client.wait_for_grace_periods()
     finally:
-        has_shut_down = True
+        _clients.has_shut_down = True
         # This releases all leases and ends all waits. Pending callbacks then run in `stop`.
         client.close_all()
         _events.stop()

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self
 
 from fencelock import _native
 from fencelock._process import _greenlets
+from fencelock._process._clients import has_cut_off
 from fencelock.errors import ClosedError
 
 if TYPE_CHECKING:
@@ -48,9 +49,6 @@ class Watch(WatchBase):
                 return self._record(native.await_change(self._name, self._known))
             return self._record(hub.run(native.begin_await_change, self._name, self._known))
         except ClosedError as error:
-            # `_exit` imports this module.
-            from fencelock._api import _exit
-
-            if _exit.has_cut_off(error):
+            if has_cut_off(error):
                 threading.Event().wait()
             raise

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock._api import _exit
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._process._clients import has_cut_off
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
@@ -135,7 +135,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
-        if _exit.has_cut_off(error):
+        if has_cut_off(error):
             await asyncio.Event().wait()
         return self._translate_error(error)
 

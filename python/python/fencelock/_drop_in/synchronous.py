@@ -5,10 +5,10 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock._api import _exit
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
 from fencelock._process import _greenlets
+from fencelock._process._clients import has_cut_off
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError
 
@@ -146,7 +146,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
-        if _exit.has_cut_off(error):
+        if has_cut_off(error):
             threading.Event().wait()
         return self._translate_error(error)
 

@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencelock import _native
 from fencelock._process import _events, _forks, _frames, _greenlets, _stalls
+from fencelock._process._clients import live_clients
 from fencelock._process._stalls import LoopWait, Stall, Wait
 from fencelock.errors import WouldDeadlockError
 
@@ -94,8 +95,6 @@ def _on_main_thread_end() -> None:
 
 def _close_clients() -> None:
     """Ends every wait with `ClosedError`. Leases are kept until their holders release them."""
-    from fencelock._api._base import live_clients
-
     for client in list(live_clients):
         client._native.begin_close(_native.Port(), 0, _ENDLESS_GRACE)
 

@@ -22,7 +22,6 @@ from fencelock._process import _forks, _greenlets
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
-    from fencelock.lease import Lease
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
@@ -35,7 +34,7 @@ _thread: threading.Thread | None = None
 _start_tickets = itertools.count()
 _has_start_failed = False
 """Whether the last start of the thread failed. Only the first failure in a row is logged."""
-_watched_leases: WeakValueDictionary[int, Lease] = WeakValueDictionary()
+_watched_leases: WeakValueDictionary[int, LeaseBase] = WeakValueDictionary()
 """The leases that have `on_lost` callbacks, by callback id."""
 _start_hooks: list[Callable[[], None]] = []
 _exit_hooks: list[Callable[[], None]] = []
@@ -102,7 +101,7 @@ def stop() -> None:
         _greenlets.join(_thread, 1)
 
 
-def watch_lease(lease: Lease, callback_id: int) -> None:
+def watch_lease(lease: LeaseBase, callback_id: int) -> None:
     """Arranges for the lease's callback with this id to run when the lease is lost."""
     _watched_leases[callback_id] = lease
     start()

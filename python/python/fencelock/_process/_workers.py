@@ -7,6 +7,8 @@ import sys
 import threading
 from collections.abc import Callable
 
+from fencelock._process import _ending
+
 shut_down: Callable[[], object] | None = None
 """The function that closes fencelock. `_exit` sets it, which avoids an import cycle."""
 
@@ -15,8 +17,6 @@ _registered_pid = 0
 
 
 def _on_worker_exit() -> None:
-    from fencelock._process import _ending
-
     if _ending.non_daemon_threads():
         # Other threads may still hold locks, and Python joins them only after the finalizers.
         util = sys.modules["multiprocessing.util"]

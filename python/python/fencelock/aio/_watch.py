@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from typing import Self
 
-from fencelock._api import _exit
 from fencelock._api._watch import WatchBase
+from fencelock._process._clients import has_cut_off
 from fencelock.aio._port import run_operation
 from fencelock.client import Holder
 from fencelock.errors import ClosedError
@@ -25,6 +25,6 @@ class Watch(WatchBase):
         try:
             return self._record(await run_operation(begin, self._name, self._known))
         except ClosedError as error:
-            if _exit.has_cut_off(error):
+            if has_cut_off(error):
                 threading.Event().wait()
             raise
