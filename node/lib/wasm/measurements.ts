@@ -1,6 +1,6 @@
 /** Implements `Meter` of `native.d.ts`. Each instance of the module measures only itself, so this file sums this thread's clients. */
 
-import type { Instrument, Series } from "../engine/measurements.js";
+import type { Instrument, Series } from "../base/series.js";
 import type * as Native from "../native.js";
 import { withoutClient } from "./module.js";
 import type { Runner } from "./runner.js";
