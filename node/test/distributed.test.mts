@@ -154,9 +154,10 @@ test("a timeout and its release need no global that test frameworks replace or r
         const require = createRequire(process.cwd() + "/");
         const { connect } = require("fencelock");
         const client = await connect();
-        // Only the file of DistributedLock is loaded again, with globals that never call back.
+        // Only DistributedLock and the file that captures its timers are loaded again, with globals that never call back.
         const file = require.resolve("./dist/api/distributed.js");
         delete require.cache[file];
+        delete require.cache[require.resolve("./dist/base/globals.js")];
         const [{ setImmediate, queueMicrotask }, { nextTick }] = [globalThis, process];
         globalThis.queueMicrotask = process.nextTick = () => {};
         delete globalThis.setImmediate;

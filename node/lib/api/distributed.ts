@@ -7,7 +7,6 @@
  * calls are visible to a function.
  */
 
-import * as timers from "node:timers";
 import {
     AcquireCancelledError,
     AcquireTimeoutError,
@@ -15,6 +14,7 @@ import {
     LockLostError,
     NotHeldError,
 } from "../base/error.js";
+import { setImmediate, setTimeout } from "../base/globals.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 import { isRedisClient, type RedisClient } from "../redis/clients.js";
@@ -29,10 +29,6 @@ const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;
 /** Shorter than the default timeout, so that a wait outlasts the lease of a crashed holder. */
 const DEFAULT_TTL = 4000;
-
-// Jest replaces or removes the global timers, `queueMicrotask` and `process.nextTick`, even before this file loads. Other test
-// frameworks patch this module later, so its functions are captured.
-const { setImmediate, setTimeout } = timers;
 
 let hasWarnedOfDefaultUrl = false;
 

@@ -3,14 +3,15 @@
  * must not stop its client. They are captured at load, for frameworks that replace them in the main context.
  */
 
+import * as timers from "node:timers";
 import { types } from "node:util";
 import { mainGlobals } from "#runtime";
 
-/** @internal */
-export const { clearInterval, clearTimeout, queueMicrotask, setImmediate, setInterval, setTimeout } = mainGlobals;
+/** The timers come from Node's module, as a test may have replaced the global ones before this file loads. @internal */
+export const { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } = timers;
 
 /** @internal */
-export const { performance, TextDecoder, TextEncoder, URL } = mainGlobals;
+export const { performance, queueMicrotask, TextDecoder, TextEncoder, URL } = mainGlobals;
 
 /** @internal */
 export const { hrtime, nextTick } = mainGlobals.process;
