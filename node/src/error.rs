@@ -1,5 +1,5 @@
-//! The core's errors as plain objects, from which `lib/error.ts` makes its classes. An error that
-//! napi throws itself has no class and no properties.
+//! The core's errors as plain objects, from which `lib/base/error.ts` makes its classes. An error
+//! that napi throws itself has no class and no properties.
 
 use fencelock::{Error, ErrorKind, LossReason};
 use napi::Either;
