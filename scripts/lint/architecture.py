@@ -8,6 +8,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 # The folders that a path in the page may be relative to.
 FOLDERS = ["", "core/src/", "core/src/protocol/", "core/src/protocol/redis/", "docs/"]
+FOLDERS += ["python/python/fencelock/", "node/lib/"]
 KINDS = "fn|struct|enum|trait|type|const|static|mod|def"
 FILE = r"[\w.-]+/[\w./-]*|\w+\.(?:rs|lua|toml|md|sh|py)"
 
