@@ -12,7 +12,7 @@ LAYERS = [*HOSTS, "client", "decisions", "protocol", "base"]
 # Only the client joins the machine and a protocol.
 MACHINE = re.compile(r"\b(?:Machine|ReplyTo|machine::\w+)\b")
 IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:net|time|spawn))\b")
-# The native side must not depend on a specific backend.
+# The native side must not depend on a specific backend, except where it reads the URL.
 BACKENDS = re.compile(
     r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b"
 )
@@ -25,13 +25,13 @@ def upward_use_pattern(layer: str) -> re.Pattern[str]:
     return re.compile(rf"\bcrate::(?:\{{[^;]*?\b)?(?:{above})\b(?:::|;|,|\}})")
 
 
-def forbidden_patterns(layer: str) -> list[re.Pattern[str]]:
+def forbidden_patterns(layer: str, path: Path) -> list[re.Pattern[str]]:
     if layer in API:
         return [MACHINE]
     patterns = [upward_use_pattern(layer)]
     if layer in HOSTS:
         patterns.append(MACHINE)
-    if layer == "native":
+    if layer == "native" and path.name != "target.rs":
         patterns.append(BACKENDS)
     if layer in ("portable", "client", "decisions", "protocol"):
         patterns.append(IO)
@@ -46,7 +46,7 @@ def main() -> int:
         # Tests may use the public API.
         if not path.name.endswith("tests.rs")
         for text in [re.split(r"#\[cfg\(test\)\]\n(?:#.*\n)*mod tests \{", path.read_text())[0]]
-        for pattern in forbidden_patterns(layer)
+        for pattern in forbidden_patterns(layer, path)
         for use in pattern.finditer(text)
     ]
     print(*found, sep="\n", end="\n" if found else "")

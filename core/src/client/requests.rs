@@ -45,8 +45,8 @@ pub(crate) enum Sender {
     Background,
 }
 
-#[derive(Clone, Debug, Default)]
-#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+#[derive(Debug, Default)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Requests {
     in_flight: Numbered<RequestId, InFlight>,
     last_id: RequestId,
