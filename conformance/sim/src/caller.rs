@@ -362,7 +362,6 @@ impl Caller {
             fence: process.client.fence(lease),
             lingers,
             is_adopted: task.settings.adopt.is_some(),
-            fences_on_joining: cx.profile.fences_on_joining,
             began,
             returned: cx.io.now,
             until: process.true_time(moment + remaining),

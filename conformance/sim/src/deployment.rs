@@ -100,8 +100,6 @@ pub struct Profile {
     pub recovery: Duration,
     /// Whether an acquire or a renewal also waits for replicas.
     pub waits_for_replicas: bool,
-    /// Whether a caller gets its fencing token as it joins the queue, and not with its grant.
-    pub fences_on_joining: bool,
     /// Whether the time to notice a silent connection grows with the TTL.
     pub notices_silence_late: bool,
     /// Whether any outage can cost a waiter its turn, as it must take a free lock itself.

@@ -61,8 +61,6 @@ pub(crate) struct Holding {
     pub(crate) lingers: bool,
     /// Whether the lease was adopted, which passes over all waiters.
     pub(crate) is_adopted: bool,
-    /// Whether the fencing token dates from when the caller joined the queue.
-    pub(crate) fences_on_joining: bool,
     /// When the acquire was called, and when it returned.
     pub(crate) began: Duration,
     pub(crate) returned: Duration,
@@ -218,15 +216,7 @@ impl History {
             // With two holders, a later grant may reach its caller first. A lease that was
             // requested after the other had been returned is surely the later one.
             let is_later = new.earliest_grant() > old.returned || !new.may_overlap(old, io);
-            // A documented limit of ZooKeeper: a later waiter can use a slot before a slow one.
-            let was_overtaken = new.fences_on_joining
-                && matches!((old.access, new.access), (Access::Slot(_), Access::Slot(_)))
-                && new.began < old.returned
-                && new.fence != old.fence;
-            old.access.conflicts_with(new.access)
-                && old.fence >= new.fence
-                && is_later
-                && !was_overtaken
+            old.access.conflicts_with(new.access) && old.fence >= new.fence && is_later
         };
         let old =
             greatest.values().find(contradicts).filter(|_| !io.disturbances.may_fences_fall());

@@ -197,7 +197,6 @@ impl Deployment for Kubernetes {
             tolerated_outage: |ttl| ttl / 2,
             recovery: ms(8_000),
             waits_for_replicas: false,
-            fences_on_joining: false,
             notices_silence_late: true,
             passes_slow_waiters: true,
         }

@@ -127,7 +127,6 @@ impl Deployment for Postgres {
             // The pause lasts up to 30 s.
             recovery: ms(38_000),
             waits_for_replicas: false,
-            fences_on_joining: false,
             notices_silence_late: false,
             passes_slow_waiters: false,
         }

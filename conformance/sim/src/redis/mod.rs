@@ -287,7 +287,6 @@ impl Deployment for Redis {
             tolerated_outage: |ttl| ttl / 2,
             recovery: ms(8_000),
             waits_for_replicas: self.settings.has_min_replicas,
-            fences_on_joining: false,
             notices_silence_late: false,
             passes_slow_waiters: false,
         }

@@ -7,7 +7,6 @@ use super::links::Message;
 use super::tree::{Submission, Transaction, Tree};
 use super::wire::{self, SessionId, Write};
 use super::{Ensemble, Role};
-use crate::disturbance::Disturbance;
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::NodeId;
@@ -169,11 +168,6 @@ impl Ensemble {
         let (now, sync_limit, interval) = (io.now, self.sync_limit, self.container_check_interval);
         let leader = self.leader(node);
         let expired = remove_where(&mut leader.sessions, |session| session.expires_at <= now);
-        if !expired.is_empty() && now.saturating_sub(self.servers[node].stalled_until) < ms(100) {
-            // A documented way to two holders: a leader that resumes may grant a lock to a session
-            // whose heartbeats it has not seen yet, and then end that session.
-            io.disturb(Disturbance { breaks_exclusion: true, ..Disturbance::outage(now, ms(0)) });
-        }
         for session in expired {
             io.note(|| format!("servers: node {node} expires the session {session}"));
             self.propose_own(io, node, session, Write::CloseSession);

@@ -182,7 +182,6 @@ impl Deployment for Ensemble {
             tolerated_outage: |ttl| ttl / 4,
             recovery: ms(8_000),
             waits_for_replicas: false,
-            fences_on_joining: true,
             notices_silence_late: true,
             passes_slow_waiters: false,
         }
