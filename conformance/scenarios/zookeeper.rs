@@ -65,6 +65,23 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_retried_acquire_takes_only_one_slot", a_retried_acquire_takes_only_one_slot)
         .on(Backend::ZooKeeper),
     Scenario::solo(
+        "a_stalled_waiter_delays_nobody_and_its_slots_fence_grows",
+        a_stalled_waiter_delays_nobody_and_its_slots_fence_grows,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::pair(
+        "fences_grow_in_a_queue_of_slots_and_exclusive_claims",
+        fences_grow_in_a_queue_of_slots_and_exclusive_claims,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo(
+        "a_slot_that_a_forced_holder_keeps_is_passed_over",
+        a_slot_that_a_forced_holder_keeps_is_passed_over,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo("nodes_of_other_recipes_are_refused", nodes_of_other_recipes_are_refused)
+        .on(Backend::ZooKeeper),
+    Scenario::solo(
         "a_fence_is_ahead_of_those_of_other_backends",
         a_fence_is_ahead_of_those_of_other_backends,
     )
@@ -323,6 +340,101 @@ fn a_retried_acquire_takes_only_one_slot(stage: &Stage) {
     reply.forward();
     waiting.lease().release().unwrap();
     assert_eq!(zookeeper(stage).locks(), ["x"], "a slot is taken until its session ends");
+}
+
+fn a_stalled_waiter_delays_nobody_and_its_slots_fence_grows(stage: &Stage) {
+    let (quick, slow) = (stage.party(0), stage.party(0));
+    let take = || quick.acquire("x").slots(3).lease();
+    let [first, second, third] = [take(), take(), take()];
+    let waiting = slow.acquire("x").slots(3).start();
+    stage.await_queue("x", 1);
+    slow.driver().stop();
+    let mut fences = [first.fence, second.fence, third.fence];
+    for lease in [first, second, third] {
+        lease.release().unwrap();
+    }
+    for _ in 0..3 {
+        for later in [take(), take()] {
+            fences[usize::try_from(later.slot).unwrap()] = later.fence;
+            later.release().unwrap();
+        }
+    }
+    slow.driver().resume();
+    let lease = waiting.lease();
+    let last = fences[usize::try_from(lease.slot).unwrap()];
+    assert!(lease.fence > last, "[broken promise] the fence of slot {} fell", lease.slot);
+    assert_eq!(quick.inspect("x").number("fence"), Ok(lease.fence));
+    lease.release().unwrap();
+}
+
+/// A client of the last release reserves no slot, so its slot may be reserved for another client.
+fn fences_grow_in_a_queue_of_slots_and_exclusive_claims(stage: &Stage) {
+    let (a, b) = (stage.party(0), stage.party(1));
+    let slot = |party: &Party| party.acquire("x").slots(2);
+    let (first, second) = (slot(&a).lease(), slot(&a).lease());
+    first.release().unwrap();
+    let third = slot(&b).attempt().expect("one of two slots should be free");
+    assert_eq!((second.slot, third.slot), (1, 0));
+    assert!(slot(&a).attempt().is_none() && slot(&b).attempt().is_none());
+    let mut waiting = Vec::new();
+    for acquire in [slot(&a), slot(&b), a.acquire("x"), slot(&b), b.acquire("x"), slot(&a)] {
+        waiting.push(acquire.start());
+        let length = waiting.len() + 2;
+        eventually("it has joined", || (zookeeper(stage).queue("x").len() == length).then_some(()));
+    }
+    let mut last = third.fence;
+    second.release().unwrap();
+    let mut kept = Some(third);
+    for (turn, acquire) in waiting.iter().enumerate() {
+        if turn == 2 {
+            kept.take().unwrap().release().unwrap();
+        }
+        let lease = acquire.lease();
+        assert!(lease.fence > last, "[broken promise] the fence fell in turn {turn}");
+        last = lease.fence;
+        lease.release().unwrap();
+    }
+    stage.assert_nothing_left("x");
+}
+
+fn a_slot_that_a_forced_holder_keeps_is_passed_over(stage: &Stage) {
+    let (hung, other) = (stage.party(0), stage.party(0));
+    let forced = hung.acquire("x").slots(2).lease();
+    hung.driver().stop();
+    stage.history.allow_overlap("x");
+    assert!(other.force_release("x").unwrap());
+    let next = other.acquire("x").slots(2).attempt().expect("the other slot should be free");
+    assert_eq!((forced.slot, next.slot), (0, 1));
+    let waiting = other.acquire("x").slots(2).start();
+    hung.driver().resume();
+    let last = waiting.lease();
+    assert!(last.slot == forced.slot && last.fence > forced.fence);
+    for lease in [next, last] {
+        lease.release().unwrap();
+    }
+}
+
+fn nodes_of_other_recipes_are_refused(stage: &Stage) {
+    const LATCH: &str = "_c_0af3-latch-0000000000";
+    let party = stage.party(0);
+    zookeeper(stage).write("x", "");
+    let lease = party.acquire("x").lease();
+    let waiting = party.acquire("x").start();
+    stage.await_queue("x", 1);
+    zookeeper(stage).write(&format!("x/{LATCH}"), "");
+    let forced = party.force_release("x").unwrap_err();
+    lease.release().unwrap();
+    let (acquire, slot) = (party.acquire("x"), party.acquire("x").slots(2));
+    for error in [forced, waiting.expect_error(), acquire.expect_error(), slot.attempt_error()] {
+        assert_error(&error, ErrorKind::Backend);
+        assert!(error.message().contains(LATCH), "{error:?}");
+    }
+    eventually("only the latch is left", || (zookeeper(stage).queue("x") == [LATCH]).then_some(()));
+
+    // Only a semaphore writes to its lock's node.
+    zookeeper(stage).write("y", "another program's settings");
+    assert_error(&party.acquire("y").slots(2).expect_error(), ErrorKind::Backend);
+    party.acquire("y").lease().release().unwrap();
 }
 
 fn a_fence_is_ahead_of_those_of_other_backends(stage: &Stage) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::ensemble::Ensemble;
-use super::errors::{no_chroot, other_layout_error, sequence_exhausted_error};
+use super::errors::{no_chroot, other_layout_error, other_recipe_error, sequence_exhausted_error};
 use super::fence::checked_fence;
 use super::label::Label;
 use super::names::{fence_node, slot_node};
@@ -15,6 +15,7 @@ use super::protocol::{Code, NodeKind, Reply, Request, Stat};
 use super::queue::{Position, Queue};
 use super::quota::SessionQuota;
 use super::session::{Failure, Session, WatchReason};
+use super::slots::SlotTaker;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, mode_conflict, tasks};
@@ -22,9 +23,10 @@ use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, mode_conflict, tas
 /// A waiter's poll interval. Polling is only a safety net: a watch reports when the waiter is next,
 /// and a broken connection triggers a poll at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause before a contender retries to take a slot, if all were taken although one should be
-/// free.
-const SLOT_PAUSE: Duration = Duration::from_millis(50);
+/// The limits of the pause before a contender retries to take a slot, if none was free although
+/// its turn has come. The pause grows with the time since the first try.
+const MIN_SLOT_PAUSE: Duration = Duration::from_millis(50);
+const MAX_SLOT_PAUSE: Duration = Duration::from_secs(1);
 /// After a wait longer than this, a new holder writes to its node, whose modification time then
 /// shows observers when it got the lock. A quick hand-over costs no extra write.
 const LONG_WAIT: Duration = Duration::from_secs(1);
@@ -61,6 +63,8 @@ pub(super) enum Node {
         slot: Option<u16>,
         /// The last slot that the claim has tried to take, and may hold if that reply was lost.
         tried: Option<u16>,
+        /// When the claim first found no free slot, although its turn had come.
+        blocked_since: Option<Moment>,
         /// Whether a request to delete the node was sent, and has no reply.
         deleting: bool,
     },
@@ -181,14 +185,24 @@ impl Contender {
         }
     }
 
-    /// Fails if other clients use the lock in a conflicting mode or layout, or if its sequence
-    /// numbers are used up. `node` is this claim's node, if it has one.
-    fn check_queue(&self, queue: &Queue, node: Option<&str>) -> Result<()> {
+    /// Fails if another recipe uses the lock's node, or if its sequence numbers are used up. No
+    /// waiter can outlast either. `node` is this claim's node, if it has one.
+    fn check_usable(&self, queue: &Queue, node: Option<&str>) -> Result<()> {
+        if let Some(stranger) = queue.node_of_other_recipe() {
+            return Err(other_recipe_error(&self.lock, stranger));
+        }
         if queue.is_used_up(node) {
             return Err(sequence_exhausted_error(&self.lock));
         }
-        if queue.node_of_other_layout().is_some() {
-            return Err(other_layout_error(self.ensemble.url.layout));
+        Ok(())
+    }
+
+    /// As [`check_usable`](Self::check_usable), and also fails if other clients use the lock in a
+    /// conflicting mode or layout.
+    fn check_queue(&self, queue: &Queue, node: Option<&str>) -> Result<()> {
+        self.check_usable(queue, node)?;
+        if let Some(stranger) = queue.node_of_other_layout() {
+            return Err(other_layout_error(self.ensemble.url.layout, &self.lock, stranger));
         }
         queue
             .conflicting_mode(self.claim.token.mode())
@@ -243,6 +257,7 @@ impl Contender {
             waits_since: Some(tasks::now()),
             slot: None,
             tried: None,
+            blocked_since: None,
             deleting: false,
         };
         if current_offset != offset {
@@ -300,25 +315,30 @@ impl Contender {
         let mut newer = None;
         loop {
             let queue = newer.as_ref().unwrap_or(queue);
-            let Node::Created { name, fence, offset, waits_since, slot, tried, .. } = node else {
+            let Node::Created {
+                name, fence, offset, waits_since, slot, tried, blocked_since, ..
+            } = node
+            else {
                 return Ok(Answer::Gone);
             };
-            if queue.is_used_up(Some(name)) {
-                return Err(sequence_exhausted_error(&self.lock));
-            }
+            self.check_usable(queue, Some(name))?;
             let place = match (queue.position(name), queue.node_of_other_layout()) {
                 // The owner of a node in another layout does not see this claim, and may hold the
                 // lock.
-                (Position::Holding { .. }, Some(stranger)) => Position::Behind(vec![stranger]),
+                (Position::Holding, Some(stranger)) => Position::Behind(vec![stranger]),
                 (place, _) => place,
             };
             match place {
-                Position::Holding { ahead } => {
+                Position::Holding => {
                     let path = self.path(name);
                     if slot.is_none() {
-                        *slot = self.take_slot(name, ahead, tried).await?;
+                        *slot = self.take_slot(name, tried).await?;
                     }
-                    let Some(slot) = *slot else { return Ok(queued(tasks::now() + SLOT_PAUSE)) };
+                    let Some(slot) = *slot else {
+                        let now = tasks::now();
+                        let blocked = now.since(*blocked_since.get_or_insert(now));
+                        return Ok(queued(now + blocked.clamp(MIN_SLOT_PAUSE, MAX_SLOT_PAUSE)));
+                    };
                     self.note_grant(&path, *offset, waits_since.take());
                     let lasts = Some(self.session.lease_time());
                     let grant = Granted { fence: *fence, slot, lasts };
@@ -372,47 +392,10 @@ impl Contender {
         failed.map_or(Ok(all_are_there), |failure| Err(self.error(failure)))
     }
 
-    /// Takes a free slot, by creating a slot node that names this claim's node. `None` if all are
-    /// taken: after a forced release, the slot stays taken for a moment.
-    async fn take_slot(
-        &self,
-        name: &str,
-        ahead: usize,
-        tried: &mut Option<u16>,
-    ) -> Result<Option<u16>> {
+    /// Takes a slot, which is 0 unless the lock is a semaphore. `None` if none is free yet.
+    async fn take_slot(&self, node: &str, tried: &mut Option<u16>) -> Result<Option<u16>> {
         let Mode::Slots(count) = self.claim.token.mode() else { return Ok(Some(0)) };
-        // Start at the node's position: usually the first node has the first slot, and so on. A
-        // retry starts at the slot that the claim may have already, or it could take two.
-        let first = tried.unwrap_or_else(|| u16::try_from(ahead).unwrap_or(0));
-        for slot in (first..count).chain(0..first.min(count)) {
-            let path = slot_node(&self.lock, slot);
-            *tried = Some(slot);
-            let made = self.session.send(Request::Create {
-                path: path.clone(),
-                data: name.as_bytes().to_vec(),
-                kind: NodeKind::OfSession,
-                others: self.ensemble.others(),
-            });
-            let read = self.session.send(Request::Read { path, watch: false });
-            match (made.reply().await, read.reply().await) {
-                (Ok(_), _) => return Ok(Some(slot)),
-                // An earlier try created this slot node, and its reply was lost.
-                (Err(Failure::Refused(Code::NODE_EXISTS)), Ok(Reply::Data { data, .. }))
-                    if data == name.as_bytes() =>
-                {
-                    return Ok(Some(slot));
-                }
-                (
-                    Err(Failure::Refused(Code::NODE_EXISTS)),
-                    Ok(_) | Err(Failure::Refused(Code::NO_NODE | Code::NO_AUTH)),
-                ) => {}
-                (Err(Failure::Refused(Code::NODE_EXISTS)), Err(failure)) | (Err(failure), _) => {
-                    return Err(self.error(failure));
-                }
-            }
-        }
-        *tried = None;
-        Ok(None)
+        SlotTaker { session: &self.session, lock: &self.lock, node, count }.take(tried).await
     }
 
     /// Whether this slot's node names the claim's node.

@@ -86,6 +86,11 @@ impl Ensemble {
         self.url.hosts.len()
     }
 
+    /// Whether the URL has a single name, which may have an address for each server.
+    pub(super) fn is_one_name(&self) -> bool {
+        matches!(&self.url.hosts[..], [(name, _)] if name.parse::<std::net::IpAddr>().is_err())
+    }
+
     /// Describes a connection to one of the servers.
     pub(super) fn dial(&self, number: usize, deadline: Moment) -> Dial {
         let host = &self.url.hosts[number];

@@ -50,7 +50,7 @@ fn refused(code: Code, path: &str) -> Error {
         Code::UNIMPLEMENTED => Error::new(
             ErrorKind::Backend,
             "this ZooKeeper is too old for the request",
-            "upgrade ZooKeeper to version 3.5 or later",
+            "upgrade ZooKeeper to version 3.9.4 or later",
         ),
         Code::NEEDS_LOGIN => Error::new(
             ErrorKind::Denied,
@@ -117,7 +117,7 @@ pub(super) fn sequence_exhausted_error(lock: &str) -> Error {
 
 /// The error for a queue with a node in another layout, whose owner does not see this client's
 /// nodes.
-pub(super) fn other_layout_error(layout: Layout) -> Error {
+pub(super) fn other_layout_error(layout: Layout, lock: &str, node: &str) -> Error {
     let (libraries, advice) = match layout {
         Layout::Curator => (
             "kazoo or Curator's InterProcessReadWriteLock, and fencelock expects Curator's \
@@ -133,9 +133,34 @@ pub(super) fn other_layout_error(layout: Layout) -> Error {
             "remove ?layout=kazoo from the URL, or use this lock only with that layout",
         ),
     };
-    let what =
-        format!("the lock is also used by {libraries}: the clients would not exclude each other");
+    let what = format!(
+        "the lock is also used by {libraries}: the clients would not exclude each other \
+         (the node is {lock}/{node})"
+    );
     Error::new(ErrorKind::Backend, what, advice)
+}
+
+/// The error for a queue with a node that is no lock's claim.
+pub(super) fn other_recipe_error(lock: &str, node: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!(
+            "the node {lock}/{node} is not a lock's: it belongs to another recipe, such as a \
+             LeaderLatch or a semaphore, or to a longer path, and fencelock would not exclude its \
+             owner"
+        ),
+        "choose another name or another path in the URL, or delete the node if no program uses it",
+    )
+}
+
+/// The error for a semaphore whose node has another program's data.
+pub(super) fn foreign_data_error(lock: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!("the node {lock} has another program's data, where a semaphore keeps its slots"),
+        "choose another name, or empty the node if no program reads it (zkCli.sh -server \
+         HOST:PORT set NODE '')",
+    )
 }
 
 #[cfg(test)]

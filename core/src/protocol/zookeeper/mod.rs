@@ -3,7 +3,7 @@
 //!
 //! - `session` keeps a session alive, and knows until when its leases are valid.
 //! - `sessions` tracks a client's sessions and claims, and `quota` limits the claims per session.
-//! - `contender` is one claim in a queue.
+//! - `contender` is one claim in a queue, and `slots` takes its slot of a semaphore.
 //! - `names` has the node layouts, which are shared with Curator and kazoo.
 //!
 //! This file maps requests to them. All of it runs on [`tasks`], without a socket, a thread or a
@@ -21,8 +21,10 @@ mod names;
 pub(crate) mod protocol;
 mod queue;
 mod quota;
+mod reservations;
 mod session;
 mod sessions;
+mod slots;
 #[cfg(test)]
 mod tests;
 
@@ -188,6 +190,9 @@ impl EnsembleClient {
         let (session, lock) = (self.any_session().await?, self.lock_node(name));
         let queue =
             session.current_queue(&lock).await.map_err(|failure| failure.into_error(&lock))?;
+        if let Some(node) = queue.node_of_other_recipe() {
+            return Err(errors::other_recipe_error(&lock, node));
+        }
         let mut was_held = false;
         for holder in queue.holders() {
             match session.request(protocol::Request::Delete(format!("{lock}/{holder}"))).await {

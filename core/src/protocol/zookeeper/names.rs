@@ -103,14 +103,9 @@ impl Layout {
         slots.and_then(|(count, _)| count.parse().ok()).map_or(Mode::Exclusive, Mode::Slots)
     }
 
-    /// Whether a node is in another layout, whose clients don't see the nodes of this one.
-    pub(super) fn is_other_layout(self, node: &str) -> bool {
-        let theirs: &[&str] = match self {
-            Self::Curator => &["lock__", "__WRIT__", "__READ__"],
-            Self::CuratorReadWrite => &["lock__", "lock-"],
-            Self::Kazoo => &["lock-", "__WRIT__", "__READ__"],
-        };
-        theirs.iter().any(|theirs| node.contains(theirs))
+    /// Whether a node is a claim in this layout: its name ends in the layout's word and a number.
+    pub(super) fn is_claim(self, node: &str) -> bool {
+        self.rank(node).is_some_and(|rank| rank != node) && self.number(node).is_some()
     }
 
     /// The text by which a queue is sorted; `None` for a node that is not in the queue.
@@ -132,6 +127,11 @@ impl Layout {
     pub(super) fn number(self, node: &str) -> Option<i64> {
         self.rank(node)?.parse().ok()
     }
+}
+
+pub(super) fn is_claim_of_any_layout(node: &str) -> bool {
+    let layouts = [Layout::Curator, Layout::CuratorReadWrite, Layout::Kazoo];
+    layouts.into_iter().any(|layout| layout.is_claim(node))
 }
 
 /// The node that names the holder of one of a lock's slots. No lock has such a name.
@@ -174,7 +174,7 @@ mod tests {
                 let token = Token::generate().unwrap().wanting(mode);
                 let node = format!("{}0000000007", layout.node_prefix(&token));
                 assert_eq!((layout.rank(&node), layout.mode(&node)), (Some("0000000007"), mode));
-                assert!(!layout.is_other_layout(&node), "{node}");
+                assert!(layout.is_claim(&node), "{node}");
             }
         }
     }

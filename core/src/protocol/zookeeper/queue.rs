@@ -1,5 +1,6 @@
 //! The queue for a lock, and which of its nodes hold the lock.
 
+use super::names::is_claim_of_any_layout;
 use crate::base::url::Layout;
 use crate::protocol::Mode;
 
@@ -7,10 +8,7 @@ use crate::protocol::Mode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Position<'a> {
     /// The node has the lock.
-    Holding {
-        /// The number of nodes ahead of this one in the queue.
-        ahead: usize,
-    },
+    Holding,
     /// The node waits, and can't get the lock before one of these has left the queue.
     Behind(Vec<&'a str>),
     /// The node is not in the queue.
@@ -28,14 +26,17 @@ const SEQUENCE_LIMIT: i64 = 2_000_000_000;
 pub(super) struct Queue {
     layout: Layout,
     nodes: Vec<(String, Mode)>,
-    other: Option<String>,
+    other_layout: Option<String>,
+    other_recipe: Option<String>,
     /// Whether a node's sequence number has overflowed.
     is_out_of_order: bool,
 }
 
 impl Queue {
     pub(super) fn new(layout: Layout, nodes: Vec<String>) -> Self {
-        let other = nodes.iter().find(|node| layout.is_other_layout(node)).cloned();
+        let strangers = || nodes.iter().filter(|node| !layout.is_claim(node));
+        let other_layout = strangers().find(|node| is_claim_of_any_layout(node)).cloned();
+        let other_recipe = strangers().find(|node| !is_claim_of_any_layout(node)).cloned();
         let queued = nodes.into_iter().filter(|node| layout.rank(node).is_some());
         let mut nodes: Vec<_> = queued.map(|node| (layout.mode(&node), node)).collect();
         let mut numbers = nodes.iter().filter_map(|(_, node)| layout.number(node));
@@ -44,7 +45,7 @@ impl Queue {
             layout.rank(a).cmp(&layout.rank(b)).then_with(|| a.cmp(b))
         });
         let nodes = nodes.into_iter().map(|(mode, node)| (node, mode)).collect();
-        Self { layout, nodes, other, is_out_of_order }
+        Self { layout, nodes, other_layout, other_recipe, is_out_of_order }
     }
 
     pub(super) fn position(&self, node: &str) -> Position<'_> {
@@ -52,7 +53,7 @@ impl Queue {
         let found = self.nodes.binary_search_by(|(other, _)| key(other.as_str()).cmp(&key(node)));
         let Ok(ahead) = found else { return Position::Absent };
         match nodes_to_watch(&self.nodes[..ahead], self.nodes[ahead].1) {
-            nobody if nobody.is_empty() => Position::Holding { ahead },
+            nobody if nobody.is_empty() => Position::Holding,
             nodes => Position::Behind(nodes),
         }
     }
@@ -81,7 +82,17 @@ impl Queue {
     /// Returns a node in another layout, if there is one. Its owner does not see this layout's
     /// nodes.
     pub(super) fn node_of_other_layout(&self) -> Option<&str> {
-        self.other.as_deref()
+        self.other_layout.as_deref()
+    }
+
+    /// Returns a node that is no lock's claim, if there is one, such as that of a leader latch.
+    pub(super) fn node_of_other_recipe(&self) -> Option<&str> {
+        self.other_recipe.as_deref()
+    }
+
+    /// Returns a node's sequence number.
+    pub(super) fn number(&self, node: &str) -> Option<i64> {
+        self.layout.number(node)
     }
 
     /// Returns the node whose name has this prefix.
@@ -165,7 +176,7 @@ mod tests {
     fn a_queue_is_sorted_as_curator_sorts_it() {
         let nodes = ["_c_b-lock-0000000002", "_c_a-lock-0000000010", "_c_c-lock-0000000001"];
         let queue = queue(&nodes);
-        assert_eq!(queue.position(nodes[2]), Position::Holding { ahead: 0 });
+        assert_eq!(queue.position(nodes[2]), Position::Holding);
         assert_eq!(queue.position(nodes[0]), Position::Behind(vec![nodes[2]]));
         assert_eq!(queue.position(nodes[1]), Position::Behind(vec![nodes[0]]));
         assert_eq!(queue.position("_c_d-lock-0000000003"), Position::Absent);
@@ -207,11 +218,36 @@ mod tests {
     }
 
     #[test]
+    fn nodes_of_other_recipes_are_found_in_each_layout() {
+        // Curator's latch, semaphore and queue, kazoo's party and semaphore, and a nested path.
+        let strangers = [
+            "_c_a-latch-0000000001",
+            "leases",
+            "queue-0000000003",
+            "0af3__party__",
+            "0af3",
+            "17",
+            "0000000017",
+            "lock-of-17",
+        ];
+        for layout in [Layout::Curator, Layout::CuratorReadWrite, Layout::Kazoo] {
+            for node in strangers {
+                let queue = Queue::new(layout, vec![node.to_owned()]);
+                assert_eq!(queue.node_of_other_recipe(), Some(node));
+            }
+            for node in ["_c_a-lock-0000000001", "_c_a-__READ__0000000001", "a__rlock__0000000001"]
+            {
+                assert_eq!(Queue::new(layout, vec![node.to_owned()]).node_of_other_recipe(), None);
+            }
+        }
+    }
+
+    #[test]
     fn consecutive_readers_share_the_lock_and_wait_behind_a_writer() {
         let nodes = ["_c_a-read-lock-1", "_c_b-read-lock-2", "_c_c-lock-3", "_c_d-read-lock-4"];
         let queue = queue(&nodes);
         assert_eq!(queue.holders().collect::<Vec<_>>(), nodes[..2]);
-        assert_eq!(queue.position(nodes[1]), Position::Holding { ahead: 1 });
+        assert_eq!(queue.position(nodes[1]), Position::Holding);
         assert_eq!(queue.position(nodes[2]), Position::Behind(vec![nodes[1]]));
         assert_eq!(queue.position(nodes[3]), Position::Behind(vec![nodes[2]]));
         assert!(queue.would_wait(Mode::Shared));

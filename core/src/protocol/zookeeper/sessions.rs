@@ -29,8 +29,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 const WATCH_DELAY: Duration = Duration::from_millis(50);
 /// If there are several sessions, one that was not used for this time is ended.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause between retries, such as those to delete a claim's node.
+/// The first pause between retries. It doubles up to one of the limits below.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const MAX_CONNECT_PAUSE: Duration = Duration::from_millis(400);
+const MAX_DELETE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The `ZooKeeper` backend of one client.
 pub(crate) struct EnsembleClient {
@@ -146,17 +148,19 @@ impl EnsembleClient {
         Ok(self.reserve(ttl_ms, 0).await?.session.clone())
     }
 
-    /// Connects any session. Retries until the deadline while the ensemble elects a leader, but not
-    /// if it is unreachable.
+    /// Connects any session. Retries until the deadline if its server stops or the ensemble elects a
+    /// leader, but not if all servers are unreachable.
     pub(super) async fn connect(&self, deadline: Moment) -> Result<()> {
+        let mut pause = RETRY_PAUSE;
         loop {
             let connected = self.any_session().await.map(drop);
             let soon = || lock_mutex(&self.sessions).iter().any(|session| session.may_serve_soon());
             let again = connected.as_ref().is_err_and(|error| error.is_retryable() && soon());
-            if !again || tasks::now() + RETRY_PAUSE * 2 > deadline {
+            if !again || tasks::now() + pause + RETRY_PAUSE > deadline {
                 return connected;
             }
-            tasks::sleep(RETRY_PAUSE).await;
+            tasks::sleep(pause).await;
+            pause = (pause * 2).min(MAX_CONNECT_PAUSE);
         }
     }
 
@@ -375,7 +379,8 @@ impl EnsembleClient {
         }
     }
 
-    /// Deletes the node of an abandoned claim in the background, with retries.
+    /// Deletes the node of an abandoned claim in the background. The retries end with the session,
+    /// as the node would block its lock until then.
     pub(super) fn delete_in_background(&self, token: &Token) {
         let Some(client) = self.weak_self.upgrade() else { return };
         let (guard, token) = (self.withdrawals.guard(), *token);
@@ -383,22 +388,30 @@ impl EnsembleClient {
         // been dropped completely.
         tasks::spawn(async move {
             let _guard = guard;
-            if client.find_contender(&token).is_none_or(|known| !known.begin_deleting()) {
+            let Some(contender) = client.find_contender(&token) else { return };
+            if !contender.begin_deleting() {
                 return;
             }
+            let (session, mut pause) = (contender.session.clone(), RETRY_PAUSE);
+            drop(contender);
             while let Err(error) = client.try_to_delete_node(&token).await {
                 if client.closed.load(Ordering::Acquire) {
                     // The node ends with its session.
                     return;
                 }
-                if !error.is_retryable() {
+                if session.last_connection_error().is_some() {
+                    // Whatever kept the session from connecting, the node is there if it resumes.
+                    session.reconnected().await;
+                } else if error.is_retryable() {
+                    tasks::sleep(pause).await;
+                    pause = (pause * 2).min(MAX_DELETE_PAUSE);
+                } else {
                     log!(
                         warn,
                         "a node could not be deleted, and stays until its session ends: {error}"
                     );
                     return;
                 }
-                tasks::sleep(RETRY_PAUSE).await;
             }
         });
     }

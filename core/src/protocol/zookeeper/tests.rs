@@ -165,6 +165,12 @@ impl Simulation {
         }
     }
 
+    fn break_connection(&mut self) {
+        let reset = Failure::Broken("reset".to_owned());
+        self.client.handle(Input::Broken(self.connection, reset), self.now);
+        self.flush();
+    }
+
     fn pass(&mut self, time: Duration) {
         self.now = self.now + time;
     }
@@ -215,6 +221,62 @@ fn connection_without_responses_is_replaced() {
         simulation.fire_next_timer();
         assert!(simulation.now <= sent + TIMEOUT / 3);
     }
+}
+
+#[test]
+fn heartbeats_go_through_the_leader() {
+    let mut simulation = Simulation::connected();
+    simulation.fire_next_timer();
+    // The operation follows the length and the request's number.
+    assert_eq!(Reader(&simulation.unserved[8..]).int(), Some(SYNC), "[broken promise]");
+}
+
+#[test]
+fn connect_goes_on_to_another_server_if_its_own_stops() {
+    let mut simulation = Simulation::new("a,b,c", Moment::from_nanos(1_000_000_000));
+    simulation.submit(Request::Connect);
+    simulation.flush();
+    let hello = std::mem::take(&mut simulation.unserved);
+    let welcome = simulation.respond(Reader(&hello[4..])).finish();
+    simulation.client.handle(Input::Received(1, &welcome), simulation.now);
+    simulation.flush();
+    simulation.break_connection();
+    for _ in 0..5 {
+        simulation.fire_next_timer();
+        simulation.serve();
+    }
+    assert!(matches!(simulation.response(), Response::Done));
+}
+
+#[test]
+fn a_single_call_gets_past_two_addresses_of_a_name_that_do_not_serve() {
+    let mut simulation = Simulation::new("all", Moment::from_nanos(1_000_000_000));
+    simulation.submit(Request::Names);
+    simulation.flush();
+    simulation.break_connection();
+    simulation.break_connection();
+    simulation.serve();
+    assert!(matches!(simulation.response(), Response::Names(_)));
+}
+
+#[test]
+fn a_deletion_waits_out_an_outage_without_hurrying_the_connections() {
+    let mut simulation = Simulation::connected();
+    let claim = simulation.attempt();
+    simulation.serve();
+    simulation.is_reachable = false;
+    simulation.break_connection();
+    simulation.submit(Request::Release { claim });
+    let end = simulation.now + Duration::from_secs(100);
+    while simulation.now < end {
+        simulation.fire_next_timer();
+    }
+    assert!(simulation.connection < 150, "{} connections", simulation.connection);
+    simulation.is_reachable = true;
+    simulation.fire_next_timer();
+    simulation.fire_next_timer();
+    simulation.serve();
+    assert_eq!(simulation.queue, [""; 0]);
 }
 
 #[test]

@@ -33,6 +33,9 @@ const MAX_STAGGER: Duration = Duration::from_millis(250);
 /// The pause between two rounds of trying every server.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The tries in each round if the URL has a single name. They get past the two servers that an
+/// ensemble of five can do without.
+const TRIES_OF_ONE_NAME: u32 = 3;
 
 /// A connection on which a server has accepted the session.
 struct Accepted {
@@ -186,7 +189,20 @@ impl Session {
         (0..size).map(move |step| (first + step) % size)
     }
 
+    /// Tries one of the URL's servers. A name that stands for the whole ensemble is tried again if
+    /// the connection is closed at once, as the driver then takes its next address.
     async fn try_server(&self, server: usize) -> AttemptResult {
+        let mut tries_left = if self.ensemble.is_one_name() { TRIES_OF_ONE_NAME } else { 1 };
+        loop {
+            tries_left -= 1;
+            match self.try_address(server).await {
+                Err(error) if tries_left > 0 && error.is_reachable && !error.is_slow => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_address(&self, server: usize) -> AttemptResult {
         let time_limit = (self.state().timeout / DIAL_DIVISOR).max(MIN_DIAL_TIME);
         let deadline = tasks::now() + time_limit;
         let failed = |error, is_reachable| AttemptError {
@@ -256,6 +272,8 @@ impl Session {
         }
         state.ticket = ticket;
         state.connection_count += 1;
+        // If this server stops, the others are worth trying.
+        state.may_serve_soon = true;
         state.server = server;
         state.handshake_times = times;
         state.connection = Some(connection);

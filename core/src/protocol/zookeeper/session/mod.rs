@@ -18,6 +18,10 @@
 //! *T* / 2 old, and the session lasts for at least another *T* / 2. A lease is valid for that long.
 //! Only on a new connection with a slow handshake may that activity be older ([`HandshakeTimes`]).
 //!
+//! A follower reports only when the leader asks, so that needs a leader that runs. Each heartbeat
+//! therefore goes through the leader, and a connection is replaced if a reply takes *T* / 3. So a
+//! connection outlasts no pause of the leader in which the session could have run out.
+//!
 //! The only clock here is [`tasks::now`], the time of the driver's current call. Bytes leave after
 //! that time, and arrived before it. So a request's `sent` is too early and a handshake's `replied`
 //! too late, and both errors only shorten a lease. Bytes that still wait for the driver don't end a
@@ -119,8 +123,7 @@ struct State {
     /// How many rounds of connecting have failed. `last_failure` has the last error.
     failures: u64,
     last_failure: Option<Error>,
-    /// Whether a server may recover soon: in the last failed round, one accepted the connection or
-    /// was slow.
+    /// Whether a server may serve soon: in the last round, one accepted the connection or was slow.
     may_serve_soon: bool,
     used: Moment,
     /// When the last connection was lost.
@@ -252,6 +255,18 @@ impl Session {
     pub(super) async fn closed(&self) {
         while !matches!(self.connected().await, Err(Failure::Ended)) {
             self.connection_changed.notified().await;
+        }
+    }
+
+    /// Waits until the session has a connection or has ended, without hurrying its attempts.
+    pub(super) async fn reconnected(&self) {
+        loop {
+            // `notify_waiters` reaches this future from its creation on.
+            let connection_changed = self.connection_changed.notified();
+            if self.has_ended() || self.state().connection.is_some() {
+                return;
+            }
+            connection_changed.await;
         }
     }
 

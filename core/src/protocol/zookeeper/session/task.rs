@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::connect::PAUSE;
-use super::{Failure, HEARTBEATS, Session, SessionEvent, WatchReason, fence};
+use super::{Failure, HEARTBEATS, Session, SessionEvent, fence};
 use crate::base::clock::Moment;
 use crate::base::log::log;
 use crate::protocol::tasks::{self, Stream};
@@ -20,9 +20,6 @@ const MARGIN_DIVISOR: u32 = 5;
 /// Even then, a reply may take the session timeout divided by this, and [`MIN_REPLY_TIME`].
 const URGENT_REPLY_DIVISOR: u32 = 12;
 const MIN_REPLY_TIME: Duration = Duration::from_millis(400);
-/// A session with waiters contacts the leader when it is certainly valid for less than the session
-/// timeout divided by this. That is at every second heartbeat, unless its leases are renewed.
-const CONFIRMATION_DIVISOR: u32 = 4;
 
 /// Measures how long the client has sent nothing on a connection.
 struct Silence {
@@ -160,22 +157,14 @@ impl Session {
         }
     }
 
-    /// Sends a request, as any request counts as activity of the session. A follower that is cut off
-    /// still answers reads, while the leader lets the session expire. So waiters, which renew
-    /// nothing, would lose their places unless some heartbeats go through the leader.
+    /// Sends a request that counts as activity of the session, and that only the leader can answer.
+    ///
+    /// A follower answers reads by itself while its leader is paused or out of reach. The client
+    /// would not notice that its session runs out, and a leader that resumes could grant it a lock
+    /// just before it ends the session. Without a reply, the client replaces the connection, and the
+    /// new handshake restarts the session's timeout.
     fn send_heartbeat(&self) {
-        let needs_leader = {
-            let state = self.state();
-            let mut reasons = state.watches.values().flatten();
-            state.valid_until < tasks::now() + state.timeout / CONFIRMATION_DIVISOR
-                && reasons.any(|reason| matches!(reason, WatchReason::Ahead(_)))
-        };
-        let root = "/".to_owned();
-        drop(self.send(if needs_leader {
-            Request::Check(vec![root])
-        } else {
-            Request::Exists(root)
-        }));
+        drop(self.send(Request::Sync("/".to_owned())));
     }
 
     /// Handles bytes from the server. Returns false if the connection has to be closed.
