@@ -7,6 +7,7 @@ mod kubernetes;
 mod postgres;
 mod redis;
 mod renewals;
+mod slowness;
 mod zookeeper;
 
 use fencelock::model::{PlantedBug, with_planted_bug};
