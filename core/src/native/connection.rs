@@ -10,8 +10,9 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::credentials::Refresher;
+use super::net::silent_addresses::FirstAnswer;
 use super::net::tcp::{connect_until, open_tcp};
-use super::net::tls::local_address;
+use super::net::tls::{local_address, remote_address};
 use super::net::{Stream, tls, unix};
 use crate::base::Boxed;
 use crate::base::error::Error;
@@ -76,18 +77,18 @@ impl Dialer {
                 let stream = connect_until(name, deadline, unix::connect(path.as_ref())).await;
                 let stream = stream.map_err(Failure::Unreachable)?;
                 let peer = unix::peer_id(&stream);
-                return Ok(Opened { stream: Stream::new(stream), local: None, peer });
+                return Ok(Opened { stream: Stream::new(stream), local: None, remote: None, peer });
             }
         };
         if let Some(settings) = self.tls_for(&dial, host)? {
             let (stream, _) = tls::open(name, &settings, host, *port, deadline).await?;
-            let local = local_address(&stream);
-            return Ok(Opened { stream: Stream::new(stream), local, peer: None });
+            let (local, remote) = (local_address(&stream), remote_address(&stream));
+            return Ok(Opened { stream: Stream::new(stream), local, remote, peer: None });
         }
         let (stream, _) =
             open_tcp(name, host, *port, deadline).await.map_err(Failure::Unreachable)?;
-        let local = stream.local_addr().ok();
-        Ok(Opened { stream: Stream::new(stream), local, peer: None })
+        let (local, remote) = (stream.local_addr().ok(), stream.peer_addr().ok());
+        Ok(Opened { stream: Stream::new(stream), local, remote, peer: None })
     }
 
     /// Classifies an I/O error on an open connection.
@@ -105,6 +106,7 @@ pub(super) struct Connection {
     name: String,
     /// The id of the user at the other end of a Unix socket.
     peer: Option<u32>,
+    first_answer: FirstAnswer,
     /// The bytes that are still to be written to the socket.
     pub(super) output: Vec<u8>,
 }
@@ -112,6 +114,7 @@ pub(super) struct Connection {
 struct Opened {
     stream: Stream,
     local: Option<SocketAddr>,
+    remote: Option<SocketAddr>,
     peer: Option<u32>,
 }
 
@@ -133,7 +136,7 @@ impl Connection {
     pub(super) fn open(dialer: &Dialer, dial: Dial) -> Self {
         let name = dial.name.clone();
         let state = State::Opening(Box::pin(dialer.clone().open(dial)));
-        Self { state, name, peer: None, output: Vec::new() }
+        Self { state, name, peer: None, first_answer: FirstAnswer::default(), output: Vec::new() }
     }
 
     /// Begins a TLS handshake with the host of this name.
@@ -165,7 +168,8 @@ impl Connection {
             State::Open(stream) => stream,
             State::Opening(opening) => {
                 return Poll::Ready(match ready!(opening.as_mut().poll(cx)) {
-                    Ok(Opened { stream, local, peer }) => {
+                    Ok(Opened { stream, local, remote, peer }) => {
+                        self.first_answer = FirstAnswer::expect_from(remote);
                         (self.state, self.peer) = (State::Open(stream), peer);
                         Progress::Connected(local)
                     }
@@ -188,7 +192,10 @@ impl Connection {
             Ok(()) if read.filled().is_empty() => {
                 Progress::Broken(Failure::Broken("the server closed it".to_owned()))
             }
-            Ok(()) => Progress::Received(read),
+            Ok(()) => {
+                self.first_answer.mark_received();
+                Progress::Received(read)
+            }
         })
     }
 

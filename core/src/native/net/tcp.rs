@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::silent_addresses;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::panics::caught;
@@ -36,7 +37,9 @@ pub(crate) async fn open_tcp(
             let found = caught(tokio::net::lookup_host((host, port))).await;
             found.map_err(io::Error::other)??.collect()
         };
-        let (stream, time) = connect_to_first(interleave_families(&addresses)).await?;
+        let mut addresses = interleave_families(&addresses);
+        silent_addresses::move_to_end(&mut addresses);
+        let (stream, time) = connect_to_first(addresses).await?;
         // Commands are small and waited for: Nagle's algorithm would hold them back.
         stream.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);

@@ -93,3 +93,7 @@ pub(crate) fn upgrade(
 pub(crate) fn local_address(stream: &TcpStream) -> Option<std::net::SocketAddr> {
     stream.local_addr().ok()
 }
+
+pub(crate) fn remote_address(stream: &TcpStream) -> Option<std::net::SocketAddr> {
+    stream.peer_addr().ok()
+}

@@ -24,6 +24,7 @@ use tokio_rustls::client::TlsStream;
 use self::no_sigpipe::NoSigpipeStream;
 pub(crate) use self::settings::Settings;
 pub(crate) use self::upgrade::upgrade;
+use super::silent_addresses::FirstAnswer;
 use super::tcp::{ServerLabel, open_tcp};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
@@ -53,6 +54,7 @@ pub(crate) async fn open(
     loop {
         let (stream, time) =
             open_tcp(server, host, port, deadline).await.map_err(Failure::Unreachable)?;
+        let mut answer = FirstAnswer::expect_from(stream.peer_addr().ok());
         let connecting =
             TlsConnector::from(settings.config.clone()).connect(settings.name.clone(), stream);
         match tokio::time::timeout_at(deadline.to_tokio_instant(), connecting).await {
@@ -62,7 +64,10 @@ pub(crate) async fn open(
             Ok(Err(error)) => {
                 return Err(Failure::Tls(handshake::failed(server, settings, &error)));
             }
-            Ok(Ok(opened)) => return Ok((opened, time)),
+            Ok(Ok(opened)) => {
+                answer.mark_received();
+                return Ok((opened, time));
+            }
             Err(_) => return Err(Failure::Tls(silent(server))),
         }
     }
@@ -130,4 +135,8 @@ impl TlsSocket {
 /// The address of this end of a connection.
 pub(crate) fn local_address(stream: &TlsStream<TcpStream>) -> Option<std::net::SocketAddr> {
     stream.get_ref().0.local_addr().ok()
+}
+
+pub(crate) fn remote_address(stream: &TlsStream<TcpStream>) -> Option<std::net::SocketAddr> {
+    stream.get_ref().0.peer_addr().ok()
 }
