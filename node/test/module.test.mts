@@ -42,6 +42,29 @@ test("a trap in the module ends every call and every lease, and the next call wo
     assert.equal(code, 0);
 });
 
+test("a name's next address is used if the first accepts connections and never answers", async () => {
+    const program = `${BEGIN}
+        const net = inside("node:net");
+        const silent = net.createServer((socket) => socket.destroy()).listen(${server.port}, "127.0.0.2");
+        await new Promise((resolve) => silent.once("listening", resolve));
+        const found = ["127.0.0.2", "127.0.0.1"].map((address) => ({ address, family: 4 }));
+        const dns = inside("node:dns");
+        const lookup = dns.lookup;
+        dns.lookup = (host, options, done) => (host === "both.test" ? setImmediate(done, null, found) : lookup(host, options, done));
+        const { dial } = inside("./sockets.js");
+        const answers = () => new Promise((resolve) => {
+            const connection = dial({ host: "both.test", port: ${server.port} }, {
+                onOpen: () => connection.write(Buffer.from("PING\\r\\n")),
+                onData: () => (connection.close(), resolve(true)),
+                onBroken: () => resolve(false),
+            });
+        });
+        console.log(await answers(), await answers(), await answers());
+        silent.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "false true true\n", errors);
+});
+
 test("a waiter keeps its place while its event loop is blocked", async () => {
     const program = `${BEGIN}
         const client = await connect();

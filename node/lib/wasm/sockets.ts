@@ -6,6 +6,7 @@ import * as tls from "node:tls";
 import { queueMicrotask } from "../base/globals.js";
 import { messageOf } from "./instance.js";
 import { type Address, Cause, type Connection, type ConnectionHandler, type TlsSettings } from "./runner.js";
+import { lookupOptions, noteSilence } from "./silent-addresses.js";
 
 const NEXT_ADDRESS_DELAY_MS = 250;
 const KEEP_ALIVE_MS = 30_000;
@@ -90,12 +91,19 @@ function connectTls(transport: SocketConnectOpts | { socket: Socket }, settings:
 class SocketConnection implements Connection {
     /** The plain socket, or the TLS socket that wraps it. The `close` of a replaced socket is ignored. */
     #socket: Socket;
-    readonly #onData = (bytes: Uint8Array) => this.handler.onData(bytes);
+    /** The IP address that has accepted this connection, until it answers. */
+    #unanswered: string | undefined;
+    readonly #address: Address;
+    readonly #onData = (bytes: Uint8Array) => {
+        this.#unanswered = undefined;
+        this.handler.onData(bytes);
+    };
 
     constructor(
         address: Address,
         readonly handler: ConnectionHandler,
     ) {
+        this.#address = address;
         const options = {
             ...(address.path === undefined ? { host: address.host, port: address.port } : { path: address.path }),
             noDelay: true,
@@ -103,6 +111,7 @@ class SocketConnection implements Connection {
             keepAliveInitialDelay: KEEP_ALIVE_MS,
             autoSelectFamily: true,
             autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_DELAY_MS,
+            ...lookupOptions(address),
         } as NetConnectOpts;
         if (address.tls !== undefined) {
             const socket = connectTls(options, address.tls).on("data", this.#onData);
@@ -120,7 +129,17 @@ class SocketConnection implements Connection {
         } else {
             this.#socket = connect(options).on("data", this.#onData);
         }
+        this.#socket.once("connect", () => {
+            this.#unanswered = this.#socket.remoteAddress;
+        });
         this.#watch(address.tls !== undefined, () => handler.onOpen());
+    }
+
+    #noteEnd(): void {
+        if (this.#unanswered !== undefined) {
+            noteSilence(this.#address, this.#unanswered);
+            this.#unanswered = undefined;
+        }
     }
 
     /** Reports when the current socket opens and closes. */
@@ -139,6 +158,7 @@ class SocketConnection implements Connection {
         });
         socket.on("close", () => {
             if (socket === this.#socket) {
+                this.#noteEnd();
                 // A server may reject the client's certificate after the handshake, so an open socket can still have a TLS error.
                 const cause = isTls ? causeOf(error) : Cause.NETWORK;
                 this.handler.onBroken(
@@ -172,6 +192,7 @@ class SocketConnection implements Connection {
     }
 
     close(): void {
+        this.#noteEnd();
         this.#socket.destroy();
     }
 }

@@ -8,22 +8,17 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
-	// fallbackDelay is how long a dial waits for one address family before it also tries the other.
-	fallbackDelay = 250 * time.Millisecond
-	keepAlive     = 30 * time.Second
-	readSize      = 64 * 1024
+	readSize = 64 * 1024
 	// maxCatchUpReads bounds catchUp, as a server may never stop sending.
 	maxCatchUpReads = 16
 	// closeWriteTimeout is how long a closed connection may still write its backlog.
 	closeWriteTimeout = time.Second
-	// dialTimeout is shared by all addresses of a host name. The module's own timeout normally fires first.
-	dialTimeout = 10 * time.Second
 )
 
 // endpoint is the address to connect to, decoded from the module's connect record.
@@ -44,6 +39,8 @@ type connection struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	reader readerState
+	// hasAnswered is true once the server has sent something, apart from a TLS handshake.
+	hasAnswered atomic.Bool
 	// isOpen is guarded by the session's mutex.
 	isOpen bool
 	// mutex guards the fields below. socket and stream don't change once the connection is open.
@@ -154,6 +151,7 @@ func (c *connection) deliver(now float64) bool {
 	for {
 		count, err := c.stream.Read(c.reader.buffer)
 		if count > 0 {
+			c.hasAnswered.Store(true)
 			c.session.module.Xreceived(int32(c.number), c.session.writeInput(c.reader.buffer[:count]), now)
 		}
 		if errors.Is(err, errNoInput) {
@@ -198,9 +196,13 @@ func (c *connection) close() {
 	c.cancel()
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
+	wasClosed := c.isClosed
 	c.isClosed = true
 	if c.socket == nil || c.isHandedOver {
 		return
+	}
+	if !wasClosed && !c.hasAnswered.Load() {
+		noteSilence(c.socket.RemoteAddr())
 	}
 	// Interrupt the reader now, as the socket may stay open for its last writes.
 	_ = c.socket.SetReadDeadline(expiredDeadline)
@@ -252,12 +254,7 @@ func (c *connection) awaitWriter() {
 
 // open connects to an endpoint, with a TLS handshake if it has TLS settings. stream is the socket, or TLS on top of it.
 func open(ctx context.Context, to *endpoint, userConfig *tls.Config) (opened *socket, stream net.Conn, err error) {
-	network, address := "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port))
-	if to.Path != "" {
-		network, address = "unix", to.Path
-	}
-	dialer := net.Dialer{Timeout: dialTimeout, FallbackDelay: fallbackDelay, KeepAlive: keepAlive}
-	conn, err := dialer.DialContext(ctx, network, address)
+	conn, err := dialEndpoint(ctx, to)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -267,6 +264,8 @@ func open(ctx context.Context, to *endpoint, userConfig *tls.Config) (opened *so
 	if to.Path != "" || to.TLS == nil {
 		return opened, opened, nil
 	}
-	stream, err = handshake(ctx, opened, to.TLS, userConfig)
+	if stream, err = handshake(ctx, opened, to.TLS, userConfig); err != nil {
+		noteSilence(conn.RemoteAddr())
+	}
 	return opened, stream, err
 }
