@@ -40,6 +40,8 @@ pub enum EventKind {
         renew: bool,
         sharing: HoldMode,
     },
+    /// A lease has this slot of a semaphore, for which its request named `count` slots.
+    Slot { lease: String, slot: u64, count: u64 },
     /// The client reported the lease as held, and valid for `remaining`.
     Held { lease: String, remaining: u64 },
     /// The client reported the lease as not held.
@@ -94,6 +96,9 @@ impl EventKind {
                 let f = f.with("remaining", remaining).with("ttl", ttl);
                 ("grant", f.with("renew", u8::from(*renew)).with("sharing", sharing))
             }
+            Self::Slot { lease, slot, count } => {
+                ("slot", f.with("lease", lease).with("slot", slot).with("count", count))
+            }
             Self::Held { lease, remaining } => {
                 ("held", f.with("lease", lease).with("remaining", remaining))
             }
@@ -142,6 +147,7 @@ impl EventKind {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "a branch for each event")]
     fn read(name: &str, fields: &Fields) -> Result<Self, String> {
         let text = |key| fields.text(key).map(ToOwned::to_owned);
         let number = |key| fields.number(key);
@@ -164,6 +170,9 @@ impl EventKind {
                 renew: bit("renew")?,
                 sharing: HoldMode::named(fields.text("sharing")?).ok_or("no such sharing")?,
             },
+            "slot" => {
+                Self::Slot { lease: text("lease")?, slot: number("slot")?, count: number("count")? }
+            }
             "held" => Self::Held { lease: text("lease")?, remaining: number("remaining")? },
             "unheld" => Self::NotHeld { lease: text("lease")? },
             "lost" => Self::Lost { lease: text("lease")?, reason: text("reason")? },
@@ -262,6 +271,7 @@ mod tests {
                 renew: true,
                 sharing: HoldMode::Slot(3),
             },
+            EventKind::Slot { lease: text(), slot: 3, count: 4 },
             EventKind::Held { lease: text(), remaining: 9 },
             EventKind::NotHeld { lease: text() },
             EventKind::Lost { lease: text(), reason: text() },

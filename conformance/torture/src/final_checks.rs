@@ -113,7 +113,12 @@ fn leftovers(stage: &Stage, locks: &[String]) -> Vec<String> {
         return found.map(|(what, count)| format!("{count:?} {what}")).collect();
     }
     if let Some(zookeeper) = stage.zookeeper() {
-        return locks.iter().filter_map(|lock| leftover_nodes(zookeeper, lock)).collect();
+        let slots = zookeeper.locks().into_iter().filter(|node| node.contains("%slot"));
+        return locks
+            .iter()
+            .filter_map(|lock| leftover_nodes(zookeeper, lock))
+            .chain(slots)
+            .collect();
     }
     let mut left: Vec<String> = match stage.group() {
         Some(group) => group.keys(),

@@ -226,10 +226,8 @@ fn locks(backend: Backend) -> Vec<String> {
     if backend != Backend::Postgres {
         LINGERING_LOCK.clone_into(&mut locks[LOCKS - 3]);
     }
-    if backend != Backend::ZooKeeper {
-        SHARED_LOCK.clone_into(&mut locks[LOCKS - 2]);
-        SEMAPHORE_LOCK.clone_into(&mut locks[LOCKS - 1]);
-    }
+    SHARED_LOCK.clone_into(&mut locks[LOCKS - 2]);
+    SEMAPHORE_LOCK.clone_into(&mut locks[LOCKS - 1]);
     locks
 }
 

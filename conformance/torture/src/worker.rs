@@ -283,7 +283,11 @@ impl<'a> Worker<'a> {
             Ok(Ok(response)) => {
                 let number = |key| response.number(key).unwrap_or_default();
                 let sharing = match mode {
-                    HoldMode::Slot(_) => HoldMode::Slot(number("slot")),
+                    HoldMode::Slot(count) => {
+                        let slot = number("slot");
+                        self.record(EventKind::Slot { lease: id.clone(), slot, count });
+                        HoldMode::Slot(slot)
+                    }
                     other => other,
                 };
                 let remaining =

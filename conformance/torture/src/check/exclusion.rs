@@ -1,4 +1,5 @@
-//! I1: no two claims on one lock overlap.
+//! I1: no two claims on one lock overlap, except readers and holders of different slots. A slot is
+//! below its request's count, so a semaphore has no more holders than slots.
 
 use std::collections::HashMap;
 
@@ -12,6 +13,13 @@ use crate::event::{Event, EventKind};
 type StoreAccesses<'a> = HashMap<(&'a str, u64), Vec<(u64, bool)>>;
 
 pub(super) fn check(claims: &Claims, faults: &Faults, events: &[Event], verdict: &mut Verdict) {
+    for event in events {
+        if let EventKind::Slot { lease, slot, count } = &event.kind
+            && slot >= count
+        {
+            verdict.safety_violation(format!("I1: {lease} got the slot {slot} of {count}"));
+        }
+    }
     let accesses = collect_accesses(events);
     for (lock, claims) in &claims.0 {
         let mut open: Vec<&Claim> = Vec::new();

@@ -246,6 +246,26 @@ fn i2_a_fall_is_seen_in_the_order_of_holding_too() {
 }
 
 #[test]
+fn i1_a_slot_beyond_the_count_is_found() {
+    let slot = |slot| {
+        LogBuilder::default().at(1, EventKind::Slot { lease: "a".to_owned(), slot, count: 2 })
+    };
+    slot(1).assert_clean();
+    assert!(slot(2).only_violation().starts_with("I1"));
+}
+
+#[test]
+fn i2_an_overtaken_waiter_may_have_a_smaller_fence_only_on_another_slot() {
+    let overtaken = |slot| {
+        let log = LogBuilder::default().request(5, "a").request(6, "b").sharing(HoldMode::Slot(0));
+        let log = log.grant(10, "b", 2).end(20, "b").sharing(HoldMode::Slot(slot));
+        log.grant(30, "a", 1).end(40, "a")
+    };
+    overtaken(1).assert_clean();
+    assert!(overtaken(0).only_violation().starts_with("I2"));
+}
+
+#[test]
 fn i2_no_fault_excuses_a_smaller_fence_for_a_later_request() {
     let log = LogBuilder::default().request(5, "a").grant(10, "a", 2).end(15, "a");
     let log = log.fault(16, 17, FaultKind::ServerRestartEmpty, None);
