@@ -1,5 +1,5 @@
-//! Keeps what a new connection logs in with current: credentials from the host's function, and the
-//! client's certificate.
+//! Keeps what a new connection logs in with current: credentials from the host's function, the
+//! client's certificate, and the CAs.
 
 use std::sync::Arc;
 
@@ -33,12 +33,14 @@ impl Logins {
         Ok(Self { factory, platform, tls, credentials, delayed: Vec::new() })
     }
 
-    /// Reads the client's certificate again. The last one stays if the files can't be read.
+    /// Reads the client's certificate and the CAs again. The last ones stay if the files can't be read.
     pub(super) fn reload_certificate(&mut self) {
-        if let Some(tls) = self.tls.as_mut().filter(|tls| tls.cert.is_some())
+        if let Some(tls) = self.tls.as_mut().filter(|tls| tls.cert.is_some() || tls.ca.is_some())
             && let Ok(Some(current)) = self.factory.host_tls(&self.platform)
         {
             (tls.cert, tls.key) = (current.cert, current.key);
+            // libpq's default file may have gone, and the system's CAs must not replace it.
+            tls.ca = tls.ca.take().map(|last| current.ca.unwrap_or(last));
         }
     }
 

@@ -8,6 +8,7 @@ mod no_sigpipe;
 mod pem;
 #[cfg(feature = "postgres")]
 mod policy;
+mod rotating;
 mod settings;
 mod upgrade;
 mod verifier;

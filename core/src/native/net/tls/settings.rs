@@ -11,6 +11,7 @@ use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
 use super::given::GivenRoots;
 use super::identity::{Identity, ReadKey};
+use super::rotating::Rotating;
 use super::verifier::{Unchecked, Verifier};
 use crate::base::error::{Error, Result};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
@@ -35,9 +36,10 @@ impl Settings {
             if options.danger_accept_invalid_certs == Some(true) {
                 Arc::new(Verifier(Unchecked, algorithms))
             } else if let Some(ca) = &options.ca {
-                let certificates = ca.certificates("tls_ca")?;
-                let roots = given_roots(&certificates)?;
-                Arc::new(Verifier(GivenRoots { roots, certificates }, algorithms))
+                let build = |certificates: Vec<_>| {
+                    Ok(GivenRoots { roots: given_roots(&certificates)?, certificates })
+                };
+                Arc::new(Verifier(Rotating::new(ca, build)?, algorithms))
             } else {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(system_certificates()?);

@@ -12,6 +12,7 @@ use rustls::crypto::ring;
 use rustls::{CertificateError, OtherError};
 
 use self::chain::Authorities;
+use super::rotating::Rotating;
 use super::settings::{Settings, given_roots, system_certificates, versions};
 use super::verifier::{self, Policy, Presented, Rejection, Unchecked, Verifier};
 use super::x509::Certificate;
@@ -27,17 +28,18 @@ impl Settings {
         let verifier: Arc<dyn ServerCertVerifier> = if policy.trust == Trust::Everybody {
             Arc::new(Verifier(Unchecked, algorithms))
         } else {
-            let given = match &options.ca {
-                Some(ca) => ca.certificates("tls_ca")?,
-                None => system_certificates()?,
-            };
-            given_roots(&given)?;
-            let authorities = Authorities {
-                certificates: given.iter().filter_map(Certificate::read).collect(),
-                needs_root: policy.trust == Trust::Roots,
-            };
             let (lists, checks_name) = (policy.lists.clone(), policy.checks_name);
-            Arc::new(Verifier(OpenSslRules { authorities, lists, checks_name }, algorithms))
+            let needs_root = policy.trust == Trust::Roots;
+            let build = move |given: Vec<_>| {
+                given_roots(&given)?;
+                let certificates = given.iter().filter_map(Certificate::read).collect();
+                let authorities = Authorities { certificates, needs_root };
+                Ok(OpenSslRules { authorities, lists: lists.clone(), checks_name })
+            };
+            match &options.ca {
+                Some(ca) => Arc::new(Verifier(Rotating::new(ca, build)?, algorithms)),
+                None => Arc::new(Verifier(build(system_certificates()?)?, algorithms)),
+            }
         };
         let versions = match policy.max_version {
             Some(TlsVersion::V1_2) => &[&rustls::version::TLS12],
