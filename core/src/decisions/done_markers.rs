@@ -3,17 +3,53 @@
 
 use std::time::Duration;
 
+use super::waiter::{MAX_OUTAGE, is_outage};
+use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::protocol::Holder;
 
 /// How long a finished job is remembered by default.
 pub(crate) const DEFAULT_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The delay before a failed request about a marker is retried.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The first and the longest delay before a failed request about a marker is retried.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The suffix of every marker's name.
 pub(crate) const MARKER_SUFFIX: &str = ":done";
+
+/// A run of failed requests about a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct MarkerRetries {
+    since: Moment,
+    delay: Duration,
+}
+
+impl MarkerRetries {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self { since: now, delay: MIN_RETRY_DELAY }
+    }
+
+    /// Notes a failure, and returns the delay before the next try.
+    pub(crate) fn next_delay(&mut self, error: &Error, now: Moment) -> Duration {
+        if !is_outage(error) {
+            self.since = now;
+        }
+        let delay = self.delay;
+        self.delay = (delay * 2).min(MAX_RETRY_DELAY);
+        delay
+    }
+
+    /// Whether the next failure is the one to log: the first after a second of quick retries.
+    pub(crate) fn is_worth_logging(self) -> bool {
+        self.delay < MAX_RETRY_DELAY && self.delay * 2 >= MAX_RETRY_DELAY
+    }
+
+    /// Whether a caller without a time limit gives up. It waits for at least `patience`.
+    pub(crate) fn has_ended(self, patience: Duration, now: Moment) -> bool {
+        now.since(self.since) >= patience.max(MAX_OUTAGE)
+    }
+}
 
 pub(crate) fn job_lock_name(job: &str, tick: &str) -> String {
     format!("{job}@{tick}")

@@ -13,10 +13,11 @@ use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, w
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::log_record::LogRecord;
 use crate::base::options::LockOptions;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::done_markers::{self, applies_to, marker_error};
+use crate::decisions::done_markers::{self, MarkerRetries, applies_to, marker_error};
 use crate::decisions::group::{Step, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
 use crate::decisions::waiter::timed_out;
@@ -59,6 +60,8 @@ pub(super) struct PendingAcquire {
     replica_backoff: ReplicaBackoff,
     /// Why the last request about the done marker failed.
     error: Option<Error>,
+    /// Set while the requests about the current lock's done marker fail.
+    marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
     pub(super) wait: Unhashed<Option<Wait>>,
 }
@@ -95,6 +98,7 @@ impl PendingAcquire {
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
+            marker_retries: None,
             wait: Unhashed(None),
         }
     }
@@ -257,8 +261,7 @@ impl Machine {
         }
     }
 
-    /// Handles a failure to get the current lock. A done marker is retried while its job's lease is
-    /// held.
+    /// Handles a failure to get the current lock. A done marker is retried.
     fn handle_lock_failure(&mut self, caller: Caller, error: Error) {
         let is_marker = matches!(caller, Caller::DoneMarker(_));
         if is_marker && error.is_retryable() {
@@ -390,6 +393,7 @@ impl Machine {
     fn add_lease(&mut self, caller: Caller, lease: u32) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
+        acquire.marker_retries = None;
         let (since, wait) = (acquire.since, acquire.wait.0.take());
         self.note_acquired(lease, since, wait);
         self.acquire_next(caller);
@@ -400,13 +404,21 @@ impl Machine {
         self.finish_acquire(caller, Err(error));
     }
 
-    /// Schedules a retry of a request about a done marker. Retries end when the job's lease does.
+    /// Schedules a retry of a request about a done marker.
     fn schedule_marker_retry(&mut self, caller: Caller, stage: AcquireStage, error: Error) {
-        update_acquire(&mut self.pending_acquires, caller, |acquire| {
-            (acquire.stage, acquire.error) = (stage, Some(error));
-        });
-        self.background_jobs
-            .add(BackgroundJob::ContinueAcquire(caller), self.now + done_markers::RETRY_DELAY);
+        let now = self.now;
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let (lock, until) = (acquire.current_lock(), acquire.wait_limit.until(acquire.since));
+        let retries = acquire.marker_retries.get_or_insert(MarkerRetries::new(now));
+        if retries.is_worth_logging() {
+            let text =
+                format!("a request about a job's done marker fails, and is retried: {error}");
+            self.log_records.push_back(LogRecord::warning(text).of(&lock.name));
+        }
+        let at = now + retries.next_delay(&error, now);
+        let at = if now < until { at.min(until) } else { at };
+        (acquire.stage, acquire.error) = (stage, Some(error));
+        self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
     }
 
     /// Continues an acquire after a delay.
@@ -414,10 +426,19 @@ impl Machine {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         let (lease, stage, error) = (acquire.lease(), acquire.stage, acquire.error.take());
         let (lock, job_lease) = (acquire.current_lock(), lease.unwrap_or(acquire.job));
-        // The marker may be on another server than the lease, and stay unreachable for long.
-        let is_late = lease.is_some()
-            && !acquire.has_time_left(self.now)
-            && self.now.since(acquire.since) >= self.response_timeout;
+        // The marker may fail for long while the job's lease is renewed: it may be on another
+        // server, or only its requests may be refused.
+        let has_ended =
+            |patience| acquire.marker_retries.is_some_and(|it| it.has_ended(patience, self.now));
+        let is_late = if lease.is_none() {
+            // The job has run, so its marker is retried through any outage that its lease outlasts.
+            let job = self.leases.claim_and_expiry(job_lease);
+            has_ended(job.map_or(Duration::ZERO, |(claim, _)| claim.ttl()))
+        } else if acquire.has_time_left(self.now) {
+            acquire.wait_limit.until(acquire.since) == Moment::NEVER && has_ended(Duration::ZERO)
+        } else {
+            self.now.since(acquire.since) >= self.response_timeout
+        };
         if let Some(error) = error
             && (is_late || !self.is_held(job_lease, self.now))
         {
