@@ -78,9 +78,9 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 // built into this package. The module needs neither cgo nor a library, and supports every URL scheme except file:.
 func (c *Client) Module() string { return c.module }
 
-// Close fails every waiting call with [ErrClosed], releases every lease and closes the connections. It takes 1 s at
-// most. Call it before main returns, and note that log.Fatal and os.Exit skip deferred calls. Without Close, locks stay
-// taken for their TTL.
+// Close fails every waiting call with [ErrClosed], releases every lease and closes the connections. It waits 1 s at
+// most for a server that confirms no release. Call it before main returns, and note that log.Fatal and os.Exit skip
+// deferred calls. Without Close, locks stay taken for their TTL.
 func (c *Client) Close() error {
 	return publicError(c.closeWithin(0))
 }

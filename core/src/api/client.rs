@@ -189,7 +189,8 @@ impl Client {
     }
 
     /// Ends every wait with `Closed`, releases every lease and closes the connections, for all
-    /// clones of this client. That takes about 1 s at most. Closing again does nothing.
+    /// clones of this client. It waits about 1 s at most for a server that confirms no release.
+    /// Closing again does nothing.
     ///
     /// # Cancel safety
     ///

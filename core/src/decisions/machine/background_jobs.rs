@@ -275,6 +275,9 @@ impl Machine {
                 if let Some(pause) = pause {
                     return self.background_jobs.schedule(id, now + pause);
                 }
+                if response.is_ok() {
+                    self.prolong_closing();
+                }
                 self.end_release_wait(lease, response.map(drop));
                 self.end_release(id);
             }

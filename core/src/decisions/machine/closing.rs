@@ -9,8 +9,11 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
 use crate::base::log_record::LogRecord;
 
-/// How long closing waits for the server after the grace period.
+/// How long closing waits for the server after the grace period, or after its last release.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long closing goes on while the server confirms releases. On Kubernetes, each is a write of
+/// its own, and hundreds take seconds.
+const MAX_RELEASE_TIME: Duration = Duration::from_secs(20);
 /// How many unreleased leases get a separate warning.
 const MAX_NAMED: usize = 5;
 
@@ -44,6 +47,8 @@ enum CloseStage {
     /// The remaining leases are being released, and the remaining claims withdrawn.
     Releasing {
         until: Moment,
+        /// How far confirmed releases can move `until`.
+        limit: Moment,
     },
     /// The host closes the connections.
     Disconnecting,
@@ -57,7 +62,7 @@ impl Closing {
 
     pub(super) fn next_deadline(&self) -> Moment {
         match self.stage {
-            CloseStage::Grace { until } | CloseStage::Releasing { until } => until,
+            CloseStage::Grace { until } | CloseStage::Releasing { until, .. } => until,
             CloseStage::Disconnecting | CloseStage::Closed => Moment::NEVER,
         }
     }
@@ -65,8 +70,8 @@ impl Closing {
 
 impl Machine {
     /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for `grace`. Then
-    /// it releases the remaining leases and closes the connections, within 1 s. A further call can
-    /// shorten the grace period.
+    /// it releases the remaining leases and closes the connections, within 1 s of the server's last
+    /// confirmation. A further call can shorten the grace period.
     pub(crate) fn close(&mut self, call: u32, grace: Duration, now: Moment) {
         self.now = now;
         let until = now + grace;
@@ -88,6 +93,15 @@ impl Machine {
         }
     }
 
+    /// Gives a server that has just confirmed a release the time for the next one.
+    pub(super) fn prolong_closing(&mut self) {
+        if let Some(Closing { stage: CloseStage::Releasing { until, limit }, .. }) =
+            &mut self.closing
+        {
+            *until = (self.now + CLOSE_TIMEOUT).min(*limit);
+        }
+    }
+
     fn end_waits(&mut self) {
         self.close_lingering();
         self.fail_acquires();
@@ -103,13 +117,14 @@ impl Machine {
         let Some(closing) = &mut self.closing else { return false };
         match closing.stage {
             CloseStage::Grace { until } if now >= until || !self.leases.any_held() => {
-                closing.stage = CloseStage::Releasing { until: now + CLOSE_TIMEOUT };
+                let (until, limit) = (now + CLOSE_TIMEOUT, now + MAX_RELEASE_TIME);
+                closing.stage = CloseStage::Releasing { until, limit };
                 for lease in self.leases.held() {
                     self.mark_lost(lease, LossReason::Closed);
                     self.release_unawaited(lease);
                 }
             }
-            CloseStage::Releasing { until }
+            CloseStage::Releasing { until, .. }
                 if now >= until || !(self.background_jobs.is_busy() || has_requests_in_flight) =>
             {
                 closing.stage = CloseStage::Disconnecting;

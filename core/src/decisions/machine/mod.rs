@@ -24,6 +24,8 @@ mod meter;
 mod observed;
 mod pending_acquires;
 mod phases;
+#[cfg(test)]
+mod retry_tests;
 mod token_calls;
 mod tokens;
 mod unconfirmed;

@@ -1,0 +1,135 @@
+//! The ends of retries and of closing, in simulated time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{AcquireParams, Action, Event, Lock, Machine, Request, Response, Tokens};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::expiry::ExpirySupport;
+use crate::base::options::LockOptions;
+use crate::decisions::attempt::WaitLimit;
+use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus};
+
+const START: Moment = Moment::from_nanos(1);
+const TTL: Duration = Duration::from_secs(12);
+
+/// A machine whose server serves one request at a time.
+struct Stage {
+    machine: Machine,
+    now: Moment,
+    latency: Duration,
+    /// Says which requests fail.
+    fails: fn(&Request) -> bool,
+    failures: usize,
+    releases: usize,
+}
+
+impl Stage {
+    fn new(fails: fn(&Request) -> bool) -> Self {
+        let timeout = Duration::from_secs(5);
+        let machine = Machine::new(timeout, false, ExpirySupport::Lease, Tokens::draw(), START);
+        Self { machine, now: START, latency: Duration::ZERO, fails, failures: 0, releases: 0 }
+    }
+
+    fn respond(&mut self, request: Request) -> Result<Response> {
+        if (self.fails)(&request) {
+            self.failures += 1;
+            return Err(Error::unavailable("the webhook is down"));
+        }
+        let valid_until = self.now + TTL;
+        Ok(match request {
+            Request::Attempt { .. } => {
+                Response::Attempt(Answer::Granted { grant: Granted::alone(1), valid_until })
+            }
+            Request::Extend { claims } => Response::Extended(
+                claims.into_iter().map(|claim| (claim, Ok(Some(valid_until)))).collect(),
+            ),
+            Request::Inspect { name } => {
+                Response::Inspection(Inspection::new(name.to_string(), Vec::new(), 0))
+            }
+            Request::Release { .. } => {
+                self.releases += 1;
+                Response::Released(Released::Freed)
+            }
+            _ => Response::Done,
+        })
+    }
+
+    /// Runs until the next event other than a loss.
+    fn run(&mut self) -> Event {
+        let mut queue = std::collections::VecDeque::new();
+        loop {
+            assert!(self.now < START + Duration::from_secs(600), "the call does not end");
+            self.machine.handle_timeout(self.now);
+            self.machine.run_due(!queue.is_empty());
+            while let Some(action) = self.machine.poll_action() {
+                if let Action::Request { reply_to, request, .. } = action {
+                    queue.push_back((reply_to, request));
+                } else {
+                    self.machine.handle_shutdown();
+                    self.machine.run_due(false);
+                }
+            }
+            let mut events = std::iter::from_fn(|| self.machine.poll_event());
+            if let Some(event) = events.find(|event| !matches!(event, Event::Lost { .. })) {
+                return event;
+            }
+            let Some((reply_to, request)) = queue.pop_front() else {
+                self.now = self.now.max(self.machine.poll_timeout());
+                continue;
+            };
+            self.now = self.now + self.latency;
+            let (response, servers) = (self.respond(request), |_: &str| ServerStatus::default());
+            self.machine.handle_response(reply_to, response, &servers, self.now);
+        }
+    }
+
+    fn acquire(&mut self, name: &str, once: Option<Duration>) -> Event {
+        let options = LockOptions { ttl: TTL, once, ..LockOptions::default() };
+        let params = AcquireParams::new(WaitLimit::Forever, false, self.now);
+        self.machine.acquire(1, &Arc::new(Lock::single(name.into(), options)), params, self.now);
+        self.run()
+    }
+
+    fn assert_gave_up(&mut self, event: &Event) {
+        assert!(matches!(event, Event::Failed { error, .. } if error.what().contains("webhook")));
+        assert_eq!((self.now.since(START).as_secs(), self.failures), (30, 34));
+        let log: Vec<_> = std::iter::from_fn(|| self.machine.poll_log_record()).collect();
+        assert_eq!(format!("{log:?}").matches("done marker fails").count(), 1, "{log:?}");
+    }
+}
+
+#[test]
+fn the_lookup_of_a_marker_is_retried_with_a_backoff_and_an_end() {
+    let mut stage = Stage::new(|request| matches!(request, Request::Inspect { .. }));
+    let event = stage.acquire("job", Some(TTL * 100));
+    stage.assert_gave_up(&event);
+}
+
+#[test]
+fn the_write_of_a_marker_is_retried_with_a_backoff_and_an_end() {
+    let mut stage = Stage::new(|request| request.lock() == Some("job:done"));
+    let fails = std::mem::replace(&mut stage.fails, |_| false);
+    let Event::Acquired { lease, .. } = stage.acquire("job", Some(TTL * 100)) else {
+        panic!("the job was not acquired")
+    };
+    stage.fails = fails;
+    stage.machine.mark_done(lease, 2, stage.now);
+    let event = stage.run();
+    stage.assert_gave_up(&event);
+}
+
+#[test]
+fn closing_goes_on_while_releases_are_confirmed_but_not_for_ever() {
+    for (latency_ms, releases) in [(20, 300), (100, 200)] {
+        let mut stage = Stage::new(|_| false);
+        for number in 0..300 {
+            stage.acquire(&number.to_string(), None);
+        }
+        stage.latency = Duration::from_millis(latency_ms);
+        stage.machine.close(2, Duration::ZERO, stage.now);
+        assert!(matches!(stage.run(), Event::Done { call: 2 }));
+        assert_eq!(stage.releases, releases);
+    }
+}
