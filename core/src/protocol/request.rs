@@ -40,6 +40,9 @@ pub(crate) enum Request {
     LetLapse { claim: Arc<Claim> },
     /// Returns the holders, and the number of waiters.
     Inspect { name: Arc<str> },
+    /// As `Inspect`, for a caller that asks several times a second. A backend that watches the lock
+    /// may respond from memory.
+    Follow { name: Arc<str> },
     /// Inspects several locks by one request, if [`Capabilities::inspects_in_bulk`].
     ///
     /// [`Capabilities::inspects_in_bulk`]: super::Capabilities::inspects_in_bulk
@@ -99,6 +102,7 @@ impl Request {
                 claims.first().map(|claim| &*claim.name)
             }
             Self::Inspect { name }
+            | Self::Follow { name }
             | Self::Waiters { name }
             | Self::ForceRelease { name }
             | Self::ReleaseHolder { name, .. } => Some(name),

@@ -64,6 +64,8 @@ pub struct Claim {
     /// Set if the claim takes this lease over. It then gets the lock in no other way, and never
     /// joins the queue.
     pub adopts: Option<Arc<Predecessor>>,
+    /// Whether this renewal is the last one of a lease that another process is to adopt.
+    pub is_detached: bool,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -164,6 +166,7 @@ impl Claim {
             fixed: None,
             follows_offer: false,
             adopts: None,
+            is_detached: false,
         }
     }
 

@@ -199,7 +199,7 @@ impl Machine {
             Request::Extend { .. } | Request::Expire(_) => &"renew",
             Request::Replicate { .. } => &"replicate",
             Request::FenceRefresh { .. } => &"turn",
-            Request::Inspect { .. } => &"inspect",
+            Request::Inspect { .. } | Request::Follow { .. } => &"inspect",
             Request::ForceRelease { .. } | Request::ReleaseHolder { .. } => &"force_release",
             // On most backends, the other requests never reach a server.
             _ => return None,

@@ -1,5 +1,5 @@
-//! Calls that wait until a lock has another holder, as the followers of an election do. They poll,
-//! because servers notify only the waiters in a lock's queue.
+//! Calls that wait until a lock has another holder, as the followers of an election do. They poll
+//! the backend. On Kubernetes it responds from a watch; other servers notify only a lock's waiters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,13 @@ impl Machine {
     pub(super) fn send_watch_request(&mut self, call: u32) {
         let Some(watch) = self.watches.get_mut(&call) else { return };
         watch.job = None;
-        let request = Request::Inspect { name: watch.name.clone() };
+        let name = watch.name.clone();
+        // A caller that knows no holder yet wants the present one, which a watch may lag behind.
+        let request = if watch.known.is_some() {
+            Request::Follow { name }
+        } else {
+            Request::Inspect { name }
+        };
         self.send_request(ReplyTo::Watch { call }, request, self.now + self.response_timeout);
     }
 

@@ -113,7 +113,9 @@ impl Client {
                 store.transact(|ledger, _| ledger.let_lapse(name, &claim.token))?;
                 Response::Done
             }
-            Request::Inspect { name } => Response::Inspection(self.inspect(store, name)?),
+            Request::Inspect { name } | Request::Follow { name } => {
+                Response::Inspection(self.inspect(store, name)?)
+            }
             Request::InspectAll { names } => {
                 let seen = names.iter().map(|name| self.inspect(store, name));
                 Response::Inspections(seen.collect::<Result<_, _>>()?)

@@ -151,7 +151,9 @@ impl PostgresService {
                 let call = || self.commands.release_holder(&name, &holder);
                 Response::forced(self.call_with_retry(call, deadline).await?.text() == "t")
             }
-            Request::Inspect { name } => Response::Inspection(self.inspect(&name, deadline).await?),
+            Request::Inspect { name } | Request::Follow { name } => {
+                Response::Inspection(self.inspect(&name, deadline).await?)
+            }
             Request::InspectAll { names } => {
                 let reply =
                     self.call_with_retry(|| self.commands.inspect_all(&names), deadline).await?;

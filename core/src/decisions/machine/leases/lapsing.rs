@@ -117,7 +117,9 @@ impl Machine {
             self.send_request(reply_to, Request::LetLapse { claim }, deadline);
             return;
         };
-        let kept = Claim { ttl_ms: claim.ttl_ms.max(whole_ms(keep)), ..Claim::clone(&claim) };
+        let (ttl_ms, is_detached) =
+            (claim.ttl_ms.max(whole_ms(keep)), matches!(lapse, Lapse::Detached(_)));
+        let kept = Claim { ttl_ms, is_detached, ..Claim::clone(&claim) };
         let request = Request::Extend { claims: vec![Arc::new(kept)] };
         self.send_request(ReplyTo::Keep { call, claim, lapse, deadline }, request, deadline);
     }

@@ -40,7 +40,7 @@ pub(super) fn script_call(
         Request::Waiters { name } if super::HAS_LISTINGS => commands.waiters(name),
         Request::Extend { claims } => renewal_call(commands, claims, is_split),
         Request::FenceRefresh { claim } => commands.refresh_fence(claim),
-        Request::Inspect { name } => commands.inspect(name),
+        Request::Inspect { name } | Request::Follow { name } => commands.inspect(name),
         Request::ForceRelease { name } => commands.force_release(name, None),
         Request::ReleaseHolder { name, holder } => commands.force_release(name, Some(holder)),
         Request::Expire(request) => commands.expire(request, is_split),
@@ -65,7 +65,9 @@ pub(super) fn read_response(
                 connection,
             }))
         }
-        Request::Inspect { name } => Response::Inspection(read_inspect(name, reply)?),
+        Request::Inspect { name } | Request::Follow { name } => {
+            Response::Inspection(read_inspect(name, reply)?)
+        }
         Request::Waiters { .. } if super::HAS_LISTINGS => Response::Waiters(read_waiters(reply)?),
         Request::ForceRelease { .. } | Request::ReleaseHolder { .. } => {
             Response::Released(read_release(reply)?)

@@ -407,6 +407,7 @@ impl RedisProtocol {
             Operation::Request(
                 Request::Withdraw { .. }
                 | Request::Inspect { .. }
+                | Request::Follow { .. }
                 | Request::Waiters { .. }
                 | Request::Extend { .. },
             ) => is_lost && !std::mem::replace(&mut pending.is_retried, true),
