@@ -23,11 +23,11 @@ pub(crate) fn renewed_ttl(stage: &Stage) -> u64 {
     if stage.backend == Backend::ZooKeeper { 2 * RENEWED_TTL } else { RENEWED_TTL }
 }
 
-/// The TTL of a lease whose holder must learn of a forced release. A pooler and Kubernetes pass no
+/// The TTL of a lease whose holder must learn of a forced release. A pooler passes no
 /// notifications, so there a renewal finds the loss.
 pub(crate) fn forced_ttl(stage: &Stage) -> u64 {
     let is_pooled = stage.postgres().is_some_and(PostgresFixture::is_pooled);
-    if is_pooled || stage.backend == Backend::Kubernetes { RENEWED_TTL } else { MINUTES }
+    if is_pooled { RENEWED_TTL } else { MINUTES }
 }
 
 pub(crate) const fn millis(ms: u64) -> Duration {

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use fencelock::blocking::Client;
 use fencelock::{Credentials, ErrorKind};
-use fencelock_testserver::{Authority, Interception, TestKubernetes};
+use fencelock_testserver::{Authority, Interception, TestKubernetes, TestNamespace};
 use serde_json::{Value, json};
 
-use crate::{connect, eventually, lock, namespace, options};
+use crate::{HANG_LIMIT, TTL, connect, eventually, lock, namespace, options};
 
 /// Has the URL for a child process that stands for a pod.
 const POD_URL: &str = "FENCELOCK_TEST_POD_URL";
@@ -24,6 +24,7 @@ fn a_pod_needs_no_address() {
     pod.args(["access::a_pod_needs_no_address", "--exact"]).env_clear().env(POD_URL, url);
     let outside = String::from_utf8(pod.output().unwrap().stdout).unwrap();
     assert!(outside.contains("KUBERNETES_SERVICE_HOST is not set"), "{outside}");
+    assert!(outside.contains("kubectl proxy"), "{outside}");
     pod.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
     let inside = pod.env("KUBERNETES_SERVICE_PORT", namespace.cluster.port().to_string()).output();
     assert!(namespace.lease("a").is_object(), "{inside:?}");
@@ -50,12 +51,15 @@ fn a_client_certificate_or_a_proxy_replaces_the_token() {
 }
 
 #[test]
-fn an_unknown_certificate_is_rejected() {
+fn an_unknown_certificate_is_rejected_until_the_file_has_its_ca() {
     let namespace = namespace();
-    fs::copy(Authority::new().ca(), namespace.service_account().join("ca.crt")).unwrap();
+    let file = namespace.service_account().join("ca.crt");
+    fs::copy(Authority::new().ca(), &file).unwrap();
     let client = Client::lazy(&namespace.url(), options()).unwrap();
     let error = client.inspect("a").unwrap_err();
     assert!(error.to_string().contains("no trusted CA"), "{error}");
+    fs::copy(namespace.cluster.authority().ca(), &file).unwrap();
+    client.inspect("a").unwrap();
 }
 
 #[test]
@@ -69,6 +73,48 @@ fn a_denial_names_the_role() {
     }
     let report = client.server_info().unwrap().remove(0).1;
     assert!(report.contains("denied:create,patch,watch,list,delete\n"), "{report}");
+}
+
+/// Replaces the Role's rules by some that allow only the Lease with this name.
+fn allow_only(namespace: &TestNamespace<'_>, name: &str) {
+    let rule = |verbs: &[&str], names: &[&str]| json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs, "resourceNames": names});
+    let rules = [rule(&["create"], &[]), rule(&["get", "patch", "watch"], &[name])];
+    let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles", namespace.name);
+    namespace.cluster.expect("PATCH", &format!("{path}/fencelock"), &json!({"rules": rules}));
+    let token = namespace.issue_token(&Value::Null);
+    eventually("the Role applies", || namespace.status_for(&token) == Some(403));
+}
+
+#[test]
+fn a_role_with_resource_names_serves_those_locks_and_ends_other_calls() {
+    let namespace = namespace();
+    allow_only(&namespace, "a");
+    let client = connect(&namespace.url());
+    let job = lock(&client, "a").once_in(TTL).acquire().unwrap_err();
+    let both = client.lock_all([lock(&client, "a"), lock(&client, "b")]).acquire().unwrap_err();
+    for error in [job, both] {
+        assert!(error.kind() == ErrorKind::Denied && !error.is_retryable(), "{error}");
+        assert!(error.to_string().contains("cannot get"), "{error}");
+    }
+    let lease = lock(&client, "a").acquire_timeout(HANG_LIMIT).unwrap();
+    namespace.cluster.expect("DELETE", &namespace.path("a"), &Value::Null);
+    eventually("the holder is notified", || !lease.is_held());
+    let report = client.server_info().unwrap().remove(0).1;
+    assert!(report.contains("denied:list,delete\nonly_names:a\n"), "{report}");
+}
+
+#[test]
+fn a_revoked_permission_ends_a_wait() {
+    let namespace = namespace();
+    let _lease = lock(&connect(&namespace.url()), "a").acquire().unwrap();
+    let wanted = lock(&connect(&namespace.url()), "a");
+    let waiting = std::thread::spawn(move || wanted.acquire_timeout(TTL).unwrap_err());
+    eventually("the waiter has joined", || namespace.waiters("a").len() == 1);
+    allow_only(&namespace, "other");
+    namespace.remove_holder("a");
+    eventually("the wait has ended", || waiting.is_finished());
+    let error = waiting.join().unwrap();
+    assert!(error.kind() == ErrorKind::Denied && !error.is_retryable(), "{error}");
 }
 
 #[test]

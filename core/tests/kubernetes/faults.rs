@@ -1,16 +1,18 @@
 //! Responses that a real API server gives only under stress. A gateway injects them.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fencelock::ErrorKind;
+use fencelock::blocking::Client;
 use fencelock_testserver::Interception::{self, LoseResponse, Pass, Respond};
 use fencelock_testserver::TestNamespace;
 use serde_json::json;
 
-use crate::{HANG_LIMIT, connect, enqueue, eventually, lock, namespace};
+use crate::{connect, enqueue, eventually, lock, namespace, options};
 
-fn status(code: u16, headers: &str) -> Interception {
+pub(crate) fn status(code: u16, headers: &str) -> Interception {
     let body = format!(r#"{{"kind":"Status","code":{code},"message":"injected"}}"#);
     let length = body.len();
     Respond(format!(
@@ -20,7 +22,7 @@ fn status(code: u16, headers: &str) -> Interception {
 
 /// Starts a gateway that treats the requests with `part` in their first line by `script`, and
 /// passes all later ones. Returns its URL, and the count of such requests.
-fn scripted(
+pub(crate) fn scripted(
     namespace: &TestNamespace<'_>,
     part: &'static str,
     script: Vec<Interception>,
@@ -35,7 +37,7 @@ fn scripted(
 }
 
 #[test]
-fn no_request_is_sent_before_retry_after() {
+fn a_request_is_not_sent_again_before_retry_after() {
     let namespace = namespace();
     let times = Arc::new(Mutex::new(Vec::new()));
     let noted = times.clone();
@@ -47,6 +49,42 @@ fn no_request_is_sent_before_retry_after() {
     assert!(lock(&connect(&gateway.url), "a").try_acquire().unwrap().is_some());
     let times = times.lock().unwrap();
     assert!(times[2] - times[1] >= Duration::from_secs(2), "{times:?}");
+}
+
+#[test]
+fn a_429_delays_only_the_request_that_got_it() {
+    for part in ["labelSelector", "watch=1", "/leases/throttled"] {
+        let namespace = namespace();
+        let (url, requests) = scripted(&namespace, part, vec![status(429, "Retry-After: 300\r\n")]);
+        let client = connect(&url);
+        let lease = lock(&client, "a").acquire().unwrap();
+        if part.contains("throttled") {
+            for _ in 0..2 {
+                let error = client.inspect("throttled").unwrap_err();
+                assert!(error.is_retryable() && error.to_string().contains("fewer"), "{error}");
+            }
+        }
+        eventually("the request was throttled", || requests.load(Ordering::Relaxed) > 0);
+        lease.renew().unwrap();
+        lock(&client, "b").try_acquire().unwrap().unwrap().release().unwrap();
+        lease.release().unwrap();
+        assert!(part == "watch=1" || requests.load(Ordering::Relaxed) == 1, "{part}");
+    }
+}
+
+#[test]
+fn an_old_server_is_refused_before_any_lease_is_touched() {
+    let (namespace, body) = (namespace(), r#"{"gitVersion":"v1.24.17-eks-1"}"#);
+    let date = "Date: Thu, 01 Jan 2026 00:00:00 GMT\r\nConnection: close";
+    let old = format!("HTTP/1.1 200 OK\r\n{date}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let (url, _) = scripted(&namespace, "/version", vec![Respond(old); 2]);
+    let lazy = Client::lazy(&url, options()).unwrap();
+    for error in [Client::connect_with(&url, options()).err(), lock(&lazy, "a").acquire().err()] {
+        let error = error.unwrap();
+        assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+        assert!(error.to_string().contains("1.24") && error.to_string().contains("1.25"));
+    }
+    assert!(namespace.leases().is_empty());
 }
 
 #[test]
@@ -98,14 +136,27 @@ fn a_grant_or_a_release_whose_response_is_lost_counts() {
 }
 
 #[test]
-fn a_denial_by_a_starting_server_is_retried() {
-    let namespace = namespace();
-    let script = vec![Pass, status(403, ""), status(503, "")];
-    let (url, reads) = scripted(&namespace, "/leases/", script);
-    let client = connect(&url);
-    client.inspect("a").unwrap();
-    let _lease = lock(&client, "b").acquire_timeout(HANG_LIMIT).unwrap();
-    assert!(reads.load(Ordering::Relaxed) > 3);
+fn a_denial_by_a_starting_server_is_an_outage() {
+    for readiness in [500, 403] {
+        let (namespace, is_ready) = (namespace(), Arc::new(AtomicBool::new(false)));
+        let flag = is_ready.clone();
+        let gateway = namespace.gateway(move |line| {
+            let code = if line.contains("/readyz") { readiness } else { 403 };
+            if flag.load(Ordering::Relaxed) { Pass } else { status(code, "") }
+        });
+        let client = Client::lazy(&gateway.url, options()).unwrap();
+        let error = lock(&client, "a").try_acquire().unwrap_err();
+        assert!(error.kind() == ErrorKind::Unavailable && error.is_retryable(), "{error}");
+        assert!(error.to_string().contains("403"), "{error}");
+        is_ready.store(true, Ordering::Relaxed);
+        assert!(lock(&client, "a").try_acquire().unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_denial_just_before_the_server_is_ready_is_retried() {
+    let (url, _) = scripted(&namespace(), "/leases/", vec![status(403, "")]);
+    assert!(lock(&connect(&url), "a").try_acquire().unwrap().is_some());
 }
 
 #[test]

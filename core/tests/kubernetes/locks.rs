@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fencelock::{Error, ErrorKind, Expiry, LockSettings, LossReason};
-use serde_json::{Value, json};
+use fencelock::{Error, ErrorKind, Expiry, LockSettings};
+use serde_json::json;
 
 use crate::{HANG_LIMIT, TTL, backdate, connect, enqueue, eventually, fill_queue, lock, namespace};
 
@@ -105,6 +105,20 @@ fn each_renewal_is_in_a_later_second_and_none_shortens_the_lease() {
 }
 
 #[test]
+fn the_identity_names_the_host_until_the_lease_is_detached() {
+    let namespace = namespace();
+    let client = connect(&namespace.url());
+    let lease = lock(&client, "a").acquire().unwrap();
+    let label = client.inspect("a").unwrap().holder.unwrap().label;
+    let identity = namespace.holder("a").unwrap();
+    let (id, host) = identity.split_once('_').unwrap();
+    assert!(label.starts_with(&format!("{host} pid=")), "{identity}: {label}");
+    // Earlier releases adopt only this form.
+    lease.detach(None).unwrap();
+    assert_eq!((&*namespace.holder("a").unwrap(), id.len()), (id, "fl1-".len() + 40));
+}
+
+#[test]
 fn a_lease_is_adopted_once_and_its_queue_stays() {
     let namespace = namespace();
     let (one, other) = (connect(&namespace.url()), connect(&namespace.url()));
@@ -116,19 +130,6 @@ fn a_lease_is_adopted_once_and_its_queue_stays() {
     assert_eq!(lock(&one, "a").adopt(&text).unwrap_err().kind(), ErrorKind::Lost);
     adopted.release().unwrap();
     assert!(waiting.join().unwrap().fence() > adopted.fence());
-}
-
-#[test]
-fn a_forced_release_or_a_deletion_is_found_at_the_next_renewal() {
-    let namespace = namespace();
-    let (one, other) = (connect(&namespace.url()), connect(&namespace.url()));
-    let leases = ["forced", "deleted"].map(|name| lock(&one, name).acquire().unwrap());
-    assert!(other.force_release("forced").unwrap() && !other.force_release("forced").unwrap());
-    namespace.cluster.expect("DELETE", &namespace.path("deleted"), &Value::Null);
-    for lease in leases {
-        assert_eq!(lease.renew().unwrap_err().loss(), Some(LossReason::Refused));
-    }
-    assert_eq!(namespace.lease("deleted"), Value::Null, "a renewal must not create the Lease");
 }
 
 #[test]

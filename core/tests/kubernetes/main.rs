@@ -12,6 +12,7 @@ mod locks;
 mod manual;
 mod released;
 mod slow;
+mod watches;
 mod workloads;
 
 use std::thread::{self, JoinHandle};

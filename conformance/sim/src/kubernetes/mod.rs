@@ -151,7 +151,7 @@ fn passed_waiters(before: &Value, after: &Value) -> usize {
     }
     let keys = before["metadata"]["annotations"].as_object().into_iter().flat_map(Map::keys);
     keys.filter(|key| after["metadata"]["annotations"][key].is_null())
-        .filter(|key| key.strip_prefix("waiter.fencelock/").is_some_and(|id| !holder.ends_with(id)))
+        .filter(|key| key.strip_prefix("waiter.fencelock/").is_some_and(|id| !holder.contains(id)))
         .count()
 }
 

@@ -1,16 +1,17 @@
 //! Sends requests to the API server: with the current token, on pooled connections, and no sooner
-//! than the server allows.
+//! than the server allows each of them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 
 use super::Cluster;
-use super::errors::{garbled, refusal, throttled};
+use super::denials::Readiness;
+use super::errors::{garbled, refusal, starting, throttled};
 use super::http::{Connection, Head};
 use super::server_clock::ServerClock;
 use crate::base::clock::Moment;
@@ -20,7 +21,7 @@ use crate::base::options::ClientOptions;
 use crate::base::sync::Mutex;
 use crate::protocol::tasks::{now, sleep_until, timeout_at};
 
-/// How many requests are in flight at most, and as many renewals beside them.
+/// How many requests are in flight at most. Renewals and the starts of watches each have as many.
 const MAX_CONNECTIONS: usize = 8;
 /// How long an unused connection is trusted. Load balancers drop older ones in silence.
 const MAX_IDLE: Duration = Duration::from_secs(60);
@@ -29,6 +30,8 @@ const TOKEN_AGE: Duration = Duration::from_secs(60);
 /// The pause after a 429 without `Retry-After`, and the shortest one.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The pause after a watch was denied. Its callers read the Lease meanwhile.
+const DENIED_WATCH_PAUSE: Duration = Duration::from_secs(60);
 
 /// The kind of a request, which decides its method and the permission that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,13 +52,29 @@ pub(super) struct Call {
     pub(super) path: String,
     /// An array is a JSON Patch, and a patch with an object is a merge patch.
     pub(super) body: Option<Value>,
-    /// Whether the request renews a lease, and so must not wait behind other requests.
-    pub(super) is_renewal: bool,
+    /// For a renewal, the TTL of its lease. A renewal never waits behind other requests.
+    pub(super) renews: Option<Duration>,
 }
+
+/// Identifies a request across its retries: the verb, the path, the name of a new Lease, and
+/// whether it is a renewal.
+type CallKey = (Verb, String, Option<String>, bool);
 
 impl Call {
     pub(super) fn new(verb: Verb, path: &str, body: Option<Value>) -> Self {
-        Self { verb, path: path.to_owned(), body, is_renewal: false }
+        Self { verb, path: path.to_owned(), body, renews: None }
+    }
+
+    fn key(&self) -> CallKey {
+        let name = self.body.as_ref().and_then(|body| body["metadata"]["name"].as_str());
+        (self.verb, self.path.clone(), name.map(str::to_owned), self.renews.is_some())
+    }
+
+    /// The pause before the retry of this request. `Retry-After` grows to 32 s, which would end a
+    /// lease, so a renewal waits only so long that it gets two more tries.
+    pub(super) fn pause(&self, retry_after: Option<Duration>) -> Duration {
+        let longest = self.renews.map_or(MAX_PAUSE, |ttl| MAX_PAUSE.min(ttl / 4));
+        retry_after.unwrap_or_default().min(longest).max(MIN_PAUSE)
     }
 }
 
@@ -67,6 +86,8 @@ pub(super) struct Reply {
     pub(super) body: Value,
     /// A moment before the request was sent.
     pub(super) sent: Moment,
+    /// The connection of a watch that has begun, before its first event.
+    pub(super) events: Option<Connection>,
 }
 
 pub(super) struct Api {
@@ -78,6 +99,9 @@ pub(super) struct Api {
     credentials: Option<Arc<CredentialCache>>,
     calls: Semaphore,
     renewals: Semaphore,
+    watches: Semaphore,
+    /// Set once the server's version has been checked.
+    pub(super) is_supported: OnceCell<()>,
     state: Mutex<State>,
 }
 
@@ -88,10 +112,12 @@ struct State {
     /// The bearer token, and when to read it again.
     token: Option<(String, Moment)>,
     clock: ServerClock,
-    /// The end of the pause that `Retry-After` has asked for.
-    paused_until: Option<Moment>,
-    /// The verbs that the server has permitted on Leases.
-    permitted: BTreeSet<Verb>,
+    /// When `clock` last got a `Date`.
+    dated_at: Option<Moment>,
+    /// When each request that has to wait may be sent again. The server throttles by the kind of
+    /// request, so a pause says nothing about the others.
+    pauses: BTreeMap<CallKey, Moment>,
+    readiness: Readiness,
     lost_writes: u64,
 }
 
@@ -111,6 +137,8 @@ impl Api {
             credentials: options.credential_cache.clone(),
             calls: Semaphore::new(MAX_CONNECTIONS),
             renewals: Semaphore::new(MAX_CONNECTIONS),
+            watches: Semaphore::new(MAX_CONNECTIONS),
+            is_supported: OnceCell::new(),
             state: Mutex::default(),
         }
     }
@@ -118,6 +146,11 @@ impl Api {
     /// Returns a lower bound for the server's time since 1970.
     pub(super) fn time(&self) -> Duration {
         self.state.lock().clock.at(now())
+    }
+
+    /// For how long [`time`](Self::time) has been extrapolated.
+    pub(super) fn time_age(&self) -> Duration {
+        self.state.lock().dated_at.map_or(Duration::MAX, |at| now().since(at))
     }
 
     /// Counts the writes whose outcome is unknown.
@@ -133,54 +166,61 @@ impl Api {
         Error::unavailable(format!("{} did not answer in time", self.cluster.name()))
     }
 
-    /// Sends a request. Retries it after a 429 if time remains, and once after a 401.
+    /// Sends a request, if the server's version is supported.
     ///
     /// Returns a response that is a success, or a 404, 409 or 422 from the API server. The error
     /// is ambiguous if a write may have been carried out.
     pub(super) async fn call(&self, call: &Call, deadline: Moment) -> Result<Reply> {
-        let slots = if call.is_renewal { &self.renewals } else { &self.calls };
-        let _slot = timeout_at(deadline, slots.acquire()).await.map_err(|_| self.silent())?;
-        let mut is_retry = false;
+        self.require_version(deadline).await?;
+        self.request(call, deadline).await
+    }
+
+    /// Sends a request to any version. Retries it after a 429 if time remains, once after a 401,
+    /// and once after a 403 from a server that may just have become ready.
+    pub(super) async fn request(&self, call: &Call, deadline: Moment) -> Result<Reply> {
+        let (mut has_new_token, mut has_probed) = (false, false);
         loop {
-            self.wait_for_pause(deadline).await?;
+            self.wait_for_pause(call, deadline).await?;
             let (head, reply) = self.exchange(call, deadline).await?;
-            let is_status = reply.body["kind"] == "Status";
+            let (is_status, error) =
+                (reply.body["kind"] == "Status", || refusal(reply.status, &reply.body));
             match reply.status {
                 429 => {}
-                401 if !is_retry => is_retry = true,
+                401 if !has_new_token => has_new_token = true,
+                401 | 403 if self.state.lock().readiness.follows_outage(now()) => {
+                    return Err(starting(&error()));
+                }
+                // The function may return a valid token later.
+                401 if self.credentials.is_some() => return Err(error().retryable()),
+                403 if !has_probed && !self.state.lock().readiness.was_ready(reply.sent) => {
+                    if self.is_starting(deadline).await {
+                        return Err(starting(&error()));
+                    }
+                    has_probed = true;
+                }
+                403 if call.verb == Verb::Watch => {
+                    self.pause(call, DENIED_WATCH_PAUSE);
+                    return Err(error());
+                }
+                200 if reply.events.is_some() => return Ok(reply),
                 200..300 if head.date.is_none() || !reply.body.is_object() => {
                     return Err(self.lost(call, garbled()));
                 }
-                200..300 | 404 | 409 | 422 if reply.status < 300 || is_status => {
-                    if call.path.starts_with(&self.leases) {
-                        self.state.lock().permitted.insert(call.verb);
-                    }
-                    return Ok(reply);
-                }
-                500.. => return Err(self.lost(call, self.refusal(call.verb, &reply))),
-                _ => return Err(self.refusal(call.verb, &reply)),
+                200..300 | 404 | 409 | 422 if reply.status < 300 || is_status => return Ok(reply),
+                500.. => return Err(self.lost(call, error())),
+                _ => return Err(error()),
             }
         }
     }
 
-    /// Begins a watch on a connection of its own, and returns that before the first event.
-    pub(super) async fn watch(&self, path: &str, deadline: Moment) -> Result<Connection> {
-        self.wait_for_pause(deadline).await?;
-        let (mut connection, sent) = (self.open(deadline).await?, now());
-        let request = self.encode(&Call::new(Verb::Watch, path, None))?;
-        let head = connection.send(&request).await?;
-        self.note(&head, sent);
-        if head.status == 200 {
-            self.state.lock().permitted.insert(Verb::Watch);
-            return Ok(connection);
-        }
-        let body = serde_json::from_slice(&connection.read_body().await?).unwrap_or_default();
-        Err(self.refusal(Verb::Watch, &Reply { status: head.status, body, sent }))
-    }
-
-    /// The error for a response that its caller has no use for.
-    pub(super) fn refusal(&self, verb: Verb, reply: &Reply) -> Error {
-        refusal(reply.status, &reply.body, self.state.lock().permitted.contains(&verb))
+    /// Asks the server whether it is starting. The pool returns the connection that was used last,
+    /// so this reaches the one of several servers that has just answered.
+    async fn is_starting(&self, deadline: Moment) -> bool {
+        let Ok((head, _)) = self.exchange(&Call::new(Verb::Get, "/readyz", None), deadline).await
+        else {
+            return true;
+        };
+        self.state.lock().readiness.note_probe(head.status, now())
     }
 
     /// Marks the error of a request that the server may have carried out.
@@ -192,10 +232,16 @@ impl Api {
         error.maybe_done()
     }
 
-    /// Waits until the server takes requests again.
-    async fn wait_for_pause(&self, deadline: Moment) -> Result<()> {
+    fn pause(&self, call: &Call, time: Duration) {
+        let pauses = &mut self.state.lock().pauses;
+        pauses.retain(|_, until| *until > now());
+        pauses.insert(call.key(), now() + time);
+    }
+
+    /// Waits until the server takes this request again.
+    async fn wait_for_pause(&self, call: &Call, deadline: Moment) -> Result<()> {
         loop {
-            let paused_until = self.state.lock().paused_until;
+            let paused_until = self.state.lock().pauses.get(&call.key()).copied();
             match paused_until.filter(|until| *until > now()) {
                 Some(until) if until >= deadline => return Err(throttled()),
                 Some(until) => sleep_until(until).await,
@@ -224,15 +270,19 @@ impl Api {
     }
 
     /// Notes what any response says about the server's time, its load and the token.
-    fn note(&self, head: &Head, sent: Moment) {
+    fn note(&self, call: &Call, head: &Head, sent: Moment) {
+        if head.status == 429 || head.status >= 500 && head.retry_after.is_some() {
+            self.pause(call, call.pause(head.retry_after));
+        }
         let mut state = self.state.lock();
         // Other responses may come from a proxy, which has a clock of its own.
         if let (Some(date), 200..300 | 404) = (head.date, head.status) {
             state.clock.note(date, sent, now());
+            state.dated_at = Some(now());
         }
-        if head.status == 429 || head.status >= 500 && head.retry_after.is_some() {
-            let pause = head.retry_after.unwrap_or_default().clamp(MIN_PAUSE, MAX_PAUSE);
-            state.paused_until = state.paused_until.max(Some(now() + pause));
+        // A 500 is about one request, as from an admission webhook.
+        if head.status > 500 {
+            state.readiness.note_outage(now());
         }
         if head.status == 401 {
             // The next request reads the file, or opens a connection and so calls the function.
@@ -245,7 +295,8 @@ impl Api {
     }
 
     async fn open(&self, deadline: Moment) -> Result<Connection> {
-        Connection::open(self.cluster.dial(deadline.min(now() + self.connect_timeout))).await
+        let dial = self.cluster.dial(deadline.min(now() + self.connect_timeout));
+        Connection::open(dial).await.inspect_err(|_| self.state.lock().readiness.note_outage(now()))
     }
 
     async fn connection(&self, deadline: Moment) -> Result<Connection> {
@@ -259,25 +310,40 @@ impl Api {
     }
 
     async fn exchange(&self, call: &Call, deadline: Moment) -> Result<(Head, Reply)> {
-        let (mut connection, sent) = (self.connection(deadline).await?, now());
-        let request = self.encode(call)?;
+        let is_watch = call.verb == Verb::Watch;
+        let slots = match call.renews {
+            Some(_) => &self.renewals,
+            None if is_watch => &self.watches,
+            None => &self.calls,
+        };
+        let _slot = timeout_at(deadline, slots.acquire()).await.map_err(|_| self.silent())?;
+        // A watch keeps its connection, and the pool's are to be ready for a grant.
+        let mut connection =
+            if is_watch { self.open(deadline).await? } else { self.connection(deadline).await? };
+        let (request, sent) = (self.encode(call)?, now());
         let response = timeout_at(deadline, async {
             let head = connection.send(&request).await?;
-            Ok((head, connection.read_body().await?))
+            let is_stream = is_watch && head.status == 200;
+            Ok((head, if is_stream { None } else { Some(connection.read_body().await?) }))
         });
         let (head, body) =
             response.await.unwrap_or_else(|_| Err(self.silent())).map_err(|error| {
                 // What has broken or silenced this connection has probably hit the idle ones too.
                 self.close();
+                self.state.lock().readiness.note_outage(now());
                 self.lost(call, error)
             })?;
-        self.note(&head, sent);
+        self.note(call, &head, sent);
+        let status = head.status;
+        let Some(body) = body else {
+            return Ok((head, Reply { status, body: Value::Null, sent, events: Some(connection) }));
+        };
         let mut state = self.state.lock();
-        if !head.closes && head.status != 401 && state.idle.len() < MAX_CONNECTIONS {
+        if !head.closes && status != 401 && state.idle.len() < 2 * MAX_CONNECTIONS {
             state.idle.push((connection, now()));
         }
-        let (status, body) = (head.status, serde_json::from_slice(&body).unwrap_or_default());
-        Ok((head, Reply { status, body, sent }))
+        let body = serde_json::from_slice(&body).unwrap_or_default();
+        Ok((head, Reply { status, body, sent, events: None }))
     }
 
     fn encode(&self, call: &Call) -> Result<Vec<u8>> {

@@ -9,16 +9,19 @@ use super::errors::contended;
 use super::holding::Lease;
 use super::locks::{Lock, Outcome, View};
 use super::names::id_of;
+use super::patches::Names;
 use super::record::{Place, Record, micros};
 use super::{Leases, patches, turn};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::protocol::poll_times::window;
-use crate::protocol::tasks::now;
+use crate::protocol::tasks::{now, sleep_until};
 use crate::protocol::{Answer, Claim, Granted, Obstacle};
 
 /// How often one request decides again, because another client changed the Lease first.
 pub(super) const MAX_ROUNDS: usize = 10;
+/// How old the last `Date` may be at a grant. The estimate of the server's time, which the fence
+/// follows, loses 2 % of that.
+const MAX_TIME_AGE: Duration = Duration::from_secs(30);
 /// The most waiters of a lock. All annotations of an object may have 256 KB.
 const MAX_WAITERS: usize = 200;
 /// How often a full queue is cleared at most.
@@ -49,9 +52,11 @@ enum Step {
     GiveUp,
 }
 
-/// How long a waiter relies on a silent watch. A live holder renews sooner, if it has the same TTL.
-fn silence_limit(claim: &Claim) -> Duration {
-    window(claim.ttl()) / 2
+/// Waits before a round. The first three follow at once, and later ones after 10, 20, … 160 ms.
+pub(super) async fn back_off(round: usize, deadline: Moment) {
+    if let Some(doublings) = round.checked_sub(3) {
+        sleep_until(deadline.min(now() + Duration::from_millis(10 << doublings.min(4)))).await;
+    }
 }
 
 impl Leases {
@@ -86,10 +91,10 @@ impl Leases {
         entry: Entry,
         deadline: Moment,
     ) -> Result<View> {
-        let is_watched = lock.state().watch.is_some();
         let Some(known) = lock.view() else { return self.read(lock, deadline).await };
-        let is_current = is_watched && now() < known.seen + silence_limit(claim);
+        let is_current = lock.state().is_current(claim.ttl());
         let is_enough = match self.next_step(&known, claim) {
+            Step::Take if self.api.time_age() > MAX_TIME_AGE => false,
             // A grant tests the view itself. But a holder's stamp is judged by the `Date` that comes
             // with it, as the server's clock may have been set back since the last response.
             Step::Take => known.record.as_ref().is_none_or(|record| record.holder().is_none()),
@@ -98,16 +103,7 @@ impl Leases {
             Step::Enter(_) if entry == Entry::Join && claim.ticket == 0 => false,
             _ => is_current && entry != Entry::Try,
         };
-        if known.is_trusted && is_enough {
-            return Ok(known);
-        }
-        let view = self.read(lock, deadline).await?;
-        if is_watched && now() >= known.seen + silence_limit(claim) && view.version != known.version
-        {
-            // The watch has missed a change, so its connection is probably dead.
-            lock.state().watch = None;
-        }
-        Ok(view)
+        if known.is_trusted && is_enough { Ok(known) } else { self.read(lock, deadline).await }
     }
 
     /// Takes the lock if it is the claim's turn, and otherwise does what `entry` says.
@@ -128,7 +124,7 @@ impl Leases {
         let mut view = self.first_view(lock, claim, entry, deadline).await?;
         // An error after a successful write must make the engine withdraw the claim.
         let mut has_written = false;
-        for _ in 0..MAX_ROUNDS {
+        for round in 1..=MAX_ROUNDS {
             let mark = move |error: Error| if has_written { error.maybe_done() } else { error };
             let lease = match (self.next_step(&view, claim), entry) {
                 (Step::Confirm, _) => {
@@ -138,7 +134,8 @@ impl Leases {
                 (Step::Take, Entry::Poll) if !is_queued(&view) => return Ok(Answer::Gone),
                 (Step::Take, _) => self.take(lock, &view, claim, deadline).await.map_err(mark)?,
                 (Step::Wait { ticket, time }, _) => {
-                    let poll_at = (now() + time).min(view.seen + silence_limit(claim));
+                    let poll_at =
+                        (now() + time).min(view.seen + lock.state().patience(claim.ttl()));
                     self.keep_watching(lock, poll_at);
                     let (ticket, granted_until) = (Some(ticket), valid_until(now(), claim.ttl()));
                     let obstacle = Obstacle::Lease;
@@ -155,8 +152,10 @@ impl Leases {
                 }
             };
             if let Some(Lease { fence, until }) = lease {
+                self.guard(lock, claim);
                 return Ok(Answer::Granted { grant: Granted::alone(fence), valid_until: until });
             }
+            back_off(round, deadline).await;
             view = self.read(lock, deadline).await.map_err(mark)?;
         }
         Err(contended().maybe_done())
@@ -187,12 +186,14 @@ impl Leases {
         claim: &Claim,
         deadline: Moment,
     ) -> Result<Option<Lease>> {
-        let (name, time) = (&lock.full_name, self.api.time());
+        let client = self.watching.client_id(claim);
+        let names = Names { lock: &lock.full_name, host: self.host.as_deref(), client };
+        let time = self.api.time();
         let call = if let Some(record) = &view.record {
-            self.patch(lock, patches::grant(record, name, claim, time))
+            self.patch(lock, patches::grant(record, names, claim, time))
         } else {
             let path = format!("{}?fieldManager=fencelock", self.api.leases);
-            Call::new(Verb::Create, &path, Some(patches::create(&lock.object, name, claim, time)))
+            Call::new(Verb::Create, &path, Some(patches::create(&lock.object, names, claim, time)))
         };
         let Outcome::Done(record, sent) = self.send(lock, &call, deadline).await? else {
             return Ok(None);

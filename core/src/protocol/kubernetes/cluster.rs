@@ -78,6 +78,11 @@ impl Cluster {
         self.url.namespace.as_deref().unwrap_or_default()
     }
 
+    /// The name of this machine, which in a pod is the pod's.
+    pub(super) fn own_host(&self) -> Option<String> {
+        (self.platform.host_name)().filter(|name| !name.is_empty())
+    }
+
     /// The value of the header `Host`.
     pub(super) fn authority(&self) -> String {
         let (host, port) = &self.host;
@@ -111,7 +116,8 @@ fn complete_from_pod(
         value.filter(|value| !value.is_empty()).ok_or_else(|| {
             Error::invalid(
                 format!("the URL kubernetes: works only in a pod, and {name} is not set"),
-                "outside a pod, write kubernetes://host:6443/namespace",
+                "outside a pod, run kubectl proxy and write kubernetes+http://127.0.0.1:8001/namespace, \
+                 or write kubernetes://host:6443/namespace",
             )
         })
     };

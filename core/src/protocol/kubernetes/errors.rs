@@ -37,16 +37,21 @@ pub(super) fn throttled() -> Error {
     )
 }
 
-/// The error for a status that the caller has no use for. `has_worked` is true if the same kind of
-/// request has succeeded before: a server that is starting denies even permitted users.
-pub(super) fn refusal(status: u16, body: &Value, has_worked: bool) -> Error {
+/// The error for a denial that will probably pass.
+pub(super) fn starting(denial: &Error) -> Error {
+    Error::new(
+        ErrorKind::Unavailable,
+        format!("the API server may still be starting ({})", denial.what()),
+        "try again; if the denial stays, fencelock doctor says what the account lacks",
+    )
+}
+
+/// The error for a status that the caller has no use for.
+pub(super) fn refusal(status: u16, body: &Value) -> Error {
     let message = body["message"].as_str().unwrap_or("no reason given");
     let message = message.replace(char::is_control, " ");
     let what = format!("Kubernetes answered {status}: {message}");
-    let denied = |what, advice| {
-        let error = Error::new(ErrorKind::Denied, what, advice);
-        if has_worked { error.retryable() } else { error }
-    };
+    let denied = |what, advice| Error::new(ErrorKind::Denied, what, advice);
     match status {
         401 => denied(what, LOGIN),
         403 if message.contains("system:anonymous") => denied(what, LOGIN),

@@ -1,16 +1,14 @@
 //! Renews and releases leases.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::api::Call;
-use super::claims::MAX_ROUNDS;
+use super::claims::{MAX_ROUNDS, back_off};
 use super::errors::{contended, garbled, unsupported};
 use super::locks::{Holding, Lock, Outcome};
 use super::names::{holder_id, id_of};
-use super::patches::{self, identity_of, seconds_of};
 use super::record::Record;
-use super::{Leases, turn};
+use super::{Leases, patches, turn};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{LossReason, Result};
 use crate::base::options::MIN_TTL;
@@ -45,9 +43,10 @@ impl Lease {
 /// Notes that the claim holds the lock, so that its renewals need no read.
 fn remember(lock: &Lock, claim: &Claim, record: &Record) {
     let holding = &mut lock.state().holding;
-    let sent = holding.filter(|own| own.token == claim.token).map(|own| own.renewed);
+    let sent = holding.as_ref().filter(|own| own.token == claim.token).map(|own| own.renewed);
     *holding = Some(Holding {
         token: claim.token,
+        identity: record.holder().unwrap_or_default().to_owned(),
         seconds: record.duration().as_secs(),
         renewed: record.renewed().max(sent).unwrap_or_default(),
         until: now() + record.duration(),
@@ -69,51 +68,56 @@ impl Leases {
                 "renew the lease, or inspect it",
             ));
         }
-        let mut must_read = false;
-        for _ in 0..MAX_ROUNDS {
-            if must_read {
+        for round in 0..MAX_ROUNDS {
+            if round > 0 {
+                back_off(round, deadline).await;
                 let record = self.read(lock, deadline).await?.record;
                 match record.filter(|record| record.is_held_by(&id_of(&claim.token))) {
                     Some(record) => remember(lock, claim, &record),
                     None => return Ok(None),
                 }
             }
-            must_read = true;
-            let Some((seconds, time)) = self.next_renewal(lock, claim) else { continue };
-            let patch = patches::renew(claim, seconds, time);
-            let call = Call { is_renewal: true, ..self.patch(lock, patch) };
-            match self.send(lock, &call, deadline).await? {
-                Outcome::Done(record, sent) => {
-                    return Lease::accept(lock, claim, &record, sent).map(Some);
-                }
-                // The holder was the patch's only test.
-                Outcome::Refused if seconds_of(claim) <= seconds => return Ok(None),
-                Outcome::Refused | Outcome::Conflict => {}
+            let Some(patch) = self.next_renewal(lock, claim) else { continue };
+            let call = Call { renews: Some(claim.ttl()), ..self.patch(lock, patch) };
+            if let Outcome::Done(record, sent) = self.send(lock, &call, deadline).await? {
+                return Lease::accept(lock, claim, &record, sent).map(Some);
             }
         }
         Err(contended())
     }
 
-    /// Returns the lease's known duration in seconds and a `renewTime` that was never sent; `None`
-    /// if the claim is not known to hold the lock.
-    fn next_renewal(&self, lock: &Lock, claim: &Claim) -> Option<(u64, Duration)> {
+    /// Returns a renewal with a `renewTime` that was never sent; `None` if the claim is not known
+    /// to hold the lock.
+    fn next_renewal(&self, lock: &Lock, claim: &Claim) -> Option<serde_json::Value> {
         let mut state = lock.state();
         let holding = state.holding.as_mut().filter(|own| own.token == claim.token)?;
         holding.renewed = turn::next_renew_time(holding.renewed, self.api.time());
-        Some((holding.seconds, holding.renewed))
+        Some(patches::renew(claim, &holding.identity, holding.seconds, holding.renewed))
     }
 
     /// Frees the lock if it has this `holderIdentity`, and returns whether it had.
     pub(super) async fn free(&self, lock: &Lock, holder: &str, deadline: Moment) -> Result<bool> {
-        if self.api.time().is_zero() {
-            // A release by token may be the client's first request.
-            self.read(lock, deadline).await?;
-        }
         let call = self.patch(lock, patches::release(holder, self.api.time()));
         match self.send(lock, &call, deadline).await? {
             Outcome::Done(..) => Ok(true),
             Outcome::Refused => Ok(false),
             Outcome::Conflict => Err(contended()),
+        }
+    }
+
+    /// Frees the lock if the claim holds it, and returns whether it did.
+    async fn free_claim(&self, lock: &Lock, claim: &Claim, deadline: Moment) -> Result<bool> {
+        let known = lock.state().holding.clone().filter(|own| own.token == claim.token);
+        if let Some(own) = known
+            && self.free(lock, &own.identity, deadline).await?
+        {
+            return Ok(true);
+        }
+        // The identity of a lease that another process has taken or detached is not known.
+        let record = self.read(lock, deadline).await?.record.unwrap_or_default();
+        match record.holder().filter(|_| record.is_held_by(&id_of(&claim.token))) {
+            Some(holder) => self.free(lock, holder, deadline).await,
+            None => Ok(false),
         }
     }
 
@@ -128,7 +132,7 @@ impl Leases {
     ) -> Result<Released> {
         let mut tries = Tries::new(was_sent);
         loop {
-            let result = self.free(lock, &identity_of(claim), deadline).await;
+            let result = self.free_claim(lock, claim, deadline).await;
             if now() >= deadline || !tries.again(&result) {
                 if result.is_ok() {
                     lock.state().holding.take_if(|own| own.token == claim.token);
@@ -140,7 +144,7 @@ impl Leases {
     }
 
     /// Ends the lease of the lock's holder, or only of the one with this id. Returns whether there
-    /// was one. Another client's holder finds out at its next renewal.
+    /// was one.
     pub(super) async fn force_release(
         &self,
         name: &Arc<str>,
@@ -148,7 +152,8 @@ impl Leases {
         deadline: Moment,
     ) -> Result<bool> {
         let lock = self.locks.get(name);
-        for _ in 0..MAX_ROUNDS {
+        for round in 0..MAX_ROUNDS {
+            back_off(round, deadline).await;
             let view = self.read(&lock, deadline).await?;
             let Some(record) = &view.record else { return Ok(false) };
             let is_meant = |holder: &&str| id.is_none_or(|id| holder_id(holder) == id);
@@ -157,6 +162,7 @@ impl Leases {
             if self.free(&lock, holder, deadline).await? {
                 let own = lock.state().holding.take_if(|own| record.is_held_by(&id_of(&own.token)));
                 if let Some(Holding { token, .. }) = own {
+                    lock.state().stop_guarding(&token);
                     signal(Signal::Ended { token, reason: LossReason::Refused });
                 }
                 return Ok(was_held);

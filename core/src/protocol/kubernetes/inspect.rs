@@ -1,5 +1,6 @@
 //! Reads a lock's holder and waiters, lists the Leases, and reports about the server.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,16 +8,22 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::api::{Call, Verb};
+use super::errors::refusal;
+use super::locks::View;
 use super::names::{HOLDER, holder_id, short_id};
 use super::record::{Place, Record, micros};
+use super::turn::Times;
 use super::{Leases, turn};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
+use crate::protocol::tasks::now;
 use crate::protocol::times::elapsed;
 use crate::protocol::{Holder, Inspection, WAITERS_SHOWN, Waiter};
 
 /// How many Leases one response lists at most.
 const PAGE_SIZE: usize = 100;
+/// The verbs of the documented Role.
+const VERBS: [&str; 6] = ["get", "create", "patch", "watch", "list", "delete"];
 
 fn holder(record: &Record, time: Duration) -> Option<Holder> {
     let identity = record.holder()?;
@@ -44,10 +51,42 @@ impl Leases {
     /// marker is not shown can write a new one.
     pub(super) async fn inspect(&self, name: &Arc<str>, deadline: Moment) -> Result<Inspection> {
         let view = self.read(&self.locks.get(name), deadline).await?;
+        Ok(self.inspection(name, view))
+    }
+
+    /// Inspects a lock for a follower, which asks again and again. A watch saves the reads.
+    pub(super) async fn follow(
+        self: &Arc<Self>,
+        name: &Arc<str>,
+        deadline: Moment,
+    ) -> Result<Inspection> {
+        let lock = self.locks.get(name);
+        let is_enough = |view: &View| {
+            let (record, times) = (view.record.clone().unwrap_or_default(), self.times(view));
+            if turn::is_held(&record, times) {
+                return lock.state().is_current(record.duration());
+            }
+            // Only a read shows that a lease has run out, as the watch may have missed a renewal.
+            let age = now().since(view.seen);
+            let then = Times {
+                unchanged: times.unchanged.saturating_sub(age),
+                server: times.server.saturating_sub(age),
+            };
+            !turn::is_held(&record, then) && lock.state().is_current(Duration::MAX)
+        };
+        let view = match lock.view().filter(is_enough) {
+            Some(view) => view,
+            None => self.read(&lock, deadline).await?,
+        };
+        self.keep_watching(&lock, now());
+        Ok(self.inspection(name, view))
+    }
+
+    fn inspection(&self, name: &str, view: View) -> Inspection {
         let (times, record) = (self.times(&view), view.record.unwrap_or_default());
         let holder = holder(&record, times.server).filter(|_| turn::is_held(&record, times));
         let waiters = record.queue.len() as u64;
-        Ok(Inspection::new(name.to_string(), holder.into_iter().collect(), waiters))
+        Inspection::new(name.to_owned(), holder.into_iter().collect(), waiters)
     }
 
     pub(super) async fn waiters(&self, name: &Arc<str>, deadline: Moment) -> Result<Vec<Waiter>> {
@@ -89,21 +128,40 @@ impl Leases {
 
     async fn fetch(&self, call: &Call, deadline: Moment) -> Result<Value> {
         let reply = self.api.call(call, deadline).await?;
-        if reply.status < 300 { Ok(reply.body) } else { Err(self.api.refusal(call.verb, &reply)) }
+        if reply.status < 300 { Ok(reply.body) } else { Err(refusal(reply.status, &reply.body)) }
     }
 
-    /// Returns the server's version. Every account may read it, so this checks only the address,
-    /// the certificate and the token.
-    pub(super) async fn version(&self, deadline: Moment) -> Result<String> {
-        let version = self.fetch(&Call::new(Verb::Get, "/version", None), deadline).await?;
-        version["gitVersion"].as_str().map(str::to_owned).ok_or_else(super::errors::garbled)
+    /// Returns the account's rules for Leases that are limited by `resourceNames`: the names for
+    /// each verb.
+    async fn named_rules(&self, deadline: Moment) -> Result<BTreeMap<String, BTreeSet<String>>> {
+        let path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+        let review = json!({"spec": {"namespace": self.api.cluster.namespace()}});
+        let review = match self.fetch(&Call::new(Verb::Create, path, Some(review)), deadline).await
+        {
+            Err(error) if error.kind() == ErrorKind::Denied => Value::Null,
+            review => review?,
+        };
+        let mut by_verb = BTreeMap::<_, BTreeSet<_>>::new();
+        for rule in review["status"]["resourceRules"].as_array().into_iter().flatten() {
+            let list = |key| rule[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+            let has = |key, wanted| list(key).any(|one| one == wanted || one == "*");
+            if has("apiGroups", "coordination.k8s.io") && has("resources", "leases") {
+                for verb in VERBS.into_iter().filter(|verb| has("verbs", verb)) {
+                    let names = list("resourceNames").map(str::to_owned);
+                    by_verb.entry(verb.to_owned()).or_default().extend(names);
+                }
+            }
+        }
+        Ok(by_verb)
     }
 
-    /// The server's name, and a report with its version, its time and the verbs that it denies.
+    /// The server's name, and a report with its version, its time and the verbs that it denies. If
+    /// the account can use only some Leases, `only_names` has them, and `denied` is about those.
     pub(super) async fn info(&self, deadline: Moment) -> Result<(String, String)> {
-        let (version, namespace) = (self.version(deadline).await?, self.api.cluster.namespace());
+        let (version, namespace) =
+            (self.api.version(deadline).await?, self.api.cluster.namespace());
         let mut denied = Vec::new();
-        for verb in ["get", "create", "patch", "watch", "list", "delete"] {
+        for verb in VERBS {
             let review = json!({"spec": {"resourceAttributes": {
                 "group": "coordination.k8s.io",
                 "resource": "leases",
@@ -118,8 +176,26 @@ impl Leases {
                 _ => denied.push(verb),
             }
         }
+        let mut only_names = String::new();
+        let needed: Vec<_> =
+            ["get", "patch"].into_iter().filter(|it| denied.contains(it)).collect();
+        if let Some(first) = needed.first() {
+            let rules = self.named_rules(deadline).await?;
+            let allows =
+                |verb: &str, name: &str| rules.get(verb).is_some_and(|of| of.contains(name));
+            let names = rules.get(*first).into_iter().flatten().map(String::as_str);
+            let names: Vec<_> =
+                names.filter(|name| needed.iter().all(|verb| allows(verb, name))).collect();
+            if !names.is_empty() {
+                // The server does not know the name of a new object when it authorizes a request.
+                let is_named = |verb| verb != "create" && names.iter().all(|it| allows(verb, it));
+                denied.retain(|verb| !is_named(verb));
+                only_names = format!("only_names:{}\n", names.join(","));
+            }
+        }
         let report = format!(
-            "kubernetes_version:{version}\nnamespace:{namespace}\ndenied:{}\nserver_time_usec:{}\n",
+            "kubernetes_version:{version}\nnamespace:{namespace}\ndenied:{}\n{only_names}\
+             server_time_usec:{}\n",
             denied.join(","),
             micros(self.api.time())
         );
@@ -128,7 +204,7 @@ impl Leases {
 }
 
 /// Escapes the value of a query parameter.
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     text.bytes().fold(String::new(), |mut escaped, byte| {
         if byte.is_ascii_alphanumeric() {
             escaped.push(byte.into());

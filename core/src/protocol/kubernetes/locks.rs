@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use super::Leases;
 use super::api::{Call, Reply, Verb};
+use super::denials::REPLACEMENT_TIME;
+use super::errors::refusal;
+use super::guard::Guard;
 use super::names::object_name;
 use super::record::{Place, Record, is_later};
 use super::turn::Times;
+use super::watch::Watch;
 use crate::base::clock::Moment;
-use crate::base::error::Result;
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::token::Token;
 use crate::protocol::tasks::{now, signal};
@@ -56,6 +58,11 @@ pub(super) struct State {
     /// withdrawal has already removed the claim.
     pub(super) leaving: BTreeMap<String, bool>,
     pub(super) watch: Option<Watch>,
+    /// Since when a watch has owed an event: it has begun, or a response has shown a change.
+    pub(super) unreported_since: Option<Moment>,
+    pub(super) guard: Option<Guard>,
+    /// The verbs that were permitted on the Lease, each with the start of its current denials.
+    permitted: BTreeMap<Verb, Option<Moment>>,
 }
 
 /// The latest known state of a Lease.
@@ -76,22 +83,16 @@ pub(super) struct View {
 }
 
 /// The lease that this client was last granted.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Holding {
     pub(super) token: Token,
+    /// The `holderIdentity`.
+    pub(super) identity: String,
     /// A lower bound for `leaseDurationSeconds`.
     pub(super) seconds: u64,
     /// The latest `renewTime` that was sent or seen.
     pub(super) renewed: Duration,
     /// When the lease has ended, unless it is renewed.
-    pub(super) until: Moment,
-}
-
-/// A running watch. Dropping it ends the watch.
-#[derive(Debug)]
-pub(super) struct Watch {
-    pub(super) _stop: oneshot::Sender<()>,
-    /// Until when a waiter relies on the watch.
     pub(super) until: Moment,
 }
 
@@ -106,8 +107,7 @@ impl Locks {
             return lock.clone();
         }
         if all.len() >= *limit {
-            let is_held = |lock: &Lock| lock.state().holding.is_some_and(|own| own.until > now());
-            all.retain(|_, lock| Arc::strong_count(lock) > 1 || is_held(lock));
+            all.retain(|_, lock| Arc::strong_count(lock) > 1 || lock.state().is_held());
             *limit = 2 * all.len() + REMEMBERED;
         }
         let full_name = format!("{}{name}", self.prefix);
@@ -116,9 +116,31 @@ impl Locks {
         all.insert(name.clone(), lock.clone());
         lock
     }
+
+    /// Returns the remembered lock that has this name with the client's prefix.
+    pub(super) fn find(&self, full_name: &str) -> Option<Arc<Lock>> {
+        self.table.lock().all.get(full_name.strip_prefix(&self.prefix)?).cloned()
+    }
+
+    /// Returns the remembered locks whose state matches.
+    pub(super) fn filter(&self, matches: impl Fn(&mut State) -> bool) -> Vec<Arc<Lock>> {
+        self.table.lock().all.values().filter(|lock| matches(&mut lock.state())).cloned().collect()
+    }
 }
 
 impl State {
+    pub(super) fn is_held(&self) -> bool {
+        self.holding.as_ref().is_some_and(|own| own.until > now())
+    }
+
+    /// Makes a denial retryable for a while, if the same request was permitted before.
+    fn judge(&mut self, verb: Verb, error: Error) -> Error {
+        let denials = self.permitted.get_mut(&verb).filter(|_| error.kind() == ErrorKind::Denied);
+        let since = denials.map(|since| *since.get_or_insert_with(now));
+        let may_pass = since.is_some_and(|since| now() < since + REPLACEMENT_TIME);
+        if may_pass { error.retryable() } else { error }
+    }
+
     /// Makes the next decision begin with a read.
     pub(super) fn distrust(&mut self) {
         if let Some(view) = &mut self.view {
@@ -150,6 +172,10 @@ impl Lock {
         sent: Option<Moment>,
     ) {
         let mut state = self.state();
+        if sent.is_none() {
+            state.unreported_since = None;
+        }
+        state.check_guard(record.as_deref(), version, sent);
         let old = state.view.as_ref();
         // Responses and events overtake each other. A request that was sent after the last report
         // is believed in any case, as a restore of etcd lowers the versions.
@@ -160,6 +186,9 @@ impl Lock {
         if is_outdated {
             return;
         }
+        // A 404 has no version, so it may be older than what was reported since its request.
+        let is_trusted = version.is_some()
+            || old.is_none_or(|old| old.record.is_none() || sent >= Some(old.seen));
         let spec = |record: &Option<Arc<Record>>| record.as_ref().map(|record| record.spec.clone());
         let unchanged = old.filter(|old| spec(&old.record) == spec(&record));
         let since = unchanged.map_or_else(now, |old| old.since);
@@ -169,7 +198,10 @@ impl Lock {
         let queue = record.iter().flat_map(|record| &record.queue);
         let joined = queue.map(|at| (at.id.clone(), first_seen(&at.id).unwrap_or_else(now)));
         let joined = Arc::new(joined.collect());
-        state.view = Some(View { record, version, since, joined, seen: now(), is_trusted: true });
+        state.view = Some(View { record, version, since, joined, seen: now(), is_trusted });
+        if has_changed && sent.is_some() {
+            state.unreported_since.get_or_insert_with(now);
+        }
         if has_changed && state.watch.is_some() {
             self.wake();
         }
@@ -221,8 +253,10 @@ impl Leases {
 
     /// Sends a request about a lock's Lease, and notes what the response says about it.
     pub(super) async fn send(&self, lock: &Lock, call: &Call, deadline: Moment) -> Result<Outcome> {
-        let reply = self.api.call(call, deadline).await?;
-        let Reply { status, ref body, sent } = reply;
+        let reply = self.api.call(call, deadline).await;
+        let Reply { status, ref body, sent, .. } =
+            reply.map_err(|error| lock.state().judge(call.verb, error))?;
+        lock.state().permitted.insert(call.verb, None);
         match status {
             200..300 => {
                 let record = Arc::new(Record::parse(body)?);
@@ -239,7 +273,7 @@ impl Leases {
                 lock.state().distrust();
                 Ok(Outcome::Refused)
             }
-            _ => Err(self.api.refusal(call.verb, &reply)),
+            _ => Err(refusal(status, body)),
         }
     }
 }

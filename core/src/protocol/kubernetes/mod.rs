@@ -2,9 +2,11 @@
 //! The server ends no lease and grants nothing, so each waiter decides when its turn has come.
 //!
 //! - `cluster` has the settings, `http` a connection, and `api` sends requests on a pool of them.
+//!   `version` refuses old servers, and `denials` decides whether a 403 will pass.
 //! - `record` parses a Lease, `patches` builds the writes, and `turn` decides who may take it.
 //! - `locks` remembers what this client has seen of each Lease, and `watch` keeps that current.
 //! - `claims` acquires and withdraws, `holding` renews and releases, and `tidy` deletes old Leases.
+//!   `guard` tells a holder of its loss.
 //!
 //! This file maps requests to them. All of it runs on [`tasks`](super::tasks), without a socket, a
 //! thread or a clock.
@@ -12,7 +14,9 @@
 mod api;
 mod claims;
 mod cluster;
+mod denials;
 mod errors;
+mod guard;
 mod holding;
 mod http;
 mod inspect;
@@ -25,6 +29,7 @@ mod server_clock;
 mod tests;
 mod tidy;
 mod turn;
+mod version;
 mod watch;
 
 use std::sync::Arc;
@@ -54,7 +59,10 @@ const MIN_CHANGE_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 struct Leases {
     api: Api,
+    /// The name of this host, which follows the id in a `holderIdentity`.
+    host: Option<String>,
     locks: Locks,
+    watching: watch::Watching,
     tidying: tidy::Tidying,
     /// The background work that closing the client waits for.
     background: InFlight,
@@ -63,6 +71,8 @@ struct Leases {
 /// The protocol for one session of a client. It connects at the first request.
 pub(crate) fn protocol(cluster: Arc<Cluster>, options: &ClientOptions) -> Box<dyn Protocol> {
     Box::new(Tasks::new(Arc::new(Leases {
+        host: cluster.own_host(),
+        watching: watch::Watching::new(),
         api: Api::new(cluster, options),
         locks: Locks::new(options.prefix.clone().unwrap_or_default()),
         tidying: tidy::Tidying::default(),
@@ -131,7 +141,7 @@ fn no_replicas() -> Error {
 impl Leases {
     async fn serve(self: &Arc<Self>, request: Request, deadline: Moment) -> Result<Response> {
         Ok(match request {
-            Request::Connect => self.version(deadline).await.map(|_| Response::Done)?,
+            Request::Connect => self.api.version(deadline).await.map(|_| Response::Done)?,
             Request::Attempt { claim, queue } => {
                 Response::Attempt(self.attempt(claim, queue, deadline).await?)
             }
@@ -162,9 +172,8 @@ impl Leases {
             Request::ReleaseHolder { name, holder } => {
                 Response::forced(self.force_release(&name, Some(&holder), deadline).await?)
             }
-            Request::Inspect { name } | Request::Follow { name } => {
-                Response::Inspection(self.inspect(&name, deadline).await?)
-            }
+            Request::Inspect { name } => Response::Inspection(self.inspect(&name, deadline).await?),
+            Request::Follow { name } => Response::Inspection(self.follow(&name, deadline).await?),
             Request::Waiters { name } => Response::Waiters(self.waiters(&name, deadline).await?),
             Request::Names => Response::Names(self.names(deadline).await?),
             Request::Info => Response::Info(vec![self.info(deadline).await?]),
@@ -172,7 +181,10 @@ impl Leases {
                 self.background.drained().await;
                 Response::Done
             }
-            Request::LetLapse { .. } => Response::Done,
+            Request::LetLapse { claim } => {
+                self.locks.get(&claim.name).state().stop_guarding(&claim.token);
+                Response::Done
+            }
             Request::FenceRefresh { .. } => Response::FenceRefresh(None),
             Request::Replicate { .. } => return Err(no_replicas()),
             Request::Expire(_) => return Err(needs_redis("an expiry that the server owns")),
@@ -234,7 +246,9 @@ impl Leases {
     async fn cancel(self: &Arc<Self>, claim: &Claim, deadline: Moment) -> Result<()> {
         let (lock, id) = (self.locks.get(&claim.name), names::id_of(&claim.token));
         lock.state().leaving.insert(id.clone(), false);
+        let claim_token = claim.token;
         let leave = |this: Arc<Self>, lock: Arc<Lock>, deadline| async move {
+            lock.state().stop_guarding(&claim_token);
             this.leave(&lock, &id, deadline).await
         };
         self.in_order(lock, deadline, leave).await
@@ -247,6 +261,7 @@ impl Leases {
         deadline: Moment,
     ) -> Result<Response> {
         let lock = self.locks.get(&claim.name);
+        lock.state().stop_guarding(&claim.token);
         let release = |this: Arc<Self>, lock: Arc<Lock>, deadline| async move {
             this.release(&lock, &claim, was_sent, deadline).await
         };

@@ -17,8 +17,12 @@ pub(super) const WAITER: &str = "waiter.fencelock/";
 /// The label of a Lease that fencelock has created: the earliest time at which it may be deleted,
 /// in seconds since 1970.
 pub(super) const TIDY_AFTER: &str = "fencelock/tidy-after";
+/// The label with the id of the client that last took the Lease, by which it watches many at once.
+pub(super) const CLIENT: &str = "fencelock/client";
 /// How our `holderIdentity` begins. The claim's id follows.
 pub(super) const HOLDER: &str = "fl1-";
+/// What separates the id in a `holderIdentity` from the name of the holder's host, if it has one.
+pub(super) const HOST_SEPARATOR: char = '_';
 
 /// How many characters of a lock's name stay readable in the name of its Lease.
 const READABLE_CHARS: usize = 40;
@@ -30,6 +34,12 @@ fn hash(bytes: &[u8]) -> String {
 /// Identifies a claim in a Lease, whose readers must not learn the owner token.
 pub(super) fn id_of(token: &Token) -> String {
     hash(token.as_bytes())
+}
+
+/// The `holderIdentity` of a claim. The id is first, as earlier releases show its beginning.
+pub(super) fn identity_of(token: &Token, host: Option<&str>) -> String {
+    let host = host.map(|host| format!("{HOST_SEPARATOR}{host}")).unwrap_or_default();
+    format!("{HOLDER}{}{host}", id_of(token))
 }
 
 /// Shortens an id for display, as on Redis.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::names::{CLEARED, FENCE, HOLDER, LABEL, NAME, TIDY_AFTER, TTL, WAITER, id_of};
+use super::names::{
+    CLEARED, CLIENT, FENCE, LABEL, NAME, TIDY_AFTER, TTL, WAITER, id_of, identity_of,
+};
 use super::record::{Place, Record, Spec, format_time, micros};
 use super::tidy::UNUSED_TIME;
 use crate::protocol::Claim;
@@ -28,23 +30,29 @@ pub(super) fn seconds_of(claim: &Claim) -> u64 {
     claim.ttl_ms.div_ceil(1000).max(1)
 }
 
-pub(super) fn identity_of(claim: &Claim) -> String {
-    format!("{HOLDER}{}", id_of(&claim.token))
+/// What a grant writes about its lock and its client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Names<'a> {
+    /// The lock's name with the client's prefix.
+    pub(super) lock: &'a str,
+    pub(super) host: Option<&'a str>,
+    /// The value of the label [`CLIENT`].
+    pub(super) client: &'a str,
 }
 
-/// A new Lease that the claim holds. `name` is the lock's name with the client's prefix.
-pub(super) fn create(object: &str, name: &str, claim: &Claim, time: Duration) -> Value {
+/// A new Lease that the claim holds.
+pub(super) fn create(object: &str, names: Names<'_>, claim: &Claim, time: Duration) -> Value {
     let tidy_after = (time + claim.ttl() + UNUSED_TIME).as_secs();
     json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
         "metadata": {
             "name": object,
-            "labels": {TIDY_AFTER: tidy_after.to_string()},
-            "annotations": {NAME: name, LABEL: &*claim.label, TTL: claim.ttl_ms.to_string()},
+            "labels": {TIDY_AFTER: tidy_after.to_string(), CLIENT: names.client},
+            "annotations": {NAME: names.lock, LABEL: &*claim.label, TTL: claim.ttl_ms.to_string()},
         },
         "spec": {
-            "holderIdentity": identity_of(claim),
+            "holderIdentity": identity_of(&claim.token, names.host),
             "leaseDurationSeconds": seconds_of(claim),
             "acquireTime": format_time(time),
             "renewTime": format_time(time),
@@ -55,14 +63,14 @@ pub(super) fn create(object: &str, name: &str, claim: &Claim, time: Duration) ->
 
 /// Grants the lock to the claim, unless it was granted, renewed or released since `record`. Removes
 /// the claim from the queue, with all waiters ahead of it. An adoption leaves the queue as it is.
-pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) -> Value {
+pub(super) fn grant(record: &Record, names: Names<'_>, claim: &Claim, time: Duration) -> Value {
     let is_adoption = claim.adopts.is_some();
     let passed = record.rank_of(&id_of(&claim.token)).map(|rank| rank + 1);
     let passed = if is_adoption { Some(0) } else { passed };
     let is_unchanged = step("test", "/metadata/resourceVersion", &*record.version);
     let mut steps = match &record.spec {
         Spec { uid, holder: Some(holder), renewed: Some(at), transitions: Some(count), .. }
-            if record.has_annotations =>
+            if record.has_annotations && record.has_labels =>
         {
             let mut tests = vec![
                 step("test", "/metadata/uid", &**uid),
@@ -79,6 +87,9 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
     if !record.has_annotations {
         steps.push(step("add", "/metadata/annotations", Map::new()));
     }
+    if !record.has_labels {
+        steps.push(step("add", "/metadata/labels", Map::new()));
+    }
     if record.touched.is_none() {
         // The server begins no stamps for a Lease that was created without a field, but it continues
         // those that a client has begun.
@@ -94,13 +105,14 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
     // The field is an int32.
     let transitions = record.spec.transitions.unwrap_or_default().wrapping_add(1) % (1 << 31);
     steps.extend([
-        step("add", HOLDER_FIELD, identity_of(claim)),
+        step("add", HOLDER_FIELD, identity_of(&claim.token, names.host)),
         step("add", SECONDS_FIELD, seconds_of(claim)),
         step("add", "/spec/acquireTime", format_time(time)),
         step("add", RENEWED_FIELD, format_time(time)),
         step("add", TRANSITIONS_FIELD, transitions),
         step("add", &annotation(FENCE), (record.fence + 1).max(micros(time)).to_string()),
-        step("add", &annotation(NAME), name),
+        step("add", &annotation(NAME), names.lock),
+        step("add", &format!("/metadata/labels/{}", CLIENT.replace('/', "~1")), names.client),
         step("add", &annotation(LABEL), &*claim.label),
         step("add", &annotation(TTL), claim.ttl_ms.to_string()),
     ]);
@@ -109,13 +121,15 @@ pub(super) fn grant(record: &Record, name: &str, claim: &Claim, time: Duration) 
     steps.into()
 }
 
-/// Renews the claim's lease, whose duration is at least `seconds`. The duration never falls, as
-/// another process with the same token may rely on it.
-pub(super) fn renew(claim: &Claim, seconds: u64, time: Duration) -> Value {
-    let mut steps = vec![
-        step("test", HOLDER_FIELD, identity_of(claim)),
-        step("add", RENEWED_FIELD, format_time(time)),
-    ];
+/// Renews the claim's lease, which has the identity `holder` and lasts at least `seconds`. The
+/// duration never falls, as another process with the same token may rely on it.
+pub(super) fn renew(claim: &Claim, holder: &str, seconds: u64, time: Duration) -> Value {
+    let mut steps =
+        vec![step("test", HOLDER_FIELD, holder), step("add", RENEWED_FIELD, format_time(time))];
+    if claim.is_detached {
+        // No pod holds the lease now, and earlier releases adopt only an identity without a host.
+        steps.push(step("add", HOLDER_FIELD, identity_of(&claim.token, None)));
+    }
     if seconds_of(claim) > seconds {
         steps.extend([
             step("test", SECONDS_FIELD, seconds),

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::Value;
 
 use super::errors::garbled;
-use super::names::{CLEARED, FENCE, HOLDER, LABEL, NAME, TTL, WAITER};
+use super::names::{CLEARED, FENCE, HOLDER, HOST_SEPARATOR, LABEL, NAME, TTL, WAITER};
 use crate::base::error::Result;
 
 /// The last time that RFC 3339 can express.
@@ -41,6 +41,7 @@ pub(super) struct Record {
     /// The last fencing token.
     pub(super) fence: u64,
     pub(super) has_annotations: bool,
+    pub(super) has_labels: bool,
     /// The lock's name; `None` if fencelock has never used the Lease.
     pub(super) name: Option<String>,
     pub(super) label: String,
@@ -82,6 +83,7 @@ impl Record {
             queue,
             fence: number(FENCE).unwrap_or_default().max(first_fence),
             has_annotations: notes.is_object(),
+            has_labels: meta["labels"].is_object(),
             name: text(&notes[NAME]),
             label: text(&notes[LABEL]).unwrap_or_default(),
             ttl: number(TTL).map(Duration::from_millis),
@@ -98,7 +100,8 @@ impl Record {
     }
 
     pub(super) fn is_held_by(&self, id: &str) -> bool {
-        self.holder().and_then(|holder| holder.strip_prefix(HOLDER)) == Some(id)
+        let rest = self.holder().and_then(|holder| holder.strip_prefix(HOLDER));
+        rest.and_then(|rest| rest.split(HOST_SEPARATOR).next()) == Some(id)
     }
 
     /// How long the holder's lease lasts after each renewal; zero without a holder.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::api::{Call, Verb};
+use super::denials::Readiness;
 use super::http::Parser;
 use super::names::{is_object_name, object_name};
 use super::record::{Record, format_time};
@@ -97,6 +99,40 @@ fn the_servers_time_is_never_overestimated() {
     assert_eq!(clock.at(at(1_010)), ms(50_980), "the first response gives the better bound");
     clock.note(ms(45_000), at(1_000), at(1_010));
     assert_eq!(clock.at(at(1_010)), ms(45_000), "the clock was set back");
+}
+
+#[test]
+fn only_the_id_of_an_identity_says_who_holds_the_lock() {
+    assert!(record("fl1-a_pod_1").is_held_by("a"));
+    assert!(!record("fl1-ab_pod").is_held_by("a") && !record("pod_fl1-a").is_held_by("a"));
+}
+
+#[test]
+fn releases_before_1_25_are_refused() {
+    let passes = |version| super::version::check(version).is_ok();
+    assert!(["v1.25.0", "v1.100.1+k3s1", "v2.0.0", "v0.0.0-master"].into_iter().all(passes));
+    assert!(!["v1.24.17-gke.1", "v1.9.0", "1.24+"].into_iter().any(passes));
+}
+
+#[test]
+fn a_server_that_always_denies_readyz_counts_as_starting_only_for_a_while() {
+    let (mut readiness, at) =
+        (Readiness::default(), |seconds: u64| Moment::PAST + ms(seconds * 1000));
+    let verdicts = [0, 10, 20, 30, 100].map(|time| readiness.note_probe(403, at(time)));
+    assert_eq!(verdicts, [true, true, false, false, true]);
+    assert!(readiness.note_probe(500, at(200)) && !readiness.was_ready(at(200)));
+    assert!(!readiness.note_probe(200, at(201)));
+    assert_eq!([200, 201, 210].map(|sent| readiness.was_ready(at(sent))), [false, true, false]);
+    readiness.note_outage(at(300));
+    assert!(readiness.follows_outage(at(310)) && !readiness.follows_outage(at(320)));
+}
+
+#[test]
+fn retry_after_leaves_a_renewal_two_more_tries() {
+    let call = Call::new(Verb::Patch, "/", None);
+    assert_eq!([None, Some(ms(32_000))].map(|asked| call.pause(asked)), [ms(1_000), ms(32_000)]);
+    let renewal = Call { renews: Some(ms(30_000)), ..call };
+    assert_eq!([2_000, 32_000].map(|asked| renewal.pause(Some(ms(asked)))), [2_000, 7_500].map(ms));
 }
 
 #[test]
