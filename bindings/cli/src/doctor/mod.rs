@@ -120,7 +120,9 @@ impl Doctor {
                         findings
                             .extend(conditions.describe_unlisted().map(|what| warning(what, "")));
                     }
-                    has_store = info.get("schema_version") != Some("0");
+                    // A Role with `resourceNames` doesn't let the account read the probe's lock.
+                    has_store =
+                        info.get("schema_version") != Some("0") && info.get("only_names").is_none();
                     // PostgreSQL's pause after a crash is the longest TTL that it has ever seen.
                     if let Some(pause) = info.get("longest_ms").and_then(|ms| ms.parse().ok()) {
                         ttl = Duration::from_millis(pause).clamp(SHORTEST_TTL, DEFAULT_TTL);
