@@ -16,6 +16,9 @@ ROOT = Path(__file__).resolve().parents[3]
 SOURCE = ROOT / "python/python"
 RELEASED = ROOT / "conformance/released/python"
 
+MOVED_DEFAULTS = {("_native.DEFAULT_TTL", "DEFAULT_TTL")}
+"""Old and new spellings of defaults that are equal. griffe compares only their text."""
+
 
 class ApiExtractor(ast.NodeTransformer):
     """Strips a module down to its API."""
@@ -51,6 +54,13 @@ def renew() -> None:
         target.write_text(ast.unparse(ast.fix_missing_locations(module)) + "\n")
 
 
+def is_moved_default(found: griffe.Breakage) -> bool:
+    values = (found.old_value, found.new_value)
+    if found.kind is griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT:
+        values = (found.old_value.default, found.new_value.default)
+    return (str(values[0]), str(values[1])) in MOVED_DEFAULTS
+
+
 def main() -> int:
     if "--renew" in sys.argv:
         renew()
@@ -61,7 +71,7 @@ def main() -> int:
         )
         for folder in (RELEASED, SOURCE)
     )
-    breaks = list(griffe.find_breaking_changes(old, new))
+    breaks = [b for b in griffe.find_breaking_changes(old, new) if not is_moved_default(b)]
     for found in breaks:
         print(found.explain(griffe.ExplanationStyle.ONE_LINE))
     return bool(breaks)
