@@ -220,7 +220,8 @@ public:
     });
   }
 
-  /// How long a crashed holder blocks the others: 50 ms to 1 h, without renewal 24 h. Default 10 s.
+  /// How long a crashed holder blocks the others: 50 ms to 1 h, without renewal 24 h.
+  /// Default 10 s, on Kubernetes 30 s.
   Options &ttl(std::chrono::milliseconds time) {
     return set([&](auto error) {
       return fencelock_options_set_ttl_ms(handle(), detail::ms(time), error);

@@ -32,7 +32,8 @@ func WaitAtMost(limit time.Duration) LockOption {
 	return LockOption{wait: max(limit, time.Millisecond), limitsWait: true}
 }
 
-// TTL is how long a crashed holder blocks the others: 50 ms to 1 h, without [Renew] to 24 h. Default 10 s.
+// TTL is how long a crashed holder blocks the others: 50 ms to 1 h, without [Renew] to 24 h. Default 10 s, on
+// Kubernetes 30 s.
 func TTL(ttl time.Duration) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.TTL = &ttl }}
 }

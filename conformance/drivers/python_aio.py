@@ -60,7 +60,6 @@ def build_lock(args: Fields) -> fencelock.aio.Lock:
     group: dict[str, Any] = {"group": args["group"]} if "group" in args else {}
     return clients[args["client"]].lock(
         args["name"],
-        ttl=int(args.get("ttl", "10000")) / 1000,
         renew=args.get("renew") != "0",
         max_hold=int(args["max_hold"]) / 1000 if "max_hold" in args else None,
         min_replicas=int(args.get("min_replicas", "0")),
@@ -69,7 +68,7 @@ def build_lock(args: Fields) -> fencelock.aio.Lock:
         linger=int(args["linger"]) / 1000 if "linger" in args else None,
         confirm_release=args.get("confirm_release") != "0",
         outlast_outage=args.get("outlast_outage") == "1",
-        label=args.get("label", ""),
+        **ttl_and_label(args),
         **group,
     )
 
@@ -161,8 +160,7 @@ async def once(args: Fields) -> str:
         if await jobs[number].get():
             raise ValueError("the job has failed")
 
-    ttl = int(args.get("ttl", "10000")) / 1000
-    ran = await clients[args["client"]].once(args["name"], args["tick"], job, ttl=ttl)
+    ran = await clients[args["client"]].once(args["name"], args["tick"], job, **given_ttl(args))
     return ok(ran=int(ran))
 
 
@@ -240,8 +238,12 @@ async def detach(args: Fields) -> str:
     return ok(at=at, text=await lease.detach(keep))
 
 
+def given_ttl(args: Fields) -> dict[str, Any]:
+    return {"ttl": int(args["ttl"]) / 1000} if "ttl" in args else {}
+
+
 def ttl_and_label(args: Fields) -> dict[str, Any]:
-    return {"ttl": int(args.get("ttl", "10000")) / 1000, "label": args.get("label", "")}
+    return {**given_ttl(args), "label": args.get("label", "")}
 
 
 async def adopt(args: Fields) -> str:

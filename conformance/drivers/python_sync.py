@@ -83,11 +83,10 @@ def build_lock(args: Fields) -> fencelock.Lock:
         kind["outlast_outage"] = args["outlast_outage"] == "1"
     return clients[args["client"]].lock(
         args["name"],
-        ttl=int(args.get("ttl", "10000")) / 1000,
         renew=args.get("renew") != "0",
         max_hold=int(args["max_hold"]) / 1000 if "max_hold" in args else None,
         min_replicas=int(args.get("min_replicas", "0")),
-        label=args.get("label", ""),
+        **ttl_and_label(args),
         **kind,
     )
 
@@ -173,8 +172,9 @@ def once(args: Fields) -> str:
         if jobs[number].get():
             raise ValueError("the job has failed")
 
-    ttl = int(args.get("ttl", "10000")) / 1000
-    return ok(ran=int(clients[args["client"]].once(args["name"], args["tick"], job, ttl=ttl)))
+    return ok(
+        ran=int(clients[args["client"]].once(args["name"], args["tick"], job, **given_ttl(args)))
+    )
 
 
 def finish(args: Fields) -> str:
@@ -249,8 +249,12 @@ def detach(args: Fields) -> str:
     return ok(at=at, text=leases[args["lease"]].detach(keep))
 
 
+def given_ttl(args: Fields) -> dict[str, Any]:
+    return {"ttl": int(args["ttl"]) / 1000} if "ttl" in args else {}
+
+
 def ttl_and_label(args: Fields) -> dict[str, Any]:
-    return {"ttl": int(args.get("ttl", "10000")) / 1000, "label": args.get("label", "")}
+    return {**given_ttl(args), "label": args.get("label", "")}
 
 
 def adopt(args: Fields) -> str:

@@ -124,7 +124,7 @@ class Request
 
   def once
     number = @args[:lease]
-    ran = client.once(@args[:name], @args[:tick], ttl: seconds(:ttl) || 10) do |lease|
+    ran = client.once(@args[:name], @args[:tick], ttl: seconds(:ttl)) do |lease|
       JOBS[number] = Thread::Queue.new
       say "! working lease=#{number} fence=#{lease.fence}"
       raise "the job has failed" if JOBS[number].pop
@@ -270,7 +270,7 @@ class Request
   def lock
     client.lock(
       @args[:name],
-      ttl: seconds(:ttl) || 10, renew: @args[:renew] != "0", max_hold: seconds(:max_hold),
+      ttl: seconds(:ttl), renew: @args[:renew] != "0", max_hold: seconds(:max_hold),
       min_replicas: @args[:min_replicas].to_i, label: @args[:label].to_s, group: @args[:group],
       shared: @args.key?(:shared), slots: @args[:slots]&.to_i, linger: seconds(:linger),
       confirm_release: @args[:confirm_release] != "0"

@@ -38,6 +38,10 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("the_default_label_names_the_process", the_default_label_names_the_process)
         .quick()
         .also_in_memory(),
+    Scenario::solo(
+        "the_default_ttl_depends_on_the_backend",
+        the_default_ttl_depends_on_the_backend,
+    ),
     Scenario::pair("close_releases_what_is_held", close_releases_what_is_held).also_in_memory(),
 ];
 
@@ -168,6 +172,36 @@ fn the_default_label_names_the_process(stage: &Stage) {
     let leading = party.acquire("y").campaign(false).lease();
     assert_default("y");
     leading.release().unwrap();
+}
+
+fn the_default_ttl_depends_on_the_backend(stage: &Stage) {
+    let party = stage.party(0);
+    let observer = fencelock::blocking::Client::connect(stage.url()).unwrap();
+    let ttl_of = |lock| observer.inspect(lock).unwrap().holders[0].ttl.unwrap();
+    let default = Duration::from_secs(if stage.kubernetes().is_some() { 30 } else { 10 });
+
+    let lease = party.acquire("lock").default_ttl().lease();
+    assert_eq!(ttl_of("lock"), default);
+    lease.release().unwrap();
+
+    let leading = party.acquire("election").default_ttl().campaign(false).lease();
+    assert_eq!(ttl_of("election"), default);
+    leading.release().unwrap();
+
+    let job = party.acquire("job").default_ttl().once("1");
+    job.await_start();
+    assert_eq!(ttl_of("job@1"), default);
+    job.finish();
+    assert!(job.ran().unwrap());
+
+    let lease = party.acquire("given").ttl(10_000).lease();
+    assert_eq!(
+        ttl_of("given"),
+        Duration::from_secs(10),
+        "a given TTL is kept, even the usual default"
+    );
+    lease.release().unwrap();
+    observer.close();
 }
 
 fn close_releases_what_is_held(stage: &Stage) {

@@ -45,6 +45,8 @@ pub struct AcquireBuilder {
     party: Party,
     lock: String,
     fields: Fields,
+    /// Whether the TTL is left to the product, instead of being [`MINUTES`].
+    has_default_ttl: bool,
 }
 
 /// An acquire that is in progress.
@@ -94,6 +96,7 @@ impl Party {
             party: self.clone(),
             lock: lock.to_owned(),
             fields: Fields::default().with("client", &self.client).with("name", lock),
+            has_default_ttl: false,
         }
     }
 
@@ -145,7 +148,7 @@ impl Party {
 
 impl AcquireBuilder {
     pub(crate) fn to_fields(&self) -> Fields {
-        or_minutes(&self.fields, "ttl")
+        if self.has_default_ttl { self.fields.clone() } else { or_minutes(&self.fields, "ttl") }
     }
 
     fn with(mut self, key: &str, value: impl std::fmt::Display) -> Self {
@@ -156,6 +159,11 @@ impl AcquireBuilder {
     /// Sets the TTL, in ms.
     pub fn ttl(self, ms: u64) -> Self {
         self.with("ttl", ms)
+    }
+
+    /// Gives no TTL, so that the product's default applies.
+    pub fn default_ttl(self) -> Self {
+        Self { has_default_ttl: true, ..self }
     }
 
     /// Turns automatic renewal off.

@@ -222,13 +222,13 @@ pub fn client_options(fields: &Fields) -> Result<fencelock::ClientOptions, Drive
 /// Builds an `Election` from a request's arguments, for both Rust APIs.
 #[macro_export]
 macro_rules! build_election {
-    ($client:expr, $args:expr, $fields:expr) => {
-        $client
+    ($client:expr, $args:expr, $fields:expr) => {{
+        let election = $client
             .election($args.name.as_str())
-            .ttl($args.ttl.unwrap_or(fencelock::DEFAULT_TTL))
             .label($args.label.unwrap_or_default())
-            .outlast_outage($fields.get("outlast_outage") == Some("1"))
-    };
+            .outlast_outage($fields.get("outlast_outage") == Some("1"));
+        if let Some(ttl) = $args.ttl { election.ttl(ttl) } else { election }
+    }};
 }
 
 /// Encodes the response to `changed`.

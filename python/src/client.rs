@@ -57,6 +57,12 @@ impl Client {
         self.inner.server()
     }
 
+    /// The TTL in seconds of a lock that sets none.
+    #[getter]
+    fn default_ttl(&self) -> f64 {
+        self.inner.default_ttl().as_secs_f64()
+    }
+
     /// The text before every lock's name.
     #[getter]
     fn prefix(&self) -> &str {

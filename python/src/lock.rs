@@ -37,7 +37,7 @@ impl Settings {
     )]
     fn new(
         py: Python<'_>,
-        ttl: f64,
+        ttl: Option<f64>,
         renew: bool,
         max_hold: Option<f64>,
         label: &Bound<'_, PyString>,
@@ -52,7 +52,7 @@ impl Settings {
         let time = |time: Option<f64>| time.map(|time| from_seconds(py, time)).transpose();
         Ok(Self(LockSettings {
             group: Some(text(group)?),
-            ttl: Some(from_seconds(py, ttl)?),
+            ttl: time(ttl)?,
             renew: Some(renew),
             max_hold: time(max_hold)?,
             label: Some(text(label)?).filter(|label| !label.is_empty()),

@@ -1,8 +1,10 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import math
 import os
+import socket
 from collections.abc import Callable
 from datetime import timedelta
 from decimal import Decimal
@@ -42,6 +44,18 @@ def test_durations_are_seconds_or_timedelta(
     assert lock.ttl == 600.0
     with lock.acquire(timeout=time) as lease:
         assert 600 - HANG_LIMIT < lease.remaining() < 600
+
+
+def test_a_lock_shows_the_default_ttl_of_its_backend(client: fencelock.Client) -> None:
+    assert client.lock("a").ttl == 10
+    assert inspect.signature(client.lock).parameters["ttl"].default == 10
+    # A lazy client sends nothing, so the API server need not listen.
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        url = f"kubernetes+http://127.0.0.1:{unused.getsockname()[1]}/shop"
+        with fencelock.connect(url, lazy=True) as in_cluster:
+            assert in_cluster.lock("a").ttl == 30
+            assert in_cluster.lock("a", ttl=10.0).ttl == 10
 
 
 def test_a_huge_timeout_is_accepted(client: fencelock.Client, name: str) -> None:

@@ -68,8 +68,8 @@ pub(crate) fn to_timeout(timeout_ms: u64) -> Option<Duration> {
 /// already holds the lock would wait for itself.
 ///
 /// `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
-/// `options` may be NULL for the defaults (TTL 10 s, renewed), and may be freed or changed after
-/// the call. On success, free `*lease` with `fencelock_lease_free`. Any thread.
+/// `options` may be NULL for the defaults, and may be freed or changed after the call. On success,
+/// free `*lease` with `fencelock_lease_free`. Any thread.
 ///
 /// Errors: `FENCELOCK_ACQUIRE_TIMEOUT`, `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`,
 /// `FENCELOCK_CANCELLED`, `FENCELOCK_CLOSED`, `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_BACKEND`;

@@ -126,7 +126,7 @@ pub unsafe extern "C" fn fencelock_options_set_try_within_ms(
 
 /// Sets how long a lease lasts without renewal, and so how long a crashed holder blocks the others.
 /// In ms: 50 to 3,600,000 (1 h), without renewal to 86,400,000 (24 h). The value is checked when a
-/// lock is acquired. Default 10,000. Any thread.
+/// lock is acquired. Default 10,000, on Kubernetes 30,000. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]

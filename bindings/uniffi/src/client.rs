@@ -23,6 +23,12 @@ pub async fn connect(url: Option<String>, settings: ClientSettings) -> Result<i6
     Ok(shared::client(client)?)
 }
 
+/// Returns the TTL in ms of a lock that sets none, which depends on the backend.
+#[uniffi::export]
+pub fn default_ttl(client: i64) -> Result<i64, CallFailed> {
+    Ok(i64::try_from(shared::client_of(client)?.default_ttl().as_millis()).unwrap_or(i64::MAX))
+}
+
 /// Ends every wait, releases every lease and closes the connections. Before that, holders may
 /// release their leases themselves for `grace` ms; without a number, there is no limit.
 #[uniffi::export]

@@ -61,7 +61,7 @@ pub struct ClientSettings {
 #[derive(Debug, uniffi::Record)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct LockOptions {
-    /// How long a crashed holder blocks the others; 10 s by default.
+    /// How long a crashed holder blocks the others; by default the client's `default_ttl`.
     #[uniffi(default = None)]
     pub ttl: Option<i64>,
     /// Whether the lease is renewed in the background.

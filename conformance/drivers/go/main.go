@@ -143,12 +143,16 @@ func (r request) lease() *fencelock.Lease {
 	return lease.(*fencelock.Lease)
 }
 
-func (r request) options() []fencelock.LockOption {
-	options := []fencelock.LockOption{
-		fencelock.TTL(r.millis("ttl", 10000)),
-		fencelock.Renew(r.args["renew"] != "0"),
-		fencelock.Label(r.args["label"]),
+// ttl returns the option TTL, if the request has one.
+func (r request) ttl() []fencelock.LockOption {
+	if _, has := r.args["ttl"]; !has {
+		return nil
 	}
+	return []fencelock.LockOption{fencelock.TTL(r.millis("ttl", 0))}
+}
+
+func (r request) options() []fencelock.LockOption {
+	options := append(r.ttl(), fencelock.Renew(r.args["renew"] != "0"), fencelock.Label(r.args["label"]))
 	if _, has := r.args["max_hold"]; has {
 		options = append(options, fencelock.MaxHold(r.millis("max_hold", 0)))
 	}
@@ -211,7 +215,7 @@ func (r request) once() (string, error) {
 				return errors.New("the job has failed")
 			}
 			return nil
-		}, fencelock.TTL(r.millis("ttl", 10000)))
+		}, r.ttl()...)
 	return fmt.Sprintf("ran=%d", digit(ran)), err
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fencelock::{Client, DEFAULT_TTL, LeaderWatch, Lease, Lock};
+use fencelock::{Client, LeaderWatch, Lease, Lock};
 use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
 use fencelock_conformance::support::{self, AcquireArgs, JobError, boot_nanos, to_driver_error};
@@ -266,8 +266,8 @@ impl Driver {
     async fn once(&self, fields: &Fields) -> Response {
         let (id, args) = (required_text(fields, "lease")?, AcquireArgs::read(fields)?);
         let tick = fields.text("tick").map_err(DriverError::usage)?;
-        let once =
-            self.client(&args.client)?.once(&args.name, tick).ttl(args.ttl.unwrap_or(DEFAULT_TTL));
+        let once = self.client(&args.client)?.once(&args.name, tick);
+        let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
         let job = async |lease: &Lease| {
             let (end, ended) = oneshot::channel();
             self.jobs.borrow_mut().insert(id.clone(), end);

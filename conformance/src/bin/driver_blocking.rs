@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 
-use fencelock::DEFAULT_TTL;
 use fencelock::blocking::{Client, LeaderWatch, Lease, Lock};
 use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
@@ -241,8 +240,8 @@ impl Driver {
     fn once(&self, fields: &Fields) -> Response {
         let (id, args) = (required_text(fields, "lease")?, AcquireArgs::read(fields)?);
         let tick = fields.text("tick").map_err(DriverError::usage)?;
-        let once =
-            self.client(&args.client)?.once(&args.name, tick).ttl(args.ttl.unwrap_or(DEFAULT_TTL));
+        let once = self.client(&args.client)?.once(&args.name, tick);
+        let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
         let ran = once.run(|lease| {
             let (end, ended) = mpsc::channel();
             lock_mutex(&self.jobs).insert(id.clone(), end);

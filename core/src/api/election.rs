@@ -47,7 +47,7 @@ impl Election {
         Self { lock: self.lock.group(group), ..self }
     }
 
-    /// How long it takes to replace a leader that crashed. Default 10 s; as [`Lock::ttl`].
+    /// How long it takes to replace a leader that crashed. As [`Lock::ttl`], with its default.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { lock: self.lock.ttl(ttl), ..self }
     }

@@ -108,7 +108,7 @@ impl Lock {
     }
 
     /// How long a lease lasts without renewal, and so how long a crashed holder blocks the others.
-    /// 50 ms to 1 h, without [`renew`](Self::renew) to 24 h. Default 10 s.
+    /// 50 ms to 1 h, without [`renew`](Self::renew) to 24 h. Default 10 s, on Kubernetes 30 s.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.set(|options| options.ttl = ttl)

@@ -47,7 +47,7 @@ pub struct Once {
 }
 
 impl Once {
-    /// How long a host that dies blocks the job for the others. Default 10 s; as [`Lock::ttl`].
+    /// How long a host that dies blocks the job for the others. As [`Lock::ttl`], with its default.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { lock: self.lock.ttl(ttl), ..self }
     }

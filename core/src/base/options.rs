@@ -19,7 +19,7 @@ pub const MAX_NAME_BYTES: usize = 512;
 pub const MIN_TTL: Duration = Duration::from_millis(50);
 /// The longest TTL.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
-/// The default TTL.
+/// The default TTL on every backend but Kubernetes. `Client::default_ttl` has that of a client.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The longest TTL of a lease that is renewed. A longer one is nearly always a mistake in the unit,
 /// and a crashed holder would block all others for that long.

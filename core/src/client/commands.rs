@@ -45,8 +45,8 @@ pub(crate) enum Command<'a> {
     #[cfg(not(target_family = "wasm"))]
     Query(Request, Duration),
     /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for this grace
-    /// period. Then it releases the remaining leases and closes the connections, within 1 s. A
-    /// further call can shorten the grace period.
+    /// period. Then it releases the remaining leases and closes the connections, within 1 s of
+    /// the last confirmed release. A further call can shorten the grace period.
     Close(Duration),
 }
 
@@ -133,7 +133,8 @@ impl Client {
             }
             Command::ByToken(request) => {
                 settings.check_name(request.name)?;
-                let request = TokenRequest { min_replicas: settings.min_replicas, ..request };
+                let request =
+                    TokenRequest { min_replicas: settings.defaults.min_replicas, ..request };
                 machine.act_on_token(call, request, now).map_err(|error| error.at(request.name))?;
             }
             Command::Watch { name, known } => {

@@ -32,6 +32,8 @@ pub(crate) use self::requests::Route;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::requests::Sender;
 use self::requests::{Requests, Submission};
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::settings::LockDefaults;
 pub(crate) use self::settings::{Settings, group_order, parse_url};
 use crate::base::clock::Moment;
 use crate::base::error::Error;

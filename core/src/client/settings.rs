@@ -16,8 +16,7 @@ pub(crate) struct Settings {
     /// The URL without its password.
     pub(crate) server: String,
     pub(crate) prefix: String,
-    /// The URL's `min_replicas`, which is the default for the client's locks.
-    pub(crate) min_replicas: u32,
+    pub(crate) defaults: LockDefaults,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
     pub(crate) backend: Capabilities,
@@ -25,25 +24,33 @@ pub(crate) struct Settings {
     pub(crate) is_file: bool,
 }
 
+/// The options that a client's locks get from its URL.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LockDefaults {
+    pub(crate) ttl: Duration,
+    pub(crate) min_replicas: u32,
+}
+
 /// Validates a URL and the options for it. The options get the URL's prefix.
-pub(crate) fn parse_url(url: &str, options: &mut ClientOptions) -> Result<Url> {
+pub(crate) fn parse_url(url: &str, options: &mut ClientOptions) -> Result<(Url, LockDefaults)> {
     options.check()?;
     let url = url::parse(url)?;
     options.prefix = url.prefix_with(options.prefix.take())?;
-    Ok(url)
+    let defaults = LockDefaults { ttl: url.default_ttl(), min_replicas: url.min_replicas() };
+    Ok((url, defaults))
 }
 
 impl Settings {
     pub(crate) fn new(
         server: String,
-        min_replicas: u32,
+        defaults: LockDefaults,
         options: &ClientOptions,
         backend: Capabilities,
     ) -> Self {
         Self {
             server,
             prefix: options.prefix.clone().unwrap_or_default(),
-            min_replicas,
+            defaults,
             connect_timeout: options.connect_timeout,
             response_timeout: options.response_timeout,
             backend,
@@ -53,7 +60,8 @@ impl Settings {
 
     /// The options of a lock that sets none.
     pub(crate) fn lock_options(&self) -> LockOptions {
-        LockOptions { min_replicas: self.min_replicas, ..LockOptions::default() }
+        let LockDefaults { ttl, min_replicas } = self.defaults;
+        LockOptions { ttl, min_replicas, ..LockOptions::default() }
     }
 
     /// Fails with `InvalidArgument` unless a lock may have this name.

@@ -15,7 +15,7 @@ use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
-use crate::client::Settings;
+use crate::client::{LockDefaults, Settings};
 use crate::protocol::factory::AnyProtocol;
 use crate::protocol::{
     Answer, Capabilities, ConnectionId, Event, FenceRefresh, Input, Protocol, Released, Request,
@@ -77,7 +77,12 @@ impl FakeBackend {
             };
             waker_slot = Some(waker);
             let options = ClientOptions::new().response_timeout(HANG_LIMIT);
-            let settings = Settings::new("fake".to_owned(), 0, &options, fake.capabilities());
+            let settings = Settings::new(
+                "fake".to_owned(),
+                LockDefaults::default(),
+                &options,
+                fake.capabilities(),
+            );
             let protocol = AnyProtocol::Other(Box::new(fake));
             Backend { settings, protocol, store: None, dialer: Dialer::default() }
         });

@@ -27,10 +27,9 @@ pub(crate) struct Shared {
 impl Shared {
     /// Validates the URL and the options. The client connects on first use.
     pub(crate) fn new(url: &str, mut options: ClientOptions) -> Result<Self> {
-        let url = parse_url(url, &mut options)?;
-        let min_replicas = url.min_replicas();
+        let (url, defaults) = parse_url(url, &mut options)?;
         let target = Target::new(url, &options)?;
-        let session = target.open(&options, min_replicas)?;
+        let session = target.open(&options, defaults)?;
         let (settings, closed) = (session.settings.clone(), AtomicBool::new(false));
         let session = ArcSwap::from_pointee(ProcessLocal::new(session));
         Ok(Self { target, options, settings, session, closed })
@@ -53,7 +52,7 @@ impl Shared {
             if let Some(session) = current.get() {
                 return Ok(session.clone());
             }
-            let fresh = self.target.open(&self.options, self.settings.min_replicas)?;
+            let fresh = self.target.open(&self.options, self.settings.defaults)?;
             self.session.compare_and_swap(&*current, Arc::new(ProcessLocal::new(fresh)));
         }
     }

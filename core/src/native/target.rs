@@ -14,7 +14,7 @@ use crate::base::options::ClientOptions;
 use crate::base::tls::TlsOptions;
 use crate::base::token;
 use crate::base::url::{Address, EmbeddedUrl, Location, RedisUrl, Url};
-use crate::client::Settings;
+use crate::client::{LockDefaults, Settings};
 use crate::embedded::{Store, StoreLocation};
 use crate::process::exit;
 use crate::process::per_process::PerProcess;
@@ -61,7 +61,11 @@ impl Target {
     }
 
     /// Creates the session of this process. No connection is opened yet.
-    pub(super) fn open(&self, options: &ClientOptions, min_replicas: u32) -> Result<Arc<Session>> {
+    pub(super) fn open(
+        &self,
+        options: &ClientOptions,
+        defaults: LockDefaults,
+    ) -> Result<Arc<Session>> {
         if exit::is_ending() {
             // The process is exiting and has begun to close its clients, so this one would stay
             // open.
@@ -84,7 +88,7 @@ impl Target {
                 }
             };
             let backend = protocol.capabilities();
-            let settings = Settings::new(self.to_string(), min_replicas, options, backend);
+            let settings = Settings::new(self.to_string(), defaults, options, backend);
             let settings = Settings { is_file: store.is_some(), ..settings };
             Backend { settings, protocol, store, dialer }
         }))

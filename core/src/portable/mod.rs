@@ -184,13 +184,13 @@ impl Client {
         tokens: Tokens,
         now: Moment,
     ) -> Result<Self> {
-        let parsed = parse_url(url, &mut options)?;
-        let (min_replicas, resources) = (parsed.min_replicas(), host.resources());
+        let (parsed, defaults) = parse_url(url, &mut options)?;
+        let resources = host.resources();
         let factory = Factory::new(parsed, &options, &resources)?;
         let (woken, options) = (Arc::new(Woken::default()), options.with_credential_cache());
         let protocol = factory.protocol(&options, id, woken.clone().into(), &resources);
         let backend = protocol.capabilities();
-        let settings = Settings::new(factory.to_string(), min_replicas, &options, backend);
+        let settings = Settings::new(factory.to_string(), defaults, &options, backend);
         let label = default_label(&host.platform);
         Ok(Self {
             client: client::Client::new(settings.into(), protocol, tokens, label, now),

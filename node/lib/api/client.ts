@@ -189,7 +189,7 @@ export class Client implements AsyncDisposable {
      * Creates a {@link Lock} with this name and these options. Nothing is sent to the server until the lock is acquired.
      *
      * @param name The lock's name: 1 to 512 bytes in UTF-8, including the client's prefix.
-     * @param options The TTL (ms; default 10,000), renewal, the longest hold (ms), a label and more.
+     * @param options The TTL (ms; default 10,000, on Kubernetes 30,000), renewal, the longest hold (ms), a label and more.
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
     lock(name: string, options: LockOptions = {}): Lock {

@@ -54,7 +54,7 @@ export interface ConnectOptions {
 export interface LockOptions {
     /**
      * How many ms a lease lasts without renewal, and so how long a crashed holder blocks others: 50 to 3,600,000, without
-     * `renew` to 86,400,000. Default 10,000.
+     * `renew` to 86,400,000. Default 10,000, on Kubernetes 30,000.
      */
     ttl?: number | undefined;
     /**
@@ -113,7 +113,7 @@ export interface AcquireOptions {
 
 /** Options of `Client.once`. */
 export interface OnceOptions extends AcquireOptions {
-    /** How many ms a crashed host keeps the others from running the job. Default 10,000. */
+    /** How many ms a crashed host keeps the others from running the job. Default 10,000, on Kubernetes 30,000. */
     ttl?: number | undefined;
     /** A description of the running host that `inspect` returns. Default: host and process id. */
     label?: string | undefined;
@@ -129,7 +129,7 @@ export interface ElectionOptions {
     label?: string | undefined;
     /** The kind of lock in measurements and spans, as in {@link LockOptions.group}. Default `"default"`. */
     group?: string | undefined;
-    /** How many ms pass before a dead leader is replaced. Default 10,000. */
+    /** How many ms pass before a dead leader is replaced. Default 10,000, on Kubernetes 30,000. */
     ttl?: number | undefined;
     /** Whether a campaign without a timeout keeps waiting through an outage, as in {@link LockOptions.outlastOutage}. Default false. */
     outlastOutage?: boolean | undefined;

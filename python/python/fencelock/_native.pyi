@@ -76,6 +76,8 @@ class Client:
     @property
     def server(self) -> str: ...
     @property
+    def default_ttl(self) -> float: ...
+    @property
     def prefix(self) -> str: ...
     def inspect(self, name: str, /) -> _InspectionParts: ...
     # Waits until the id of the first holder differs from `known`, which is empty for a free lock.
@@ -152,7 +154,7 @@ class Leaving(Generic[_P, _R]):
 class Settings:
     def __new__(
         cls,
-        ttl: float,
+        ttl: float | None,
         renew: bool,
         max_hold: float | None,
         label: str,

@@ -14,6 +14,7 @@ from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
 from fencelock._arguments._options import (
     DEFAULT_GROUP,
+    DEFAULT_TTL,
     Duration,
     Pem,
     check_bool,
@@ -227,7 +228,7 @@ class Client(ClientBase):
         self,
         name: str,
         *,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         renew: bool = True,
         max_hold: Duration | None = None,
         label: str = "",
@@ -246,7 +247,7 @@ class Client(ClientBase):
         Args:
             name: 1 to 512 bytes in UTF-8.
             ttl: How many seconds a lease lasts without renewal, and so how long a crashed holder
-                blocks others: 0.05 to 3600, without `renew` to 86400. Default 10.
+                blocks others: 0.05 to 3600, without `renew` to 86400. Default 10, on Kubernetes 30.
             renew: Whether the lease is renewed in the background, at each third of its TTL.
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
@@ -370,7 +371,7 @@ class Client(ClientBase):
         *,
         label: str = "",
         group: str = DEFAULT_GROUP,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
@@ -380,7 +381,7 @@ class Client(ClientBase):
             name: The name of the lock that the leader holds.
             label: A description of this candidate that `leader()` shows, such as its host.
             group: The group under which the lock's metrics are reported, as in `lock`.
-            ttl: How many seconds pass before a dead leader is replaced. Default 10.
+            ttl: How many seconds pass before a dead leader is replaced, as in `lock`.
             outlast_outage: Whether a campaign without a timeout continues through an outage of any
                 length, as in `lock`. Default False.
             on_lost: A function that is called with the lease when the lead is lost, before another
@@ -403,7 +404,7 @@ class Client(ClientBase):
         timeout: Duration | None = None,
         label: str = "",
         group: str = DEFAULT_GROUP,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         keep: Duration | None = None,
     ) -> bool:
         """Runs a job on one host of many, once for each tick.
@@ -419,7 +420,7 @@ class Client(ClientBase):
                 is done.
             label: A description of the running host that `inspect` shows.
             group: The group under which the lock's metrics are reported, as in `lock`.
-            ttl: How many seconds a dead host keeps the others from the job. Default 10.
+            ttl: How many seconds a dead host keeps the others from the job, as in `lock`.
             keep: How many seconds a finished job is remembered, counted from its start. Default 7
                 days.
 

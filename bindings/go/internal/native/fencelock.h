@@ -1718,8 +1718,8 @@ int32_t fencelock_lease_free(fencelock_lease *lease);
  * already holds the lock would wait for itself.
  *
  * `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
- * `options` may be NULL for the defaults (TTL 10 s, renewed), and may be freed or changed after
- * the call. On success, free `*lease` with `fencelock_lease_free`. Any thread.
+ * `options` may be NULL for the defaults, and may be freed or changed after the call. On success,
+ * free `*lease` with `fencelock_lease_free`. Any thread.
  *
  * Errors: `FENCELOCK_ACQUIRE_TIMEOUT`, `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`,
  * `FENCELOCK_CANCELLED`, `FENCELOCK_CLOSED`, `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_BACKEND`;
@@ -1846,7 +1846,7 @@ int32_t fencelock_options_set_try_within_ms(fencelock_options *options,
 /**
  * Sets how long a lease lasts without renewal, and so how long a crashed holder blocks the others.
  * In ms: 50 to 3,600,000 (1 h), without renewal to 86,400,000 (24 h). The value is checked when a
- * lock is acquired. Default 10,000. Any thread.
+ * lock is acquired. Default 10,000, on Kubernetes 30,000. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */

@@ -91,7 +91,8 @@ module Fencelock
     #
     # Options, times in seconds:
     #
-    # - `ttl`: how long a crashed holder blocks the others, 0.05 to 3600, without `renew` to 86400. Default 10.
+    # - `ttl`: how long a crashed holder blocks the others, 0.05 to 3600, without `renew` to 86400. Default 10, on
+    #   Kubernetes 30.
     # - `renew`: whether the lease is renewed in the background, at each third of its TTL. Default true.
     # - `max_hold`: the longest time that a lease is held. Then it is lost, and the lock is free. Default: no limit.
     # - `min_replicas`: how many replicas of the server must have the lock before it is granted or renewed.

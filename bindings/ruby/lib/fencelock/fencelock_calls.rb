@@ -1455,6 +1455,10 @@ module UniFFILib
     [RustBuffer.by_value, RustBuffer.by_value, ],
     :uint64
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_default_ttl,
+    [:int64, RustCallStatus.by_ref],
+    :int64
+
   attach_function :uniffi_fencelock_uniffi_fn_func_force_release,
     [:int64, RustBuffer.by_value, ],
     :uint64
@@ -1720,6 +1724,10 @@ module UniFFILib
     :uint16
 
   attach_function :uniffi_fencelock_uniffi_checksum_func_connect,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_default_ttl,
     [],
     :uint16
 
@@ -2227,6 +2235,18 @@ def self.connect(url, settings)
     CallFailed
     )
 end
+
+
+
+def self.default_ttl(client)
+    client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
+
+
+  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_default_ttl,client)
+  return result.to_i
+end
+
+
 
 
 

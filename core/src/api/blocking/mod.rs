@@ -302,6 +302,11 @@ impl Client {
     pub fn prefix(&self) -> &str {
         self.0.prefix()
     }
+
+    /// As [`crate::Client::default_ttl`].
+    pub fn default_ttl(&self) -> Duration {
+        self.0.default_ttl()
+    }
 }
 
 impl Lock {

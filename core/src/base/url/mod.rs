@@ -22,8 +22,10 @@ mod zookeeper;
 
 use std::env::VarError;
 use std::fmt;
+use std::time::Duration;
 
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::options::DEFAULT_TTL;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
@@ -139,6 +141,16 @@ impl Url {
             );
         }
         Ok(prefix)
+    }
+
+    /// The TTL of a lock whose options give none.
+    pub(crate) fn default_ttl(&self) -> Duration {
+        match self {
+            // A lease has to outlast a restart of the API server, as in an upgrade.
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(_) => Duration::from_secs(30),
+            _ => DEFAULT_TTL,
+        }
     }
 
     /// How many replicas must have a lock, unless the lock's options override this.

@@ -12,7 +12,7 @@ use crate::base::ids::{CallId, LeaseId, ListenerId};
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::base::sync::Mutex;
 use crate::client::{
-    AcquireParams, Client, Command, Lock, Outcome, Output, Route, Settings, Tokens,
+    AcquireParams, Client, Command, Lock, LockDefaults, Outcome, Output, Route, Settings, Tokens,
 };
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::factory::AnyProtocol;
@@ -170,8 +170,12 @@ struct Test {
 impl Test {
     fn new(user: LaneUser) -> Self {
         let (backend, now) = (Backend::default(), Moment::from_nanos(1));
-        let settings =
-            Settings::new(String::new(), 0, &ClientOptions::new(), backend.capabilities());
+        let settings = Settings::new(
+            String::new(),
+            LockDefaults::default(),
+            &ClientOptions::new(),
+            backend.capabilities(),
+        );
         let (script, protocol) = (backend.0.clone(), AnyProtocol::Other(Box::new(backend)));
         let mut client = Client::new(settings.into(), protocol, Tokens::draw(), "".into(), now);
         (0..3).for_each(|_| client.count_miss(1, user));

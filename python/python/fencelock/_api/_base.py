@@ -241,7 +241,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     @property
     def ttl(self) -> float:
         """How many seconds a lease lasts without renewal."""
-        return self._ttl
+        return self._client._native.default_ttl if self._ttl is None else self._ttl
 
     @property
     def renew(self) -> bool:

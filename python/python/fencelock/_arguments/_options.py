@@ -34,6 +34,22 @@ DEFAULT_GROUP: Final = "default"
 """The metrics group of a lock that does not set `group`."""
 
 
+class _DefaultTtl(float):
+    """A TTL that was not given. As a number, it is the default of most backends."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "<the backend's default>"
+
+    def __str__(self) -> str:
+        return str(float(self))
+
+
+DEFAULT_TTL: Final[float] = _DefaultTtl(_native.DEFAULT_TTL)
+"""The default of `ttl` in signatures, which leaves the choice to the engine."""
+
+
 _repr = reprlib.Repr()
 _repr.maxstring = _repr.maxother = _repr.maxlong = 200
 
@@ -140,7 +156,7 @@ def optional_str(value: str | None, name: str) -> str | None:
 
 
 LockValues: TypeAlias = tuple[
-    float, bool, float | None, str, str, int, bool, int | None, float | None, bool, bool
+    float | None, bool, float | None, str, str, int, bool, int | None, float | None, bool, bool
 ]
 """The validated arguments of `_convert_lock_options`, in their order. Durations are in seconds."""
 
@@ -165,7 +181,7 @@ def _convert_lock_options(
     outlast_outage: bool,
 ) -> LockOptions:
     values = (
-        to_seconds(ttl, "ttl"),
+        None if isinstance(ttl, _DefaultTtl) else to_seconds(ttl, "ttl"),
         check_bool(renew, "renew"),
         optional_seconds(max_hold, "max_hold"),
         check_str(label, "the label"),

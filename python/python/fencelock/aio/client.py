@@ -12,6 +12,7 @@ from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
 from fencelock._arguments._options import (
     DEFAULT_GROUP,
+    DEFAULT_TTL,
     Duration,
     Pem,
     check_bool,
@@ -169,7 +170,7 @@ class Client(ClientBase):
         self,
         name: str,
         *,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         renew: bool = True,
         max_hold: Duration | None = None,
         label: str = "",
@@ -189,7 +190,7 @@ class Client(ClientBase):
         Args:
             name: 1 to 512 bytes in UTF-8.
             ttl: How many seconds a lease lasts without renewal, and so how long a crashed holder
-                blocks others: 0.05 to 3600, without `renew` to 86400. Default 10.
+                blocks others: 0.05 to 3600, without `renew` to 86400. Default 10, on Kubernetes 30.
             renew: Whether the lease is renewed in the background, at each third of its TTL.
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
@@ -315,7 +316,7 @@ class Client(ClientBase):
         *,
         label: str = "",
         group: str = DEFAULT_GROUP,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         outlast_outage: bool = False,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
@@ -337,7 +338,7 @@ class Client(ClientBase):
         timeout: Duration | None = None,
         label: str = "",
         group: str = DEFAULT_GROUP,
-        ttl: Duration = _native.DEFAULT_TTL,
+        ttl: Duration = DEFAULT_TTL,
         keep: Duration | None = None,
     ) -> bool:
         """Runs a job on one host of many, once for each tick. Returns whether it ran here.

@@ -22,7 +22,13 @@ from fencelock import _native
 from fencelock._api import _servers
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._names import NameFormatter
-from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds, to_seconds
+from fencelock._arguments._options import (
+    DEFAULT_TTL,
+    Duration,
+    deferred_kind,
+    timeout_seconds,
+    to_seconds,
+)
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
 from fencelock._scopes._commits import CommitGuard, open_transaction
@@ -67,7 +73,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         lock_countdown: The seconds before a retry. Default 1.
         lock_timeout: The longest wait in seconds. Then the task fails with `AcquireTimeoutError`.
             Default: no limit.
-        lock_ttl: How many seconds a killed worker blocks others. Default 10.
+        lock_ttl: How many seconds a killed worker blocks others. Default 10, on Kubernetes 30.
         lock_client: The client to use. Default: the process's client for `FENCELOCK_URL`.
     """
 
@@ -76,7 +82,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     when_locked: WhenLocked = "skip"
     lock_countdown: Duration = 1
     lock_timeout: Duration | None = None
-    lock_ttl: Duration = _native.DEFAULT_TTL
+    lock_ttl: Duration = DEFAULT_TTL
     lock_client: Client | None = None
 
     _rejected_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")

@@ -144,8 +144,7 @@ final class Driver {
 
   private Lock withOptions(Lock plain) {
     Lock lock =
-        plain
-            .ttl(millis("ttl", 10_000))
+        (args.containsKey("ttl") ? plain.ttl(millis("ttl", 0)) : plain)
             .renew(!"0".equals(args.get("renew")))
             .label(args.getOrDefault("label", ""))
             .minReplicas(Integer.parseInt(args.getOrDefault("min_replicas", "0")))
@@ -209,7 +208,8 @@ final class Driver {
 
   private String once() throws Exception {
     String name = args.get("lease");
-    Once once = client().once(args.get("name"), args.get("tick")).ttl(millis("ttl", 10_000));
+    Once once = client().once(args.get("name"), args.get("tick"));
+    once = args.containsKey("ttl") ? once.ttl(millis("ttl", 0)) : once;
     boolean ran =
         once.run(
             lease -> {
@@ -236,9 +236,8 @@ final class Driver {
   }
 
   private Election election() {
-    return client()
-        .election(args.get("name"))
-        .ttl(millis("ttl", 10_000))
+    Election plain = client().election(args.get("name"));
+    return (args.containsKey("ttl") ? plain.ttl(millis("ttl", 0)) : plain)
         .label(args.getOrDefault("label", ""))
         .outlastOutage("1".equals(args.get("outlast_outage")));
   }

@@ -10,6 +10,7 @@ import java.util.Optional
 import java.util.function.UnaryOperator
 import io.github.fencelock.generated.close as closeClient
 import io.github.fencelock.generated.connect as connectClient
+import io.github.fencelock.generated.defaultTtl as defaultTtlOf
 import io.github.fencelock.generated.forceRelease as forceReleaseLock
 import io.github.fencelock.generated.inspect as inspectLock
 import kotlin.time.Duration as KotlinDuration
@@ -135,6 +136,7 @@ public open class Client internal constructor(internal val handle: Long, interna
     AutoCloseable {
     internal val events = Events(handle)
     internal val holds = Holds()
+    internal val defaultTtl: Duration = Duration.ofMillis(callUniffi { defaultTtlOf(handle) })
 
     init {
         events.start()

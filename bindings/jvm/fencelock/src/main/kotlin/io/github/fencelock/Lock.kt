@@ -17,9 +17,6 @@ import kotlin.coroutines.resume
 import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
 
-/** The engine's default of the option `ttl`. */
-private val DEFAULT_TTL: Duration = Duration.ofSeconds(10)
-
 /**
  * A lock's name and options, from [Client.lock]. Acquiring it gives a [Lease]. Waiters get the lock in the order of
  * their arrival.
@@ -63,7 +60,8 @@ public class Lock private constructor(
     private inline fun with(change: LockOptions.() -> LockOptions) = Lock(client, name, options.change())
 
     /**
-     * How long a crashed holder blocks the others: 50 ms to 1 h, without [renew] to 24 h. Default 10 s.
+     * How long a crashed holder blocks the others: 50 ms to 1 h, without [renew] to 24 h. Default 10 s, on
+     * Kubernetes 30 s.
      */
     public fun ttl(ttl: Duration): Lock = with { copy(ttl = wholeMillis(ttl)) }
 
@@ -141,7 +139,7 @@ public class Lock private constructor(
 
     internal val sharing: Sharing get() = Sharing(options.shared, options.slots)
 
-    internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: DEFAULT_TTL
+    internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: client.defaultTtl
 
     /** The time after which a lease ends; null if it is renewed. */
     internal val expiry: Duration? get() = ttl.takeUnless { options.renew }

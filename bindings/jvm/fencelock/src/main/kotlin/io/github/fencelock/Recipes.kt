@@ -90,7 +90,7 @@ public class Election internal constructor(private val client: Client, private v
     /** The name under which the election appears in metrics: see [Lock.group]. */
     public fun group(group: String): Election = Election(client, lock.group(group))
 
-    /** The time until a dead leader is replaced. Default 10 s. */
+    /** The time until a dead leader is replaced. Default 10 s, on Kubernetes 30 s. */
     public fun ttl(ttl: Duration): Election = Election(client, lock.ttl(ttl))
 
     @JvmSynthetic
@@ -163,7 +163,7 @@ public class Once internal constructor(
     /** The name under which the job appears in metrics: see [Lock.group]. */
     public fun group(group: String): Once = with { group(group) }
 
-    /** How long a crashed host blocks the job for the others. Default 10 s. */
+    /** How long a crashed host blocks the job for the others. Default 10 s, on Kubernetes 30 s. */
     public fun ttl(ttl: Duration): Once = with { ttl(ttl) }
 
     /** How long a finished job is remembered, counted from its start: at most 366 days. Default 7 days. */

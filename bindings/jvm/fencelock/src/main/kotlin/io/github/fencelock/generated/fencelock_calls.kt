@@ -689,6 +689,8 @@ internal object IntegrityCheckingUniffiLib {
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_connect(
     ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_default_ttl(
+    ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_force_release(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_error_name(
@@ -733,6 +735,8 @@ internal object UniffiLib {
     external fun uniffi_fencelock_uniffi_fn_func_close_at_end(uniffi_out_err: UniffiRustCallStatus,
     ): Unit
     external fun uniffi_fencelock_uniffi_fn_func_connect(`url`: RustBuffer.ByValue,`settings`: RustBuffer.ByValue,
+    ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_default_ttl(`client`: Long,uniffi_out_err: UniffiRustCallStatus,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_force_release(`client`: Long,`name`: RustBuffer.ByValue,
     ): Long
@@ -885,6 +889,9 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_connect() and 0xFFFF) != 42843) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_default_ttl() and 0xFFFF) != 55239) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_force_release() and 0xFFFF) != 65184) {
@@ -1644,7 +1651,7 @@ public object FfiConverterTypeInstrumentDetails: FfiConverterRustBuffer<Instrume
  */
 data class LockOptions (
     /**
-     * How long a crashed holder blocks the others; 10 s by default.
+     * How long a crashed holder blocks the others; by default the client's `default_ttl`.
      */
     val `ttl`: kotlin.Long? = null
     ,
@@ -2205,6 +2212,21 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
         CallFailed.ErrorHandler,
     )
     }
+
+        /**
+         * Returns the TTL in ms of a lock that sets none, which depends on the backend.
+         */
+    @Throws(CallFailed::class) fun `defaultTtl`(`client`: kotlin.Long): kotlin.Long {
+            return FfiConverterLong.lift(
+    uniffiRustCallWithError(CallFailed) { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_default_ttl(
+
+
+        FfiConverterLong.lower(`client`),_status)
+}
+    )
+    }
+
 
         /**
          * Takes a lock away from its holder, and hands it to the first waiter. Returns whether anybody

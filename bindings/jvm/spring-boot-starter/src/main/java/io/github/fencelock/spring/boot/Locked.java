@@ -42,7 +42,7 @@ public @interface Locked {
   /**
    * How long a crashed holder blocks the others: 50 ms to 1 h. The lease is renewed meanwhile.
    *
-   * @return the TTL; 10 s by default
+   * @return the TTL; by default 10 s, on Kubernetes 30 s
    */
   String ttl() default "";
 
