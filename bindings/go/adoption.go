@@ -66,6 +66,6 @@ func (c *Client) Adopt(ctx context.Context, text string, options ...LockOption) 
 	if err != nil {
 		return nil, publicError(err)
 	}
-	adopt := LockOption{set: func(o *engine.Lock) { o.Adopt = &text }}
+	adopt := LockOption{named: engine.TextOption("adopt", text)}
 	return c.Lock(ctx, name, append(slices.Clone(options), adopt)...)
 }

@@ -39,7 +39,11 @@ func init() {
 		return valid, withContextCause(ctx, publicError(err))
 	}
 	dropin.FixedExpiry = func(expiry time.Duration, token *string) any {
-		return LockOption{set: func(o *engine.Lock) { o.Expiry, o.Token = &expiry, token }}
+		return LockOption{named: engine.TimeOption("expiry", expiry), set: func(o *engine.Lock) {
+			if token != nil {
+				o.Options = append(o.Options, engine.TextOption("token", *token))
+			}
+		}}
 	}
 	dropin.Invalid = invalidArgument
 }

@@ -91,7 +91,11 @@ func (l *Lease) leaveScopeAfter(ctx context.Context, err error) error {
 
 // applyLockOptions applies options to the engine's description of a lock.
 func applyLockOptions(lock *engine.Lock, options []LockOption) {
+	lock.Options = make([]engine.Option, 0, len(options))
 	for _, option := range options {
+		if option.named.Name != "" {
+			lock.Options = append(lock.Options, option.named)
+		}
 		if option.set != nil {
 			option.set(lock)
 		}

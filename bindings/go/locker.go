@@ -36,7 +36,7 @@ type Locker struct {
 func (c *Client) Locker(name string, options ...LockOption) *Locker {
 	var lock engine.Lock
 	applyLockOptions(&lock, options)
-	isShared := lock.Shared != nil && *lock.Shared || lock.Slots != nil && *lock.Slots > 1
+	isShared := lock.Option("shared").Number != 0 || lock.Option("slots").Number > 1
 	return &Locker{client: c, name: name, options: slices.Clone(options), isShared: isShared, local: &sync.RWMutex{}}
 }
 

@@ -13,6 +13,9 @@ type ClientOption struct {
 
 // LockOption is an option of [Client.Lock], [Client.TryLock] and [Client.WithLock].
 type LockOption struct {
+	// named is the engine's option, unless its name is empty.
+	named engine.Option
+	// set makes the changes that one named option can't.
 	set func(*engine.Lock)
 	// wait is the value of WaitAtMost, if limitsWait is true.
 	wait       time.Duration
@@ -35,48 +38,48 @@ func WaitAtMost(limit time.Duration) LockOption {
 // TTL is how long a crashed holder blocks the others: 50 ms to 1 h, without [Renew] to 24 h. Default 10 s, on
 // Kubernetes 30 s.
 func TTL(ttl time.Duration) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.TTL = &ttl }}
+	return LockOption{named: engine.TimeOption("ttl", ttl)}
 }
 
 // Renew says whether the lease is renewed in the background, at each third of its TTL. Without renewal, the lease ends
 // after its TTL. Default true.
 func Renew(renew bool) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.Renew = &renew }}
+	return LockOption{named: engine.FlagOption("renew", renew)}
 }
 
 // MaxHold is the longest time that a lease is held. Then it is lost, and the lock is free. Default: no limit.
 func MaxHold(limit time.Duration) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.MaxHold = &limit }}
+	return LockOption{named: engine.TimeOption("max_hold", limit)}
 }
 
 // ConfirmRelease is whether [Client.WithLock] and [Lease.Close] wait for the server's response. Without that wait, a
 // critical section takes one round trip instead of two. A loss that only the response shows is then logged, not returned.
 // [Lease.Unlock] always waits. Default true.
 func ConfirmRelease(confirm bool) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.ConfirmRelease = &confirm }}
+	return LockOption{named: engine.FlagOption("confirm_release", confirm)}
 }
 
 // OutlastOutage is whether a wait without a deadline or [WaitAtMost] continues through an outage of any length. Default
 // false: the wait fails with [ErrUnavailable] after 30 s without the server.
 func OutlastOutage(outlast bool) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.OutlastOutage = &outlast }}
+	return LockOption{named: engine.FlagOption("outlast_outage", outlast)}
 }
 
 // MinReplicas is how many replicas of the server must have the lock before it is granted or renewed. Default 0.
 func MinReplicas(count int) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.MinReplicas = &count }}
+	return LockOption{named: engine.CountOption("min_replicas", count)}
 }
 
 // Shared says whether others may hold the lock too if they also set Shared: a read-write lock. Without Shared, one
 // writer holds it alone.
 func Shared(shared bool) LockOption {
-	return LockOption{isInvalidForElection: shared, set: func(o *engine.Lock) { o.Shared = &shared }}
+	return LockOption{isInvalidForElection: shared, named: engine.FlagOption("shared", shared)}
 }
 
 // Slots is how many holders the lock may have at a time, 1 to 1024: a semaphore. [Lease.Slot] is a holder's slot.
 // By default, one client holds the lock alone.
 func Slots(count int) LockOption {
-	return LockOption{isInvalidForElection: true, set: func(o *engine.Lock) { o.Slots = &count }}
+	return LockOption{isInvalidForElection: true, named: engine.CountOption("slots", count)}
 }
 
 // Linger is how long this client may keep the lock for its own goroutines while another client waits: 1 ms to 1 s, such
@@ -84,19 +87,19 @@ func Slots(count int) LockOption {
 //
 // Close the client before the program ends. Otherwise other clients may have to wait for the [TTL].
 func Linger(limit time.Duration) LockOption {
-	return LockOption{isInvalidForElection: true, set: func(o *engine.Lock) { o.Linger = &limit }}
+	return LockOption{isInvalidForElection: true, named: engine.TimeOption("linger", limit)}
 }
 
 // Label is a text about the holder that [Client.Inspect] shows: 128 bytes at most. The default, and an empty text,
 // name the host and the process.
 func Label(label string) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.Label = &label }}
+	return LockOption{named: engine.TextOption("label", label)}
 }
 
 // Group is the name under which the lock appears in metrics, such as "invoices": 1 to 64 bytes. Leave IDs out of it, as
 // a process tracks at most 100 groups. Default "default".
 func Group(group string) LockOption {
-	return LockOption{set: func(o *engine.Lock) { o.Group = &group }}
+	return LockOption{named: engine.TextOption("group", group)}
 }
 
 // Prefix is prepended to every lock's name. Clients with different prefixes don't exclude each other.

@@ -50,8 +50,8 @@ func (c *Client) acquireTraced(
 	ctx context.Context, hooks []*AcquireHook, limit time.Duration, locks []engine.Lock,
 ) ([]*Lease, error) {
 	start := AcquireStart{Name: locks[0].Name, Group: engine.DefaultGroup}
-	if locks[0].Group != nil {
-		start.Group = *locks[0].Group
+	if group := locks[0].Option("group"); group.IsText {
+		start.Group = group.Text
 	}
 	ends := make([]func(AcquireEnd), len(hooks))
 	for i, hook := range hooks {

@@ -172,9 +172,9 @@ pub use base::detached::detached_name;
 pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
 #[doc(hidden)]
 pub use base::expiry::{Expiry, ExpirySupport, StoredToken, TokenAction};
-#[doc(hidden)]
-pub use base::options::LockSettings;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};
+#[doc(hidden)]
+pub use base::options::{LockSettings, OptionValue};
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]

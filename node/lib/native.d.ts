@@ -58,8 +58,8 @@ export declare class FencedFile {
 
 /** A lock's name and options. */
 export declare class Lock {
-  /** Creates a lock, and validates its options. */
-  static describe(port: Port, client: Client, name: string, parts: LockParts): Lock | Failure
+  /** Creates a lock, and validates its options, which go by the engine's names. Times are in ms. */
+  static describe(port: Port, client: Client, name: string, options: Array<[string, number | string | Uint8Array]>): Lock | Failure
   /** Makes a lock with the same options and another name. */
   withName(name: string): Lock | Failure
   /** Returns the error that `withName` would, without making an object. */
@@ -272,42 +272,6 @@ export interface InspectionParts {
   holders: Array<HolderParts>
   /** The number of waiters. */
   waiters: number
-}
-
-/** Options of a lock. Times are in ms. */
-export interface LockParts {
-  /** How long a lease lasts without renewal, in ms. */
-  ttl?: number
-  /** Whether the lease is renewed. */
-  renew?: boolean
-  /** The longest time that a lease is held, in ms. */
-  maxHold?: number
-  /** The text that `inspect` shows. */
-  label?: string
-  /** The group under which the lock is measured. */
-  group?: string
-  /** How many replicas must have the lock. */
-  minReplicas?: number
-  /** Whether others may hold the lock, too. */
-  shared?: boolean
-  /** How many may hold the lock at a time. */
-  slots?: number
-  /** How long the client may keep the lock for its own callers while another client waits, in ms. */
-  linger?: number
-  /** Whether the end of a scope waits for the server to confirm the release. */
-  confirmRelease?: boolean
-  /** A fixed expiry in ms; infinity for none. */
-  expiry?: number
-  /** The owner token of a lock with a fixed expiry. */
-  token?: Uint8Array
-  /** For how many ms single attempts are retried while the server is unreachable. */
-  outage?: number
-  /** The ID of a holder whose lease the acquire ends. */
-  replaces?: string
-  /** Whether an acquire without a timeout keeps waiting through an outage of any length. */
-  outlastOutage?: boolean
-  /** The text of a detached lease that an acquire takes over. It is a secret. */
-  adopt?: string
 }
 
 /** A line of the log. */

@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
-use fencelock::{Expiry, LockSettings, blocking};
+use fencelock::{LockSettings, OptionValue, blocking};
 use napi::Either;
-use napi::bindgen_prelude::ClassInstance;
+use napi::bindgen_prelude::{ClassInstance, Either3, Uint8Array};
 use napi_derive::napi;
 
 use crate::client::Client;
 use crate::error::{Failure, or_failure};
-use crate::options::{LockParts, millis};
+use crate::options::millis;
 use crate::port::Port;
 
 /// Returns the name of the lock whose lease was detached as this text.
@@ -28,34 +28,26 @@ pub struct Lock {
 
 #[napi]
 impl Lock {
-    /// Creates a lock, and validates its options.
+    /// Creates a lock, and validates its options, which go by the engine's names. Times are in ms.
     #[napi(catch_unwind)]
     pub fn describe(
         port: &Port,
         client: &Client,
         name: String,
-        parts: LockParts,
+        options: Vec<(String, Either3<f64, String, Uint8Array>)>,
     ) -> Either<Lock, Failure> {
-        let settings = LockSettings {
-            ttl: parts.ttl.map(millis),
-            renew: parts.renew,
-            max_hold: parts.max_hold.map(millis),
-            label: parts.label,
-            group: parts.group,
-            min_replicas: parts.min_replicas,
-            shared: parts.shared.unwrap_or(false),
-            slots: parts.slots,
-            linger: parts.linger.map(millis),
-            confirm_release: parts.confirm_release,
-            expiry: parts.expiry.map(Expiry::from_millis),
-            token: parts.token.as_deref().map(Into::into),
-            outage: parts.outage.map(millis),
-            replaces: parts.replaces,
-            outlast_outage: parts.outlast_outage,
-            adopt: parts.adopt.map(|text| text.as_bytes().into()),
-        };
-        let inner = client.inner.lock(name).settings(&settings);
-        Self::checked(inner, port)
+        let mut settings = LockSettings::default();
+        for (option, value) in &options {
+            let value = match value {
+                Either3::A(number) => OptionValue::Number(*number),
+                Either3::B(text) => OptionValue::Bytes(text.as_bytes()),
+                Either3::C(bytes) => OptionValue::Bytes(bytes),
+            };
+            if let Err(error) = settings.set(option, value) {
+                return Either::B(error.into());
+            }
+        }
+        Self::checked(client.inner.lock(name).settings(&settings), port)
     }
 
     /// Makes a lock with the same options and another name.

@@ -36,44 +36,6 @@ pub struct ConnectParts {
     pub credentials: Option<u32>,
 }
 
-/// Options of a lock. Times are in ms.
-#[napi(object)]
-#[expect(missing_debug_implementations, reason = "napi's arrays have none")]
-pub struct LockParts {
-    /// How long a lease lasts without renewal, in ms.
-    pub ttl: Option<f64>,
-    /// Whether the lease is renewed.
-    pub renew: Option<bool>,
-    /// The longest time that a lease is held, in ms.
-    pub max_hold: Option<f64>,
-    /// The text that `inspect` shows.
-    pub label: Option<String>,
-    /// The group under which the lock is measured.
-    pub group: Option<String>,
-    /// How many replicas must have the lock.
-    pub min_replicas: Option<u32>,
-    /// Whether others may hold the lock, too.
-    pub shared: Option<bool>,
-    /// How many may hold the lock at a time.
-    pub slots: Option<u32>,
-    /// How long the client may keep the lock for its own callers while another client waits, in ms.
-    pub linger: Option<f64>,
-    /// Whether the end of a scope waits for the server to confirm the release.
-    pub confirm_release: Option<bool>,
-    /// A fixed expiry in ms; infinity for none.
-    pub expiry: Option<f64>,
-    /// The owner token of a lock with a fixed expiry.
-    pub token: Option<Uint8Array>,
-    /// For how many ms single attempts are retried while the server is unreachable.
-    pub outage: Option<f64>,
-    /// The ID of a holder whose lease the acquire ends.
-    pub replaces: Option<String>,
-    /// Whether an acquire without a timeout keeps waiting through an outage of any length.
-    pub outlast_outage: Option<bool>,
-    /// The text of a detached lease that an acquire takes over. It is a secret.
-    pub adopt: Option<String>,
-}
-
 /// Converts ms, which TypeScript has validated. A value out of range becomes `Duration::MAX`.
 pub(crate) fn millis(ms: f64) -> Duration {
     Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)

@@ -1,8 +1,8 @@
 //! A lock: its name and options.
 
-use fencelock::{ErrorKind, Expiry, LockSettings, blocking};
+use fencelock::{ErrorKind, Expiry, LockSettings, OptionValue, blocking};
 use pyo3::prelude::*;
-use pyo3::types::PyString;
+use pyo3::types::{PyFloat, PyString};
 
 use crate::calls::{check_running, run_checked_wait, run_wait};
 use crate::client::Client;
@@ -24,47 +24,21 @@ pub(crate) struct Settings(LockSettings);
 
 #[pymethods]
 impl Settings {
-    /// Converts the options. Durations are in seconds.
+    /// Converts pairs of an option's name and its value. A float is a time in seconds.
     #[new]
-    #[pyo3(signature = (
-        ttl, renew, max_hold, label, group, min_replicas, shared, slots, linger, confirm_release,
-        outlast_outage=false, /
-    ))]
-    #[expect(
-        clippy::too_many_arguments,
-        clippy::fn_params_excessive_bools,
-        reason = "each is an option of Python's"
-    )]
-    fn new(
-        py: Python<'_>,
-        ttl: Option<f64>,
-        renew: bool,
-        max_hold: Option<f64>,
-        label: &Bound<'_, PyString>,
-        group: &Bound<'_, PyString>,
-        min_replicas: u32,
-        shared: bool,
-        slots: Option<u32>,
-        linger: Option<f64>,
-        confirm_release: bool,
-        outlast_outage: bool,
-    ) -> PyResult<Self> {
-        let time = |time: Option<f64>| time.map(|time| from_seconds(py, time)).transpose();
-        Ok(Self(LockSettings {
-            group: Some(text(group)?),
-            ttl: time(ttl)?,
-            renew: Some(renew),
-            max_hold: time(max_hold)?,
-            label: Some(text(label)?).filter(|label| !label.is_empty()),
-            // With 0, the URL's `min_replicas` applies.
-            min_replicas: (min_replicas > 0).then_some(min_replicas),
-            shared,
-            slots,
-            linger: time(linger)?,
-            confirm_release: Some(confirm_release),
-            outlast_outage: Some(outlast_outage),
-            ..LockSettings::default()
-        }))
+    #[pyo3(signature = (options, /))]
+    fn new(py: Python<'_>, options: Vec<(String, Bound<'_, PyAny>)>) -> PyResult<Self> {
+        let mut settings = LockSettings::default();
+        for (name, value) in options {
+            let done = if let Ok(value) = value.cast::<PyString>() {
+                settings.set(&name, OptionValue::Bytes(text(value)?.as_bytes()))
+            } else {
+                let scale = if value.is_instance_of::<PyFloat>() { 1000.0 } else { 1.0 };
+                settings.set(&name, OptionValue::Number(value.extract::<f64>()? * scale))
+            };
+            done.map_err(|error| to_exception(py, &error))?;
+        }
+        Ok(Self(settings))
     }
 
     /// Creates a lock with these options, and validates it.

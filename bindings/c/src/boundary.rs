@@ -77,7 +77,7 @@ impl<T> Out<T> {
 
 /// The maximum length of a string in bytes, far above any name or URL. It turns a wrong length or a
 /// missing NUL into an error before much unrelated memory is read.
-const MAX_TEXT_LEN: usize = 64 * 1024;
+pub(crate) const MAX_TEXT_LEN: usize = 64 * 1024;
 /// The maximum length of a PEM text, which may contain hundreds of certificates.
 const MAX_PEM_LEN: usize = 16 * 1024 * 1024;
 /// The maximum length of other data. It rejects a negative number that was cast to a length.
@@ -92,7 +92,7 @@ pub(crate) fn pem<'a>(
     bytes(pointer, length, name, MAX_PEM_LEN)
 }
 
-fn bytes<'a>(
+pub(crate) fn bytes<'a>(
     pointer: *const c_char,
     length: usize,
     name: &str,

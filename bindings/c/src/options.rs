@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use fencelock::{Expiry, LockSettings, blocking};
+use fencelock::{Expiry, LockSettings, OptionValue, blocking};
 
-use crate::boundary::{Out, run_export, text, token_bytes};
+use crate::boundary::{MAX_TEXT_LEN, Out, bytes, c_text, run_export, text, token_bytes};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -99,6 +99,32 @@ pub unsafe extern "C" fn fencelock_options_new(
         let options = Out::new(options, "options")?;
         options.set(handle::hand_out(ArcSwap::from_pointee(Settings::default()))?);
         Ok(())
+    })
+}
+
+/// Sets the option of a lock with this `name`, a NUL-terminated text such as "ttl" or "label". The
+/// reference lists the options. If `text` is NULL, the value is `number`: a time in ms, a count, or
+/// 0 or 1. Otherwise it is the `text_len` bytes of `text`, which are copied. The range is checked
+/// when a lock is acquired. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`, also for an unknown name or a value of another type.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set(
+    options: *mut fencelock_options,
+    name: *const c_char,
+    number: f64,
+    text: *const c_char,
+    text_len: usize,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    update_options("fencelock_options_set", options, error, |settings: &mut Settings| {
+        let name = c_text(name, "name")?;
+        let value = if text.is_null() {
+            OptionValue::Number(number)
+        } else {
+            OptionValue::Bytes(bytes(text, text_len, name, MAX_TEXT_LEN)?)
+        };
+        Ok(settings.lock.set(name, value)?)
     })
 }
 

@@ -120,6 +120,32 @@ static void errors_have_a_code_a_message_and_a_lock(fencelock_client *client) {
   CHECK(none == NULL && other == NULL);
 }
 
+static void options_go_by_name(fencelock_client *client) {
+  const int32_t wrong = FENCELOCK_INVALID_ARGUMENT;
+  fencelock_options *options = NULL;
+  fencelock_lease *lease = NULL;
+  fencelock_inspection *seen = NULL;
+  fencelock_error *error = NULL;
+  const char *label = NULL;
+  size_t label_len = 0;
+  uint64_t ttl_ms = 0;
+  OK(fencelock_options_new(&options, &error));
+  OK(fencelock_options_set(options, "ttl", 600000, NULL, 0, &error));
+  OK(fencelock_options_set(options, "label", 0, "me", 2, &error));
+  EXPECT(wrong, fencelock_options_set(options, "tll", 1000, NULL, 0, &error));
+  EXPECT(wrong, fencelock_options_set(options, "ttl", 0, "1000", 4, &error));
+  EXPECT(wrong, fencelock_options_set(options, NULL, 1000, NULL, 0, &error));
+  OK(fencelock_acquire(client, "named", 5, 0, options, &lease, &error));
+  OK(fencelock_inspect(client, "named", 5, &seen, &error));
+  OK(fencelock_inspection_holder_ttl_ms(seen, 0, &ttl_ms, &error));
+  OK(fencelock_inspection_holder_label(seen, 0, &label, &label_len, &error));
+  CHECK(ttl_ms == 600000 && label_len == 2 && memcmp(label, "me", 2) == 0);
+  CHECK(fencelock_inspection_free(seen) == FENCELOCK_OK);
+  OK(fencelock_release(lease, &error));
+  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
+  CHECK(fencelock_options_free(options) == FENCELOCK_OK);
+}
+
 static void options_take_effect(fencelock_client *client) {
   fencelock_options *options = NULL;
   fencelock_lease *lease = NULL;
@@ -347,6 +373,7 @@ int main(void) {
   fences_grow_and_a_lock_excludes(client);
   errors_have_a_code_a_message_and_a_lock(client);
   a_cancelled_acquire_of_several_locks_names_none(client);
+  options_go_by_name(client);
   options_take_effect(client);
   a_client_has_its_prefix();
   a_loss_is_called_back(client);

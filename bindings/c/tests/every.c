@@ -199,6 +199,7 @@ CALL(lease_detach, handle, 0, &out.buffer, where)
 CALL(begin_detach, handle, 0, NULL, &out.buffer, where)
 CALL(detached_name, "x", 1, &out.buffer, where)
 CALL(adopt, handle, DETACHED, sizeof DETACHED - 1, NULL, &out.lease, where)
+CALL(options_set, handle, "ttl", 1000, NULL, 0, where)
 CALL(options_set_adopt, handle, "x", 1, where)
 CALL(options_set_outlast_outage, handle, 1, where)
 CALL(leader_watch_new, handle, "x", 1, &out.watch, where)
@@ -353,6 +354,7 @@ static const struct export EXPORTS[] = {
     EXPORT(begin_detach, LEASE, 0),
     EXPORT(detached_name, NONE, 0),
     EXPORT(adopt, CLIENT, 0),
+    EXPORT(options_set, OPTIONS, 0),
     EXPORT(options_set_adopt, OPTIONS, 0),
     EXPORT(options_set_outlast_outage, OPTIONS, 0),
     EXPORT(leader_watch_new, CLIENT, 0),

@@ -49,6 +49,7 @@ export! {
     fn client(length: usize, now: f64) -> *const Record { with(|instance| instance.create_client(length, now)) }
     fn select(client: u32) { with(|instance| instance.select(client)); }
     fn forget_client(client: u32) { with(|instance| instance.forget(client)); }
+    fn lock_with(count: usize, length: usize) -> u32 { describe(|hosted, buffer| hosted.lock_with(count, &buffer[..length])) }
     fn lock(length: usize) -> u32 { describe(|hosted, buffer| hosted.lock(&buffer[..length])) }
     fn drop_in(lock: u32, length: usize) -> u32 { describe(|hosted, buffer| hosted.drop_in(lock, &buffer[..length])) }
     fn several(lock: u32, count: usize) -> u32 { describe(|hosted, buffer| hosted.several(lock, &buffer[..count * 4])) }

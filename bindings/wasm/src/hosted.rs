@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fencelock::portable::{Batch, Client, Group, Lock, LockSettings, Moment, closed, resolve_url};
-use fencelock::{ClientOptions, Expiry, Pem, Result, TlsVersion};
+use fencelock::{ClientOptions, Expiry, OptionValue, Pem, Result, TlsVersion};
 
 use crate::host::host_functions;
 use crate::input::Input;
@@ -86,7 +87,34 @@ impl HostedClient {
         self.locks.get(&lock).ok_or_else(closed)
     }
 
-    /// Registers a lock from its encoded description, and returns its number.
+    /// Registers a lock that has `count` options by name, and returns its number.
+    pub(crate) fn lock_with(&mut self, count: usize, description: &[u8]) -> Result<u32> {
+        let mut input = Input::new(description, 3 + 3 * count);
+        let (name, tick) = (input.text(0).unwrap_or_default(), input.text(1));
+        let mut settings = LockSettings::default();
+        for at in (3..).step_by(3).take(count) {
+            let option = String::from_utf8_lossy(input.bytes(at).unwrap_or_default());
+            let number = OptionValue::Number(input.number(at + 1).unwrap_or(f64::NAN));
+            settings.set(&option, input.bytes(at + 2).map_or(number, OptionValue::Bytes))?;
+        }
+        self.register(&name, &settings, tick, input.time(2))
+    }
+
+    fn register(
+        &mut self,
+        name: &str,
+        settings: &LockSettings,
+        tick: Option<String>,
+        keep: Option<Duration>,
+    ) -> Result<u32> {
+        let lock = self.client.lock(name, settings)?;
+        Ok(self.add_lock(match tick {
+            Some(tick) => self.client.once(&lock, &tick, keep)?,
+            None => lock,
+        }))
+    }
+
+    /// Registers a lock whose options go by position, for older hosts. It gets no new options.
     pub(crate) fn lock(&mut self, description: &[u8]) -> Result<u32> {
         let mut input = Input::new(description, 15);
         let name = input.text(9).unwrap_or_default();
@@ -106,12 +134,7 @@ impl HostedClient {
         // Strings must be read in the order of their indexes.
         let tick = input.text(11);
         let (group, adopt) = (input.text(12), input.bytes(14).map(Into::into));
-        let settings = LockSettings { group, adopt, ..settings };
-        let lock = self.client.lock(&name, &settings)?;
-        Ok(self.add_lock(match tick {
-            Some(tick) => self.client.once(&lock, &tick, input.time(8))?,
-            None => lock,
-        }))
+        self.register(&name, &LockSettings { group, adopt, ..settings }, tick, input.time(8))
     }
 
     /// Registers a copy of `lock` with the additional options of drop-ins, and returns its number.

@@ -1,9 +1,13 @@
 //! Options of a client and of a lock, with defaults and limits.
 
+mod by_name;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::by_name::OptionValue;
+use self::by_name::{Apply, Setting, lock_options, unknown_option};
 use crate::base::credentials::{CredentialCache, CredentialSource};
 use crate::base::detached::Detached;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -187,153 +191,59 @@ impl ClientOptions {
     }
 }
 
-/// All options of a lock in one struct, for bindings. An option that is not set keeps its default.
-#[derive(Clone, Debug, Default)]
-pub struct LockSettings {
-    /// How long a lease lasts without renewal.
-    pub ttl: Option<Duration>,
+// The table of a lock's options. Each row has the name by which bindings set the option, its type in
+// `LockSettings`, its type in `LockOptions`, and its default.
+lock_options! {
+    /// How long a lease lasts without renewal. A client's URL may have another default.
+    ttl: Option<Duration> => Duration = DEFAULT_TTL;
     /// Whether leases are renewed.
-    pub renew: Option<bool>,
+    renew: Option<bool> => bool = true;
     /// The maximum time for which a lease is held, even if it is renewed.
-    pub max_hold: Option<Duration>,
-    /// The holder's label, which `inspect` shows. An empty one stands for the host and the process.
-    pub label: Option<String>,
-    /// How many replicas must have the lock.
-    pub min_replicas: Option<u32>,
+    max_hold: Option<Duration> => Option<Duration> = None;
+    /// The holder's label, which `inspect` shows. An empty one stands for the host and the process,
+    /// which the machine adds: a lock may outlive a fork.
+    label: Option<String> => Arc<str> = "".into();
+    /// How many replicas must have the lock. A client's URL may have another default.
+    min_replicas: Option<u32> => u32 = 0;
     /// Whether any number of readers may hold the lock.
-    pub shared: bool,
+    shared: bool => bool = false;
     /// How many holders the lock may have at a time.
-    pub slots: Option<u32>,
+    slots: Option<u32> => Option<u32> = None;
     /// How long the client may keep the lock for its own callers once another client is waiting.
-    pub linger: Option<Duration>,
+    linger: Option<Duration> => Option<Duration> = None;
     /// Whether leaving a scope waits for the server to confirm the release.
-    pub confirm_release: Option<bool>,
-    /// The group under which the lock's metrics are reported.
-    pub group: Option<String>,
-    /// A fixed expiry, in place of `ttl` and `renew`; 50 ms at least. Abandon the lease after the
-    /// acquire: from then on the server owns the expiry, and the owner token changes it.
-    pub expiry: Option<Expiry>,
+    confirm_release: Option<bool> => bool = true;
+    /// The group under which the lock's metrics are reported; `None` for the default group.
+    group: Option<String> => Option<Arc<str>> = None;
+    /// Whether an acquire without a timeout keeps waiting through an outage of any length.
+    outlast_outage: Option<bool> => bool = false;
+    /// A fixed expiry; 50 ms at least. It turns `renew` off, and makes `ttl` the closest valid TTL.
+    /// Abandon the lease after the acquire: from then on the server owns the expiry, and the owner
+    /// token changes it.
+    expiry: Option<Expiry> => Option<Expiry> = None;
     /// The owner token of a lock with a fixed expiry, in place of a random one.
-    pub token: Option<StoredToken>,
+    token: Option<StoredToken> => Option<StoredToken> = None;
     /// How long single attempts are retried while the server is unreachable. With it, an acquire's
     /// timeout limits only the wait for a taken lock. `expiry` and `replaces` imply zero. A waiter
     /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry. A release
     /// also waits up to this long, until the server confirms it or the lease has expired.
-    pub outage: Option<Duration>,
+    outage: Option<Duration> => Option<Duration> = None;
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
-    pub replaces: Option<String>,
-    /// Whether an acquire without a timeout keeps waiting through an outage of any length.
-    pub outlast_outage: Option<bool>,
+    replaces: Option<String> => Option<Arc<str>> = None;
     /// The text of a detached lease of this lock. An acquire then takes that lease over by a single
     /// attempt, whatever its timeout, and fails with `Lost` if the lease is gone.
-    pub adopt: Option<StoredToken>,
-}
-
-/// The options of a lock.
-#[derive(Clone, Debug)]
-#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
-pub(crate) struct LockOptions {
-    pub(crate) ttl: Duration,
-    pub(crate) renew: bool,
-    pub(crate) max_hold: Option<Duration>,
-    /// Empty for the default, which the machine adds: a lock may outlive a fork.
-    pub(crate) label: Arc<str>,
-    pub(crate) min_replicas: u32,
-    pub(crate) shared: bool,
-    pub(crate) slots: Option<u32>,
-    /// How long the lock may stay with this client once another client wants it.
-    pub(crate) linger: Option<Duration>,
-    /// Whether leaving a scope waits for the server to confirm the release.
-    pub(crate) confirm_release: bool,
-    /// The group under which the lock's metrics are reported; `None` for the default group.
-    pub(crate) group: Option<Arc<str>>,
-    /// True for the outer leases of `linger`, which the client holds on behalf of its callers. No
-    /// warnings are logged about these leases.
-    pub(crate) is_outer: bool,
-    /// For a job that runs once: how long it is remembered that the job was done.
-    pub(crate) once: Option<Duration>,
-    /// A fixed expiry. If set, `renew` is off and `ttl` is the closest valid TTL.
-    pub(crate) expiry: Option<Expiry>,
-    pub(crate) token: Option<StoredToken>,
-    pub(crate) outage: Option<Duration>,
-    pub(crate) replaces: Option<Arc<str>>,
-    pub(crate) outlast_outage: bool,
-    /// The text of the detached lease that an acquire takes over.
-    pub(crate) adopt: Option<StoredToken>,
-}
-
-impl Default for LockOptions {
-    fn default() -> Self {
-        let ttl = DEFAULT_TTL;
-        Self {
-            ttl,
-            renew: true,
-            max_hold: None,
-            label: "".into(),
-            min_replicas: 0,
-            shared: false,
-            slots: None,
-            linger: None,
-            confirm_release: true,
-            group: None,
-            is_outer: false,
-            once: None,
-            expiry: None,
-            token: None,
-            outage: None,
-            replaces: None,
-            outlast_outage: false,
-            adopt: None,
-        }
-    }
+    adopt: Option<StoredToken> => Option<StoredToken> = None;
 }
 
 impl LockOptions {
     /// Applies the options that are set in `settings`, and leaves the others unchanged.
     pub(crate) fn set(&mut self, settings: &LockSettings) {
-        let LockSettings {
-            ttl,
-            renew,
-            max_hold,
-            label,
-            min_replicas,
-            shared,
-            slots,
-            linger,
-            confirm_release,
-            group,
-            expiry,
-            token,
-            outage,
-            replaces,
-            outlast_outage,
-            adopt,
-        } = settings;
-        self.ttl = ttl.unwrap_or(self.ttl);
-        self.renew = renew.unwrap_or(self.renew);
-        self.max_hold = max_hold.or(self.max_hold);
-        if let Some(label) = label {
-            self.label = label.as_str().into();
-        }
-        self.min_replicas = min_replicas.unwrap_or(self.min_replicas);
-        self.shared |= shared;
-        self.slots = slots.or(self.slots);
-        self.linger = linger.or(self.linger);
-        self.confirm_release = confirm_release.unwrap_or(self.confirm_release);
-        if let Some(group) = group {
-            self.set_group(group);
-        }
-        self.expiry = expiry.or(self.expiry);
+        self.apply_each(settings);
+        self.group.take_if(|group| **group == *DEFAULT_GROUP);
         if let Some(expiry) = self.expiry {
             (self.ttl, self.renew) = (expiry.ttl(), false);
         }
-        self.token = token.clone().or(self.token.take());
-        self.outage = outage.or(self.outage);
-        self.replaces = replaces.as_deref().map(Arc::from).or(self.replaces.take());
-        self.outlast_outage = outlast_outage.unwrap_or(self.outlast_outage);
-        self.adopt = adopt.clone().or(self.adopt.take());
     }
 
     /// Whether a lease with these options can pass to another process. A lock also `lingers` if

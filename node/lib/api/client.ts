@@ -7,7 +7,7 @@ import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
-import type { HolderParts, InspectionParts, LockParts, Client as Native } from "../native.js";
+import type { HolderParts, InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
@@ -23,7 +23,8 @@ import {
     connectParts,
     type ElectionOptions,
     type LockOptions,
-    lockParts,
+    type NamedOption,
+    namedOptions,
     type OnceOptions,
 } from "./options.js";
 import { Election, Locks, runOnce } from "./recipes.js";
@@ -194,7 +195,7 @@ export class Client implements AsyncDisposable {
      */
     lock(name: string, options: LockOptions = {}): Lock {
         checkText(name, "the name");
-        return this.#createLock(name, lockParts(options), options);
+        return this.#createLock(name, namedOptions(options), options);
     }
 
     /** Creates the lock of a drop-in, which has further options. @internal */
@@ -203,13 +204,19 @@ export class Client implements AsyncDisposable {
         // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
         const { ttl, label, slots, confirmRelease, expiry, token, outage = 0 } = options;
         const common = { ttl, label, slots, confirmRelease, renew: expiry === undefined };
-        lockParts(common);
-        const parts = { ttl, label, slots, confirmRelease, expiry, outage, token: token && Buffer.from(token) };
-        return this.#createLock(name, parts as LockParts, common);
+        const named = namedOptions(common);
+        named.push(["outage", outage]);
+        if (expiry !== undefined) {
+            named.push(["expiry", expiry]);
+        }
+        if (token !== undefined) {
+            named.push(["token", Buffer.from(token)]);
+        }
+        return this.#createLock(name, named, common);
     }
 
-    #createLock(name: string, parts: LockParts, options: LockOptions): Lock {
-        return Lock.of(this.#handles.get(name, parts), name, this, options);
+    #createLock(name: string, named: NamedOption[], options: LockOptions): Lock {
+        return Lock.of(this.#handles.get(name, named), name, this, options);
     }
 
     /**
@@ -236,10 +243,10 @@ export class Client implements AsyncDisposable {
      */
     async adopt(text: string, options: LockOptions = {}): Promise<Lease> {
         checkText(text, "the text of the lease");
-        const parts = lockParts(options, "adopt()");
+        const named = namedOptions(options, "adopt()");
         const name = unwrap(native.detachedName(text));
-        const adopting = this.#handles.get(name, { ...parts, adopt: text });
-        return await this.#createLock(name, parts, options).adopt(adopting);
+        const adopting = this.#handles.get(name, [...named, ["adopt", text]]);
+        return await this.#createLock(name, named, options).adopt(adopting);
     }
 
     /**

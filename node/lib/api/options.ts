@@ -4,7 +4,7 @@ import { InvalidArgumentError } from "../base/error.js";
 import { isBytes } from "../base/globals.js";
 import { quoted } from "../base/text.js";
 import { type CredentialsFunction, registerCredentials } from "../engine/credentials.js";
-import type { ConnectParts, LockParts } from "../native.js";
+import type { ConnectParts } from "../native.js";
 import { isRedisClient } from "../redis/clients.js";
 
 /** Certificates or a key in PEM: a file's path, or the text. */
@@ -424,8 +424,17 @@ function encodePems(given: Record<string, Pem | undefined>): Record<string, Pem 
     return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, bytes(value)]));
 }
 
-/** @internal */
-export function lockParts(options: LockOptions, where = "lock()"): LockParts {
+/** An option of a lock, by the engine's name. A flag is 0 or 1. @internal */
+export type NamedOption = [name: string, value: number | string | Uint8Array];
+
+/** Each option of a lock, with the engine's name for it: `maxHold` and `max_hold`. */
+const ENGINE_NAMES = (Object.keys(LOCK_VALIDATORS) as (keyof LockOptions)[]).map((key) => ({
+    key,
+    name: key.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
+}));
+
+/** Validates the options of a lock, and lists those that are given. @internal */
+export function namedOptions(options: LockOptions, where = "lock()"): NamedOption[] {
     checkOptions(options, LOCK_VALIDATORS, where, {
         timeout: WAIT_HINT,
         duration: WAIT_HINT,
@@ -433,7 +442,14 @@ export function lockParts(options: LockOptions, where = "lock()"): LockParts {
         acquireTimeout: WAIT_HINT,
         signal: "give it to acquire({ signal })",
     });
-    return options as LockParts;
+    const named: NamedOption[] = [];
+    for (const { key, name } of ENGINE_NAMES) {
+        const value = options[key];
+        if (value !== undefined) {
+            named.push([name, typeof value === "boolean" ? Number(value) : value]);
+        }
+    }
+    return named;
 }
 
 /** @internal */

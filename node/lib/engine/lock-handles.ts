@@ -4,41 +4,32 @@
  */
 
 import { module, native } from "#binary";
+import type { NamedOption } from "../api/options.js";
 import { toError, unwrap } from "../base/error.js";
-import type { LockParts, Client as NativeClient, Lock as NativeLock } from "../native.js";
+import type { Client as NativeClient, Lock as NativeLock } from "../native.js";
 import { port } from "./port.js";
 
 /** How many sets of options a client remembers. */
 const MAX_HANDLES = 16;
 
-/** Lists the values of all options. The type makes the compiler report a missing one. */
-function valuesOf(parts: LockParts): unknown[] {
-    const { ttl, renew, maxHold, label, group, minReplicas, shared, slots, linger, confirmRelease } = parts;
-    const { expiry, token, outage, replaces, outlastOutage } = parts;
-    return Object.values({
-        ttl,
-        expiry,
-        label,
-        group,
-        renew,
-        maxHold,
-        minReplicas,
-        shared,
-        slots,
-        linger,
-        confirmRelease,
-        token,
-        outage,
-        replaces,
-        outlastOutage,
-    } satisfies Record<Exclude<keyof LockParts, "adopt">, unknown>);
+/**
+ * Whether a lock with this option needs a handle of its own. A lingering lock is taken so quickly that passing its name would
+ * matter. A token or a text to adopt is a secret of one lock.
+ */
+const needsOwnHandle = ([name]: NamedOption) => name === "linger" || name === "token" || name === "adopt";
+
+function areEqual(some: NamedOption[], others: NamedOption[]): boolean {
+    return (
+        some.length === others.length &&
+        some.every(([name, value], at) => name === others[at]?.[0] && value === others[at][1])
+    );
 }
 
 /** The engine's lock objects of one client. @internal */
 export class LockHandles {
     readonly #client: NativeClient;
     /** The shared handles, the oldest first. */
-    readonly #shared: { readonly values: unknown[]; readonly handle: NativeLock }[] = [];
+    readonly #shared: { readonly options: NamedOption[]; readonly handle: NativeLock }[] = [];
 
     constructor(client: NativeClient) {
         this.#client = client;
@@ -49,13 +40,11 @@ export class LockHandles {
      *
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
-    get(name: string, parts: LockParts): NativeLock {
-        // A lingering lock is taken so quickly that passing its name would matter. A token or a text to adopt is a secret of one lock.
-        if (module !== "native" || (parts.linger ?? parts.token ?? parts.adopt) !== undefined) {
-            return this.#create(name, parts);
+    get(name: string, options: NamedOption[]): NativeLock {
+        if (module !== "native" || options.some(needsOwnHandle)) {
+            return this.#create(name, options);
         }
-        const values = valuesOf(parts);
-        const found = this.#shared.find((known) => known.values.every((value, at) => value === values[at]));
+        const found = this.#shared.find((known) => areEqual(known.options, options));
         if (found !== undefined) {
             const failure = found.handle.checkName(name);
             if (failure) {
@@ -63,14 +52,14 @@ export class LockHandles {
             }
             return found.handle;
         }
-        const handle = this.#create(name, parts);
-        if (this.#shared.push({ values, handle }) > MAX_HANDLES) {
+        const handle = this.#create(name, options);
+        if (this.#shared.push({ options, handle }) > MAX_HANDLES) {
             this.#shared.shift();
         }
         return handle;
     }
 
-    #create(name: string, parts: LockParts): NativeLock {
-        return unwrap(native.Lock.describe(port, this.#client, name, parts));
+    #create(name: string, options: NamedOption[]): NativeLock {
+        return unwrap(native.Lock.describe(port, this.#client, name, options));
     }
 }

@@ -47,8 +47,7 @@ export interface Exports {
     select(client: number): void;
     forget_client(client: number): void;
     connect(call: number, now: number): void;
-    lock(length: number): number;
-    drop_in(lock: number, length: number): number;
+    lock_with(count: number, length: number): number;
     failure(): number;
     several(lock: number, count: number): number;
     forget_lock(lock: number): void;

@@ -1,5 +1,6 @@
 /** Implements `Lock` of `native.d.ts` on the WebAssembly module. */
 
+import type { NamedOption } from "../api/options.js";
 import type * as Native from "../native.js";
 import type { Client } from "./client.js";
 import type { Exports } from "./exports.js";
@@ -23,16 +24,15 @@ interface LockHandle {
 }
 
 /** The name and options of a lock, as they are passed to the module. */
-interface LockDescription extends Native.LockParts {
+interface LockDescription {
     readonly name: string;
+    readonly options: readonly NamedOption[];
     readonly tick?: string;
     readonly keep?: number | undefined;
 }
 
 /** Starts an acquire in the module. `lock` is the module's number of the lock, and `number` is that of the operation. */
 export type StartAcquire = (lock: number, wasm: Exports, number: number, now: number) => void;
-
-const toFlag = (value: boolean | undefined) => (value === undefined ? undefined : Number(value));
 
 export function detachedName(text: string): string | Native.Failure {
     return withoutClient((instance) => instance.readResult(instance.wasm.detached_name(instance.putText(text))));
@@ -52,8 +52,8 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
         readonly acrossClients?: readonly Lock[],
     ) {}
 
-    static describe(port: Port, client: Client, name: string, parts: Native.LockParts): Lock | Native.Failure {
-        return new Lock(port, client, { ...parts, name }).#validate();
+    static describe(port: Port, client: Client, name: string, options: NamedOption[]): Lock | Native.Failure {
+        return new Lock(port, client, { name, options }).#validate();
     }
 
     withOthers(others: Lock[]): Lock | Native.Failure {
@@ -79,25 +79,12 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
             return this.#handle.number;
         }
         const { instance } = session.runner;
-        const { ttl, renew, maxHold, minReplicas, shared, slots, linger, confirmRelease, keep } = this.parts;
-        const { name, label, tick, group, expiry, outage, token, replaces, outlastOutage, adopt } = this.parts;
-        const fields = [
-            ttl,
-            toFlag(renew),
-            maxHold,
-            minReplicas,
-            toFlag(shared),
-            slots,
-            linger,
-            toFlag(confirmRelease),
-            keep,
-            name,
-            label,
-            tick,
-            group,
-            toFlag(outlastOutage),
-            adopt,
-        ];
+        const { name, tick, keep, options } = this.parts;
+        const fields: (NamedOption[1] | undefined)[] = [name, tick, keep];
+        for (const [option, value] of options) {
+            const isNumber = typeof value === "number";
+            fields.push(option, isNumber ? value : undefined, isNumber ? undefined : value);
+        }
         const others: number[] = [];
         for (const other of this.others) {
             const described = other.#describe(session);
@@ -107,23 +94,14 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
             others.push(described);
         }
         const result = session.runner.query<number | Native.Failure>((wasm) => {
-            let number = wasm.lock(instance.putDescription(fields));
-            let failed = number === 0 ? instance.readFailure(wasm.failure()) : undefined;
-            const derive = (describe: (base: number) => number) => {
-                if (failed === undefined) {
-                    const base = number;
-                    number = describe(base);
-                    failed = number === 0 ? instance.readFailure(wasm.failure()) : undefined;
-                    wasm.forget_lock(base);
-                }
-            };
-            if ((expiry ?? outage ?? token ?? replaces) !== undefined) {
-                derive((base) => wasm.drop_in(base, instance.putDescription([expiry, outage, token, replaces])));
+            const orFailure = (number: number) => (number === 0 ? instance.readFailure(wasm.failure()) : number);
+            const first = orFailure(wasm.lock_with(options.length, instance.putDescription(fields)));
+            if (typeof first !== "number" || others.length === 0) {
+                return first;
             }
-            if (others.length > 0) {
-                derive((base) => wasm.several(base, instance.putNumbers(others)));
-            }
-            return failed ?? number;
+            const all = orFailure(wasm.several(first, instance.putNumbers(others)));
+            wasm.forget_lock(first);
+            return all;
         }, 0);
         if (typeof result === "number") {
             this.#handle = { session, number: result };

@@ -152,21 +152,7 @@ class Leaving(Generic[_P, _R]):
 # The options of a lock, converted once for all locks that have them.
 @final
 class Settings:
-    def __new__(
-        cls,
-        ttl: float | None,
-        renew: bool,
-        max_hold: float | None,
-        label: str,
-        group: str,
-        min_replicas: int,
-        shared: bool,
-        slots: int | None,
-        linger: float | None,
-        confirm_release: bool,
-        outlast_outage: bool = False,
-        /,
-    ) -> Settings: ...
+    def __new__(cls, options: list[tuple[str, object]], /) -> Settings: ...
     def lock(self, client: Client, name: str, /) -> Lock: ...
 
 @final

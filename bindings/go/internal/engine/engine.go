@@ -148,26 +148,6 @@ type ClientOptions struct {
 	Login *Login
 }
 
-// Lock holds the name and the options of a lock. A nil field means the default.
-type Lock struct {
-	Name                 string
-	TTL, MaxHold, Linger *time.Duration
-	Renew, Shared        *bool
-	ConfirmRelease       *bool
-	OutlastOutage        *bool
-	MinReplicas, Slots   *int
-	Label, Group         *string
-	// Tick is set for a job that runs once per tick. A finished job is remembered for Keep; 0 means the default.
-	Tick *string
-	Keep time.Duration
-	// Expiry is a fixed expiry, in place of TTL and Renew.
-	Expiry *time.Duration
-	// Token is the value to store in the key of a lock with an Expiry.
-	Token *string
-	// Adopt is the secret text of a detached lease, which the acquire takes over.
-	Adopt *string
-}
-
 // Inspection is a snapshot of the holders and waiters of a lock.
 type Inspection struct {
 	Holders []Holder

@@ -1833,6 +1833,21 @@ int32_t fencelock_list_instruments(fencelock_instrument_callback callback,
 int32_t fencelock_options_new(fencelock_options **options, fencelock_error **error);
 
 /**
+ * Sets the option of a lock with this `name`, a NUL-terminated text such as "ttl" or "label". The
+ * reference lists the options. If `text` is NULL, the value is `number`: a time in ms, a count, or
+ * 0 or 1. Otherwise it is the `text_len` bytes of `text`, which are copied. The range is checked
+ * when a lock is acquired. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also for an unknown name or a value of another type.
+ */
+int32_t fencelock_options_set(fencelock_options *options,
+                              const char *name,
+                              double number,
+                              const char *text,
+                              size_t text_len,
+                              fencelock_error **error);
+
+/**
  * Limits how long the server may take to answer `fencelock_try_acquire`, in ms. After that, the
  * error is `FENCELOCK_UNAVAILABLE`. Default and maximum: the client's response timeout. Any
  * thread.

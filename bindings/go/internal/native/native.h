@@ -91,21 +91,8 @@
 #pragma weak fencelock_options_add_lock
 #pragma weak fencelock_options_free
 #pragma weak fencelock_options_new
-#pragma weak fencelock_options_set_adopt
-#pragma weak fencelock_options_set_confirm_release
-#pragma weak fencelock_options_set_expiry_ms
-#pragma weak fencelock_options_set_group
-#pragma weak fencelock_options_set_label
-#pragma weak fencelock_options_set_linger_ms
-#pragma weak fencelock_options_set_max_hold_ms
-#pragma weak fencelock_options_set_min_replicas
+#pragma weak fencelock_options_set
 #pragma weak fencelock_options_set_once
-#pragma weak fencelock_options_set_outlast_outage
-#pragma weak fencelock_options_set_renew
-#pragma weak fencelock_options_set_shared
-#pragma weak fencelock_options_set_slots
-#pragma weak fencelock_options_set_token
-#pragma weak fencelock_options_set_ttl_ms
 #pragma weak fencelock_release_or_begin
 #pragma weak fencelock_set_log_records
 #pragma weak fencelock_take_measurements
@@ -150,7 +137,7 @@ static inline int32_t fencelock_go_next_leader(fencelock_leader_watch *watch,
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_begin_detach)
+  if (!fencelock_abi_version || !fencelock_options_set)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

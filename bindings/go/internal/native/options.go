@@ -6,7 +6,6 @@ package native
 import "C"
 
 import (
-	"math"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -75,7 +74,7 @@ func setClientOptions(to *C.fencelock_client_options, from *engine.ClientOptions
 // lockOptions returns the C options of the first lock, with the other locks added; nil for the defaults. The caller
 // must free them if callerFrees is true.
 func (c *client) lockOptions(locks []engine.Lock) (options *C.fencelock_options, callerFrees bool, err error) {
-	if len(locks) == 1 && locks[0].Tick == nil && locks[0].Token == nil && locks[0].Adopt == nil {
+	if len(locks) == 1 && locks[0].Tick == nil && !locks[0].Has("token") && !locks[0].Has("adopt") {
 		return c.cachedOptions.get(&locks[0])
 	}
 	options, err = newOptions(&locks[0])
@@ -99,69 +98,25 @@ func newOptions(from *engine.Lock) (*C.fencelock_options, error) {
 	var to *C.fencelock_options
 	var s optionSetter
 	s.status = C.fencelock_options_new(&to, &s.cErr)
-	set(&s, from.TTL, func(ttl time.Duration, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_ttl_ms(to, millis(ttl), e)
-	})
-	set(&s, from.Renew, func(renew bool, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_renew(to, cBool(renew), e)
-	})
-	set(&s, from.MaxHold, func(limit time.Duration, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_max_hold_ms(to, millis(limit), e)
-	})
-	set(&s, from.MinReplicas, func(count int, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_min_replicas(to, cUint32(count), e)
-	})
-	set(&s, from.Shared, func(shared bool, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_shared(to, cBool(shared), e)
-	})
-	set(&s, from.Slots, func(count int, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_slots(to, cUint32(count), e)
-	})
-	set(&s, from.Linger, func(limit time.Duration, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_linger_ms(to, millis(limit), e)
-	})
-	set(&s, from.ConfirmRelease, func(confirm bool, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_confirm_release(to, cBool(confirm), e)
-	})
-	set(&s, from.OutlastOutage, func(outlast bool, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_outlast_outage(to, cBool(outlast), e)
-	})
-	set(&s, from.Adopt, func(text string, e **C.fencelock_error) C.int32_t {
-		bytes, length := cText(text)
-		return C.fencelock_options_set_adopt(to, bytes, length, e)
-	})
-	set(&s, from.Label, func(label string, e **C.fencelock_error) C.int32_t {
-		bytes, length := cText(label)
-		return C.fencelock_options_set_label(to, bytes, length, e)
-	})
-	set(&s, from.Group, func(group string, e **C.fencelock_error) C.int32_t {
-		bytes, length := cText(group)
-		return C.fencelock_options_set_group(to, bytes, length, e)
-	})
+	for _, option := range from.Options {
+		set(&s, &option, func(option engine.Option, e **C.fencelock_error) C.int32_t {
+			var text *C.char
+			if option.IsText {
+				// A copy, as an empty string may have no pointer, and nil would make the value a number.
+				text = cString(option.Text)
+			}
+			return C.fencelock_options_set(to, cString(option.Name), C.double(option.Number), text, C.size_t(len(option.Text)), e)
+		})
+	}
 	set(&s, from.Tick, func(tick string, e **C.fencelock_error) C.int32_t {
 		bytes, length := cText(tick)
 		return C.fencelock_options_set_once(to, bytes, length, millis(from.Keep), e)
-	})
-	set(&s, from.Expiry, func(expiry time.Duration, e **C.fencelock_error) C.int32_t {
-		return C.fencelock_options_set_expiry_ms(to, millis(expiry), e)
-	})
-	set(&s, from.Token, func(token string, e **C.fencelock_error) C.int32_t {
-		bytes, length := cText(token)
-		return C.fencelock_options_set_token(to, bytes, length, e)
 	})
 	if s.status != C.FENCELOCK_OK {
 		C.fencelock_options_free(to)
 		return nil, takeError(s.status, s.cErr)
 	}
 	return to, nil
-}
-
-// cUint32 converts a count. A count that is out of range becomes the maximum, which the library then rejects.
-func cUint32(count int) C.uint32_t {
-	if count < 0 || count > math.MaxUint32 {
-		return math.MaxUint32
-	}
-	return C.uint32_t(count)
 }
 
 func cBool(is bool) C.int32_t {

@@ -6,8 +6,9 @@ package native
 import "C"
 
 import (
+	"encoding/binary"
+	"math"
 	"sync"
-	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
@@ -18,49 +19,29 @@ const maxCachedOptions = 64
 // optionsCache caches the C options for each set of values that a program uses, as each option costs a cgo call.
 type optionsCache struct {
 	mutex    sync.RWMutex
-	byValues map[optionValues]*C.fencelock_options
+	byValues map[string]*C.fencelock_options
 }
 
-// optionValues holds the options of a lock in a comparable form, for use as a map key.
-type optionValues struct {
-	ttl, maxHold, linger, expiry  optional[time.Duration]
-	renew, shared, confirmRelease optional[bool]
-	outlastOutage                 optional[bool]
-	minReplicas, slots            optional[int]
-	label, group                  optional[string]
-}
-
-// optional is a comparable value that may be unset.
-type optional[T comparable] struct {
-	value T
-	isSet bool
-}
-
-func valueOf[T comparable](option *T) optional[T] {
-	if option == nil {
-		return optional[T]{}
+// appendKey encodes options as a key of the cache. The length of each text keeps different options apart.
+func appendKey(key []byte, options []engine.Option) []byte {
+	for _, option := range options {
+		key = append(append(key, option.Name...), 0)
+		key = binary.LittleEndian.AppendUint64(key, math.Float64bits(option.Number))
+		key = append(binary.AppendUvarint(key, uint64(len(option.Text))), option.Text...)
 	}
-	return optional[T]{*option, true}
-}
-
-func valuesOf(lock *engine.Lock) optionValues {
-	return optionValues{
-		valueOf(lock.TTL), valueOf(lock.MaxHold), valueOf(lock.Linger), valueOf(lock.Expiry),
-		valueOf(lock.Renew), valueOf(lock.Shared), valueOf(lock.ConfirmRelease), valueOf(lock.OutlastOutage),
-		valueOf(lock.MinReplicas), valueOf(lock.Slots),
-		valueOf(lock.Label), valueOf(lock.Group),
-	}
+	return key
 }
 
 // get returns the C options for a lock without a tick, a token or a text to adopt; nil for the defaults. If callerFrees
 // is true, they are not cached, and the caller must free them.
 func (cache *optionsCache) get(lock *engine.Lock) (options *C.fencelock_options, callerFrees bool, err error) {
-	values := valuesOf(lock)
-	if values == (optionValues{}) {
+	if len(lock.Options) == 0 {
 		return nil, false, nil
 	}
+	// The buffer stays on the stack, so a lookup allocates nothing.
+	key := appendKey(make([]byte, 0, 256), lock.Options)
 	cache.mutex.RLock()
-	options = cache.byValues[values]
+	options = cache.byValues[string(key)]
 	cache.mutex.RUnlock()
 	if options != nil {
 		return options, false, nil
@@ -70,13 +51,13 @@ func (cache *optionsCache) get(lock *engine.Lock) (options *C.fencelock_options,
 	}
 	cache.mutex.Lock()
 	defer cache.mutex.Unlock()
-	if cache.byValues[values] != nil || len(cache.byValues) == maxCachedOptions {
+	if cache.byValues[string(key)] != nil || len(cache.byValues) == maxCachedOptions {
 		return options, true, nil
 	}
 	if cache.byValues == nil {
-		cache.byValues = map[optionValues]*C.fencelock_options{}
+		cache.byValues = map[string]*C.fencelock_options{}
 	}
-	cache.byValues[values] = options
+	cache.byValues[string(key)] = options
 	return options, false, nil
 }
 

@@ -80,8 +80,7 @@ func (c *client) sessionFor(name string) (*session, error) {
 
 func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine.Lock) ([]engine.Lease, error) {
 	for _, lock := range locks {
-		err := checkUTF8(stringArgument{"the name", &lock.Name}, stringArgument{"the label", lock.Label}, stringArgument{"the tick", lock.Tick},
-			stringArgument{"the group", lock.Group})
+		err := checkUTF8(stringArgument{"the name", &lock.Name}, stringArgument{"the tick", lock.Tick})
 		if err != nil {
 			return nil, err
 		}

@@ -21,7 +21,7 @@ func TestClientsInMemoryShareAStoreByItsName(t *testing.T) {
 	one, two, apart := inMemory(t, "a"), inMemory(t, "a"), inMemory(t, "b")
 	// No renewal and no poll is due during the test, so only the other client can wake a waiter.
 	ttl := time.Hour
-	locks := []engine.Lock{{Name: "x", TTL: &ttl}}
+	locks := []engine.Lock{{Name: "x", Options: []engine.Option{engine.TimeOption("ttl", ttl)}}}
 	first, err := one.acquire(t.Context(), 0, locks)
 	testredis.Must(t, err)
 	_, err = apart.acquire(t.Context(), 0, locks)
@@ -48,7 +48,8 @@ func TestClientsInMemoryExcludeEachOtherAcrossGoroutines(t *testing.T) {
 		go func() {
 			defer group.Done()
 			for range rounds {
-				leases, err := s.acquire(t.Context(), testredis.HangLimit, []engine.Lock{{Name: "x", Label: &label}})
+				lock := engine.Lock{Name: "x", Options: []engine.Option{engine.TextOption("label", label)}}
+				leases, err := s.acquire(t.Context(), testredis.HangLimit, []engine.Lock{lock})
 				if err == nil {
 					count++
 					err = leases[0].Release(t.Context())()

@@ -13,11 +13,7 @@ import (
 
 // registerLock returns the module's number for a lock, which the caller must pass to Xforget_lock.
 func (s *session) registerLock(lock *engine.Lock) (int32, error) {
-	number := s.module.Xlock(s.putLock(lock))
-	if base := number; base != 0 && lock.Expiry != nil {
-		number = s.module.Xdrop_in(base, s.putFixedExpiry(lock))
-		defer s.module.Xforget_lock(base)
-	}
+	number := s.module.Xlock_with(int32(len(lock.Options)), s.putLock(lock))
 	if number == 0 {
 		return 0, s.readRecord(s.module.Xfailure()).err
 	}
@@ -66,7 +62,7 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 			return
 		}
 		defer s.module.Xforget_lock(lock)
-		if len(locks) == 1 && locks[0].Linger != nil {
+		if len(locks) == 1 && locks[0].Has("linger") {
 			if lease := s.module.Xtake_lingering(lock, now); lease != 0 {
 				taken := record{kind: kindAcquired, detail: uint32(lease), numericValue: s.module.Xfence(lease)}
 				s.calls[call] <- taken

@@ -13,7 +13,7 @@ func TestRepeatedChecksOfALeaseDoNotLockTheSession(t *testing.T) {
 	testredis.Must(t, err)
 	defer s.stop()
 	ttl := time.Hour
-	leases, err := s.acquire(t.Context(), engine.Forever, []engine.Lock{{Name: "a", TTL: &ttl}})
+	leases, err := s.acquire(t.Context(), engine.Forever, []engine.Lock{{Name: "a", Options: []engine.Option{engine.TimeOption("ttl", ttl)}}})
 	testredis.Must(t, err)
 	held := leases[0]
 
@@ -48,7 +48,10 @@ func TestALeaseThatEndsBeforeItsCallerRunsIsNotReturned(t *testing.T) {
 	}
 	slow, other := connect(), connect()
 	ttl, renews := 500*time.Millisecond, false
-	for _, lock := range []engine.Lock{{Name: "lease", TTL: &ttl, Renew: &renews}, {Name: "fixed", Expiry: &ttl}} {
+	for _, lock := range []engine.Lock{
+		{Name: "lease", Options: []engine.Option{engine.TimeOption("ttl", ttl), engine.FlagOption("renew", renews)}},
+		{Name: "fixed", Options: []engine.Option{engine.TimeOption("expiry", ttl)}},
+	} {
 		locks := []engine.Lock{lock}
 		call, err := slow.beginAcquire(engine.Forever, locks)
 		testredis.Must(t, err)

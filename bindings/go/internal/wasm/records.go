@@ -195,8 +195,6 @@ func duration(ms float64) time.Duration {
 	return engine.Forever
 }
 
-func intToFloat(number int) float64 { return float64(number) }
-
 func (s *session) putClient(options *engine.ClientOptions) int32 {
 	var d inputBuilder
 	addNumber(&d, options.ConnectTimeout, millis)
@@ -223,37 +221,25 @@ func (s *session) putClient(options *engine.ClientOptions) int32 {
 	return s.writeBuiltInput(&d)
 }
 
+// putLock writes the input of the module's export lock_with.
 func (s *session) putLock(lock *engine.Lock) int32 {
 	d := s.newInput()
-	addNumber(d, lock.TTL, millis)
-	addNumber(d, lock.Renew, boolToFloat)
-	addNumber(d, lock.MaxHold, millis)
-	addNumber(d, lock.MinReplicas, intToFloat)
-	addNumber(d, lock.Shared, boolToFloat)
-	addNumber(d, lock.Slots, intToFloat)
-	addNumber(d, lock.Linger, millis)
-	addNumber(d, lock.ConfirmRelease, boolToFloat)
+	d.addText(&lock.Name)
+	d.addText(lock.Tick)
 	var keep *time.Duration
 	if lock.Keep > 0 {
 		keep = &lock.Keep
 	}
 	addNumber(d, keep, millis)
-	d.addText(&lock.Name)
-	d.addText(lock.Label)
-	d.addText(lock.Tick)
-	d.addText(lock.Group)
-	addNumber(d, lock.OutlastOutage, boolToFloat)
-	d.addText(lock.Adopt)
-	return s.writeBuiltInput(d)
-}
-
-// putFixedExpiry writes the input of the module's export drop_in. Its other options, the outage retry time and the holder
-// to replace, keep their defaults.
-func (s *session) putFixedExpiry(lock *engine.Lock) int32 {
-	d := s.newInput()
-	d.numbers = append(d.numbers, millis(*lock.Expiry), missing)
-	d.addText(lock.Token)
-	d.addText(nil)
+	for _, option := range lock.Options {
+		d.addText(&option.Name)
+		d.numbers = append(d.numbers, option.Number)
+		if option.IsText {
+			d.addText(&option.Text)
+		} else {
+			d.addText(nil)
+		}
+	}
 	return s.writeBuiltInput(d)
 }
 

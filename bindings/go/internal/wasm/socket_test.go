@@ -50,7 +50,7 @@ func TestARenewalNeedsOnlyTheTimer(t *testing.T) {
 	testredis.Must(t, err)
 	defer s.stop()
 	ttl := time.Hour
-	leases, err := s.acquire(t.Context(), engine.Forever, []engine.Lock{{Name: "a", TTL: &ttl}})
+	leases, err := s.acquire(t.Context(), engine.Forever, []engine.Lock{{Name: "a", Options: []engine.Option{engine.TimeOption("ttl", ttl)}}})
 	testredis.Must(t, err)
 	connections := func() (all []*connection) {
 		s.run(func(float64) {

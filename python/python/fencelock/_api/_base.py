@@ -11,7 +11,8 @@ from weakref import ref
 from fencelock import _native
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import (
-    DEFAULT_GROUP,
+    DEFAULT_TTL,
+    LOCK_OPTIONS,
     Duration,
     LockOptions,
     TlsParts,
@@ -167,39 +168,24 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 
     _display_name: ClassVar[str]
 
+    _ttl: float
+    _renew: bool
+    _max_hold: float | None
+    _label: str
+    _group: str
+    _min_replicas: int
+    _shared: bool
+    _slots: int | None
+    _linger: float | None
+    _confirm_release: bool
+    _outlast_outage: bool
+
     def __init__(
-        self,
-        client: ClientBase,
-        name: str,
-        *,
-        ttl: Duration,
-        renew: bool,
-        max_hold: Duration | None,
-        label: str,
-        group: str = DEFAULT_GROUP,
-        min_replicas: int,
-        shared: bool,
-        slots: int | None,
-        linger: Duration | None,
-        confirm_release: bool = True,
-        outlast_outage: bool = False,
-        on_lost: OnLost[LeaseT] | None,
+        self, client: ClientBase, name: str, *, on_lost: OnLost[LeaseT] | None, **options: object
     ) -> None:
         """Not for direct use: call `Client.lock`."""
-        options = lock_options(
-            ttl,
-            renew,
-            max_hold,
-            label,
-            group,
-            min_replicas,
-            shared,
-            slots,
-            linger,
-            confirm_release,
-            outlast_outage,
-        )
-        self._initialize(client, name, options, on_lost)
+        defaults = {option: default for option, (default, _) in LOCK_OPTIONS.items()}
+        self._initialize(client, name, lock_options(*(defaults | options).values()), on_lost)
 
     def _initialize(
         self, client: ClientBase, name: str, options: LockOptions, on_lost: OnLost[LeaseT] | None
@@ -241,7 +227,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     @property
     def ttl(self) -> float:
         """How many seconds a lease lasts without renewal."""
-        return self._client._native.default_ttl if self._ttl is None else self._ttl
+        return self._client._native.default_ttl if self._ttl is DEFAULT_TTL else self._ttl
 
     @property
     def renew(self) -> bool:

@@ -106,7 +106,7 @@ def check_count(value: int, name: str, minimum: int = 0) -> int:
         raise InvalidArgumentError(
             f"{name} is {short_repr(value)}; give a whole number from {minimum} on"
         )
-    return value
+    return int(value)
 
 
 def check_fence(value: int) -> int:
@@ -155,49 +155,52 @@ def optional_str(value: str | None, name: str) -> str | None:
     return None if value is None else check_str(value, name)
 
 
-LockValues: TypeAlias = tuple[
-    float | None, bool, float | None, str, str, int, bool, int | None, float | None, bool, bool
-]
-"""The validated arguments of `_convert_lock_options`, in their order. Durations are in seconds."""
+def _check_named_text(value: str, name: str) -> str:
+    return check_str(value, f"the {name}")
 
-LockOptions: TypeAlias = tuple[LockValues, _native.Settings]
-"""The options of a lock, for its properties and for the engine."""
+
+LOCK_OPTIONS: Final[dict[str, tuple[object, Callable[[Any, str], object]]]] = {
+    "ttl": (DEFAULT_TTL, to_seconds),
+    "renew": (True, check_bool),
+    "max_hold": (None, to_seconds),
+    "label": ("", _check_named_text),
+    "group": (DEFAULT_GROUP, _check_named_text),
+    "min_replicas": (0, check_count),
+    "shared": (False, check_bool),
+    "slots": (None, functools.partial(check_count, minimum=1)),
+    "linger": (None, to_seconds),
+    "confirm_release": (True, check_bool),
+    "outlast_outage": (False, check_bool),
+}
+"""The engine's name of each option, with its default in signatures and its validator."""
+
+LockOptions: TypeAlias = tuple[tuple[Any, ...], _native.Settings]
+"""The validated options of a lock: in the order of `LOCK_OPTIONS`, and for the engine."""
+
+
+def _is_default(value: object, default: object) -> bool:
+    return type(value) is type(default) and value == default
 
 
 # Programs create a lock for each order or user, but use few sets of options. The cache is `typed`,
 # as an invalid value may equal a valid one, such as `ttl=True` and `ttl=1`.
 @functools.lru_cache(maxsize=128, typed=True)
-def _convert_lock_options(
-    ttl: Duration,
-    renew: bool,
-    max_hold: Duration | None,
-    label: str,
-    group: str,
-    min_replicas: int,
-    shared: bool,
-    slots: int | None,
-    linger: Duration | None,
-    confirm_release: bool,
-    outlast_outage: bool,
-) -> LockOptions:
-    values = (
-        None if isinstance(ttl, _DefaultTtl) else to_seconds(ttl, "ttl"),
-        check_bool(renew, "renew"),
-        optional_seconds(max_hold, "max_hold"),
-        check_str(label, "the label"),
-        check_str(group, "the group"),
-        check_count(min_replicas, "min_replicas"),
-        check_bool(shared, "shared"),
-        None if slots is None else check_count(slots, "slots", 1),
-        optional_seconds(linger, "linger"),
-        check_bool(confirm_release, "confirm_release"),
-        check_bool(outlast_outage, "outlast_outage"),
-    )
-    return values, _native.Settings(*values)
+def _convert_lock_options(*given: object) -> LockOptions:
+    values, pairs = [], []
+    for value, (name, (default, check)) in zip(given, LOCK_OPTIONS.items(), strict=True):
+        checked = default if _is_default(value, default) else check(value, name)
+        values.append(checked)
+        # The engine chooses its own default, which for `ttl` and `min_replicas` is the URL's.
+        if not _is_default(checked, default):
+            pairs.append((name, checked))
+    return tuple(values), _native.Settings(pairs)
 
 
 def lock_options(*given: Any) -> LockOptions:  # noqa: ANN401
-    """Validates the options of a lock, given in the order of `_convert_lock_options`."""
+    """Validates the options of a lock, given in the order of `LOCK_OPTIONS`.
+
+    They go by position, as keywords would make the cache's key three times as long.
+    """
     try:
         return _convert_lock_options(*given)
     except TypeError:

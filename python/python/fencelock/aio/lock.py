@@ -22,7 +22,7 @@ from typing import (
 from fencelock._api._base import ClientBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
-from fencelock._arguments._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
+from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
 from fencelock._process import _ending
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
@@ -103,38 +103,13 @@ class Lock(LockBase[Lease]):
         client: ClientBase,
         name: str,
         *,
-        ttl: Duration,
-        renew: bool,
-        max_hold: Duration | None,
-        label: str,
-        group: str = DEFAULT_GROUP,
-        min_replicas: int,
-        shared: bool,
-        slots: int | None,
-        linger: Duration | None,
-        confirm_release: bool = True,
-        outlast_outage: bool = False,
         on_lost: OnLost[Lease] | None,
         on_loss: OnLoss,
+        **options: object,
     ) -> None:
         """Not for direct use: call `Client.lock`."""
         self._on_loss = check_on_loss(on_loss, name)
-        super().__init__(
-            client,
-            name,
-            ttl=ttl,
-            renew=renew,
-            max_hold=max_hold,
-            label=label,
-            group=group,
-            min_replicas=min_replicas,
-            shared=shared,
-            slots=slots,
-            linger=linger,
-            confirm_release=confirm_release,
-            outlast_outage=outlast_outage,
-            on_lost=on_lost,
-        )
+        super().__init__(client, name, on_lost=on_lost, **options)
 
     @property
     def on_loss(self) -> OnLoss:
