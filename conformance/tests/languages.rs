@@ -24,16 +24,14 @@ fn camel(name: &str) -> String {
     pascal[..1].to_lowercase() + &pascal[1..]
 }
 
-/// Returns the names of a lock's options. The C header is the source, as it has every option.
+/// Returns the names of a lock's options, from the core's table.
 fn options() -> BTreeSet<String> {
-    let header = source("include/fencelock.h");
-    let setters = header.split("int32_t fencelock_options_set_").skip(1);
-    let names =
-        setters.map(|rest| rest.split('(').next().unwrap().trim_end_matches("_ms").to_owned());
-    // In other languages the first four are methods or their arguments. The rest serve the
-    // drop-ins.
-    let excluded =
-        ["adopt", "cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
+    let file = source("core/src/base/options.rs");
+    let (_, table) = file.split_once("\nlock_options! {").unwrap();
+    let rows = table.split_once("\n}").unwrap().0.lines().filter(|line| line.contains(" => "));
+    let names = rows.map(|row| row.split_once(':').unwrap().0.trim().to_owned());
+    // In other languages the first is a method. The rest serve the drop-ins.
+    let excluded = ["adopt", "expiry", "token", "outage", "replaces"];
     names.filter(|name| !excluded.contains(&name.as_str())).collect()
 }
 
@@ -47,6 +45,7 @@ fn every_language_has_every_option_of_a_lock() {
             ("core/src/api/lock.rs", format!("pub fn {name}(")),
             ("core/src/api/blocking/mod.rs", format!("pub fn {name}(")),
             ("python/python/fencelock/client.py", format!("{name}:")),
+            ("python/python/fencelock/aio/client.py", format!("{name}:")),
             ("node/lib/api/options.ts", format!("{camel}?:")),
             ("bindings/go/options.go", format!("func {pascal}(")),
             ("bindings/uniffi/src/options.rs", format!("pub {name}:")),
@@ -55,9 +54,10 @@ fn every_language_has_every_option_of_a_lock() {
                 format!("fun {camel}("),
             ),
             ("bindings/ruby/lib/fencelock/client.rb", format!("`{name}`")),
+            ("include/fencelock.hpp", format!("Options &{name}(")),
             (
                 "docs/reference.md",
-                format!("| `{name}` | `{camel}` | `{pascal}` | `fencelock_options_set_{name}"),
+                format!("| `{name}` | `{camel}` | `{pascal}` | `fencelock_options_set"),
             ),
         ] {
             assert!(source(file).contains(&wanted), "{file} lacks the option {name}: {wanted}");
