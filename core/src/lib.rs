@@ -172,6 +172,8 @@ pub use base::detached::detached_name;
 pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
 #[doc(hidden)]
 pub use base::expiry::{Expiry, ExpirySupport, StoredToken, TokenAction};
+#[doc(hidden)]
+pub use base::log_forwarder;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};
 #[doc(hidden)]
 pub use base::options::{LockSettings, OptionValue};
@@ -198,6 +200,7 @@ pub use {
     process::event_loop::EventLoop,
     process::exit::{close_at_end, is_ending as process_is_ending},
     process::fork::generation as fork_generation,
+    process::per_process::PerProcess,
     protocol::redis::eviction::{Eviction, Hazard, eviction, evicts, hazard},
 };
 

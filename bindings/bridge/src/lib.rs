@@ -8,11 +8,10 @@ mod completions;
 mod inbox;
 pub mod log;
 mod outcomes;
-mod per_process;
 mod queue;
 mod sync;
 
 pub use completions::{Completions, Sender};
+pub use fencelock::PerProcess;
 pub use outcomes::{Numbered, Outcome};
-pub use per_process::PerProcess;
 pub use queue::{Event, Queue, Record, queue};

@@ -1,20 +1,17 @@
 //! Forwards the log records that fencelock writes through `tracing` to the host language.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use tracing::field::{Field, Visit};
+use fencelock::log_forwarder::{Fields, Forwarder, rank};
+use tracing::Level;
 use tracing::level_filters::LevelFilter;
-use tracing::span::{Attributes, Id};
-use tracing::subscriber::Interest;
-use tracing::{Level, Metadata, Subscriber};
 
 use crate::queue::{Event, Record, queue};
 
 /// The rank of the lowest severity that is forwarded; 0 forwards nothing.
-static MAX_RANK: AtomicUsize = AtomicUsize::new(0);
+static MAX_RANK: AtomicU32 = AtomicU32::new(0);
 
 type Sink = Box<dyn Fn(Record) + Send + Sync>;
 
@@ -54,68 +51,19 @@ pub fn set_sink(sink: impl Fn(Record) + Send + Sync + 'static) {
 pub fn set_level(level: LevelFilter) {
     static INSTALL: std::sync::Once = std::sync::Once::new();
     MAX_RANK.store(level.into_level().map_or(0, rank), Ordering::Relaxed);
-    INSTALL.call_once(|| {
-        let _ = tracing::subscriber::set_global_default(Forwarder);
-    });
+    INSTALL.call_once(|| Forwarder { max_rank: &MAX_RANK, sink: forward }.install());
 }
 
-/// Returns the rank of a level, from 1 for errors to 5 for traces.
-fn rank(level: Level) -> usize {
-    match level {
-        Level::ERROR => 1,
-        Level::WARN => 2,
-        Level::INFO => 3,
-        Level::DEBUG => 4,
-        _ => 5,
-    }
-}
-
-/// Puts fencelock's events on the queue, and ignores spans.
-#[derive(Debug)]
-struct Forwarder;
-
-impl Subscriber for Forwarder {
-    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // `always` would be cached, but the level can change without `tracing` being notified.
-        if metadata.is_event() && metadata.target().starts_with("fencelock") {
-            Interest::sometimes()
-        } else {
-            Interest::never()
+fn forward(level: Level, message: String, fields: Fields) {
+    let record = Record { level, message: escape_controls(message), fields };
+    let is_collecting = COLLECTED.try_with(|collected| collected.borrow().is_some());
+    match SINK.get() {
+        _ if is_collecting == Ok(true) => {
+            COLLECTED.with_borrow_mut(|collected| collected.get_or_insert_default().push(record));
         }
+        Some(sink) => sink(record),
+        None => queue().push(Event::Log(record)),
     }
-
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        rank(*metadata.level()) <= MAX_RANK.load(Ordering::Relaxed)
-            && metadata.target().starts_with("fencelock")
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        let mut record =
-            Record { level: *event.metadata().level(), message: String::new(), fields: Vec::new() };
-        event.record(&mut FieldCollector(&mut record));
-        record.message = escape_controls(record.message);
-        let is_collecting = COLLECTED.try_with(|collected| collected.borrow().is_some());
-        match SINK.get() {
-            _ if is_collecting == Ok(true) => {
-                COLLECTED
-                    .with_borrow_mut(|collected| collected.get_or_insert_default().push(record));
-            }
-            Some(sink) => sink(record),
-            None => queue().push(Event::Log(record)),
-        }
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &tracing::span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
 }
 
 /// Escapes the characters that a terminal may interpret, as a message may quote a server or a path.
@@ -132,24 +80,6 @@ fn escape_controls(message: String) -> String {
         if is_control(letter) { letter.escape_default().to_string() } else { letter.into() }
     };
     message.chars().map(shown).collect()
-}
-
-struct FieldCollector<'a>(&'a mut Record);
-
-impl Visit for FieldCollector<'_> {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        match field.name() {
-            "message" => self.0.message = format!("{value:?}"),
-            name => self.0.fields.push((name, format!("{value:?}"))),
-        }
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        match field.name() {
-            "message" => value.clone_into(&mut self.0.message),
-            name => self.0.fields.push((name, value.to_owned())),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 
 use tracing::Level;
 
-use crate::per_process::PerProcess;
+use crate::PerProcess;
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// How many log records are kept for a slow or absent reader. Further ones are dropped.

@@ -12,7 +12,8 @@ mod locks;
 mod stand_ins;
 pub mod waits;
 
-use stand_ins::{error, per_process};
+use stand_ins::error;
+use stand_ins::per_process::PerProcess;
 
 // The parts of the core's module tree that the included files import.
 mod base {

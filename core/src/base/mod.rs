@@ -9,6 +9,7 @@ pub(crate) mod ids;
 pub mod json;
 pub(crate) mod label;
 pub(crate) mod log;
+pub mod log_forwarder;
 pub(crate) mod log_record;
 pub(crate) mod measurement;
 pub(crate) mod mode;

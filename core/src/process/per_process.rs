@@ -1,39 +1,87 @@
-//! A static value that is initialized again in a forked child.
+//! Values that exist once in each process.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
 use super::fork;
 
-/// Holds one value for each [generation](fork::generation) of the process.
-pub(crate) struct PerProcess<T>(ArcSwapOption<(u64, Arc<T>)>);
+/// A lazily created value. A forked child creates its own, and never touches the parent's value,
+/// which may stay locked forever. For the same reason, this type has no mutex.
+#[derive(Debug)]
+pub struct PerProcess<T>(ArcSwapOption<Entry<T>>);
+
+#[derive(Debug)]
+struct Entry<T> {
+    generation: u64,
+    value: Arc<T>,
+}
+
+impl<T> Default for PerProcess<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl<T> PerProcess<T> {
-    pub(crate) const fn new() -> Self {
+    /// Creates an empty cell.
+    pub const fn new() -> Self {
         Self(ArcSwapOption::const_empty())
     }
 
-    /// The value of this process, if it has one.
-    pub(crate) fn get(&self) -> Option<Arc<T>> {
-        let slot = self.0.load_full()?;
-        (slot.0 == fork::generation()).then(|| slot.1.clone())
+    /// Returns the value of this process, if it has been created.
+    pub fn get(&self) -> Option<Arc<T>> {
+        let entry = self.0.load();
+        let entry = entry.as_ref().filter(|entry| entry.generation == fork::generation())?;
+        Some(entry.value.clone())
     }
 
-    /// The value of this process. If threads race to make it, all get the first one's.
-    pub(crate) fn get_or_init(&self, make: impl Fn() -> T) -> Arc<T> {
-        fork::watch();
+    /// Returns the value of this process, and creates it if needed. If two threads race to create
+    /// it, the loser drops its own.
+    ///
+    /// # Errors
+    ///
+    /// The error of `make`.
+    pub fn get_or_try<E>(&self, make: impl Fn() -> Result<T, E>) -> Result<Arc<T>, E> {
+        let generation = fork::generation();
         loop {
-            let (generation, old) = (fork::generation(), self.0.load_full());
-            if let Some(value) = self.get() {
-                return value;
+            let current = self.0.load_full();
+            if let Some(entry) = &current
+                && entry.generation == generation
+            {
+                return Ok(entry.value.clone());
             }
-            let before = self.0.compare_and_swap(&old, Some(Arc::new((generation, make().into()))));
-            if before.as_ref().map(Arc::as_ptr) == old.as_ref().map(Arc::as_ptr) {
-                // The old value belongs to the parent, whose threads may have left its mutexes
-                // locked: never drop it.
-                std::mem::forget(old);
+            let value = Arc::new(make()?);
+            let fresh = Arc::new(Entry { generation, value: value.clone() });
+            let before = self.0.compare_and_swap(&current, Some(fresh));
+            if before.as_ref().map(Arc::as_ptr) == current.as_ref().map(Arc::as_ptr) {
+                std::mem::forget(current);
+                return Ok(value);
             }
         }
+    }
+
+    /// As [`get_or_try`](Self::get_or_try), for a value that can always be made.
+    pub(crate) fn get_or_init(&self, make: impl Fn() -> T) -> Arc<T> {
+        fork::watch();
+        let Ok(value) = self.get_or_try(|| Ok::<_, Infallible>(make()));
+        value
+    }
+
+    /// Removes the value; `None` if this process has none.
+    pub fn take(&self) -> Option<Arc<T>> {
+        let entry = self.0.swap(None)?;
+        if entry.generation == fork::generation() {
+            return Some(entry.value.clone());
+        }
+        std::mem::forget(entry);
+        None
+    }
+}
+
+impl<T> Drop for PerProcess<T> {
+    fn drop(&mut self) {
+        drop(self.take());
     }
 }
