@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::waiter::MAX_OUTAGE;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::planted_bug::{self, PlantedBug};
@@ -62,6 +63,18 @@ struct LocalWaiter<C> {
     id: u64,
     caller: C,
     acquire: LingerRequest,
+    since: Moment,
+}
+
+impl<C> LocalWaiter<C> {
+    /// Whether the caller fails with the client's acquire, which got this error or found the lock
+    /// taken. That acquire may have been a single attempt, or have begun long before the caller's,
+    /// so the caller's own limits decide about an outage.
+    fn fails_with(&self, error: Option<&Error>, now: Moment) -> bool {
+        let is_out_of_patience =
+            self.acquire.until == Moment::NEVER && now.since(self.since) >= MAX_OUTAGE;
+        self.acquire.once || error.is_some_and(|error| !error.is_retryable() || is_out_of_patience)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -213,7 +226,7 @@ impl<C> LingerTable<C> {
         if acquire.once && is_taken {
             return EnterOutcome::Busy;
         }
-        self.waiting.push_back(LocalWaiter { id, caller: caller(), acquire });
+        self.waiting.push_back(LocalWaiter { id, caller: caller(), acquire, since: now });
         self.serve(now, effects);
         if acquire.until < self.planned {
             effects.push(LingerEffect::Wake);
@@ -315,7 +328,7 @@ impl<C> LingerTable<C> {
         self.stage = LingerStage::Idle;
         let (failed, left) = std::mem::take(&mut self.waiting)
             .into_iter()
-            .partition::<Vec<_>, _>(|waiting| waiting.acquire.once || error.is_some());
+            .partition::<Vec<_>, _>(|waiting| waiting.fails_with(error, now));
         self.waiting = left.into();
         effects
             .extend(failed.into_iter().map(|one| LingerEffect::Fail(one.caller, error.cloned())));
@@ -479,7 +492,7 @@ impl<C> LingerTable<C> {
                 self.stage = LingerStage::Idle;
             } else {
                 if outer.next <= outer.last
-                    && let Some(LocalWaiter { id, caller, acquire }) = self.waiting.pop_front()
+                    && let Some(LocalWaiter { id, caller, acquire, .. }) = self.waiting.pop_front()
                 {
                     let ends_at = acquire.ends_at(now);
                     let fence = outer.hand_to(LocalHolder { id, ends_at, is_slow: false });
