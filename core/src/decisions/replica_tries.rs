@@ -46,10 +46,11 @@ impl ReplicaBackoff {
         };
         // A lease that was lost during replication can be acquired again.
         let is_transient = error.is_retryable() || error.loss().is_some();
-        let next = now + self.pause;
-        if !is_transient || next + MIN_ATTEMPT_TIME >= give_up {
+        if !is_transient || now + MIN_ATTEMPT_TIME >= give_up {
             return None;
         }
+        // The last pause is cut short, or the wait would end a whole pause before its time limit.
+        let next = (now + self.pause).min(give_up - MIN_ATTEMPT_TIME);
         self.pause = (self.pause * 2).min(MAX_DELAY);
         Some(next)
     }
@@ -85,4 +86,18 @@ pub(crate) fn too_few_replicas(count: u32, wanted: u32) -> Error {
         "check INFO replication on the primary: connected_slaves, and their lag; or lower \
          min_replicas",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_go_on_until_too_little_time_is_left_for_an_attempt() {
+        let (since, time) = (Moment::from_nanos(1), Duration::from_secs(2));
+        let (mut backoff, error) = (ReplicaBackoff::default(), too_few_replicas(0, 1));
+        let retry = |now: &Moment| backoff.next_retry(&error, WaitLimit::For(time), since, *now);
+        let last = std::iter::successors(Some(since), retry).last();
+        assert_eq!(last, Some(since + time - MIN_ATTEMPT_TIME));
+    }
 }
