@@ -545,16 +545,18 @@ impl Machine {
             }
         } else if let Err(error) = held {
             let is_recorded = self.leases.all.get(&lease).is_some_and(|one| one.job.is_recorded());
-            let Err(error) = ReleaseOutcome::result_after_end(error, is_recorded) else {
-                self.release_and_forget(lease);
-                return self.done(call);
-            };
-            self.fail(call, error);
             let was_lost =
                 self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some());
             if was_lost {
                 // The server may still have the lease.
                 self.release_unawaited(lease);
+            }
+            match ReleaseOutcome::result_after_end(error, is_recorded) {
+                Ok(()) => {
+                    self.release_and_forget(lease);
+                    self.done(call);
+                }
+                Err(error) => self.fail(call, error),
             }
         } else if let Some(found) = self.leases.all.get_mut(&lease) {
             // Change the phase before sending, so that a renewal that crosses the release is no
