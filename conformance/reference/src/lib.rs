@@ -17,7 +17,7 @@ pub mod scripted;
 pub mod sharing;
 
 pub use embedded::Embedded;
-pub use keyspace::{Bytes, Connection, Keyspace, Published};
+pub use keyspace::{Bytes, Connection, Data, Keyspace, Published};
 pub use locks::LockBackend;
 pub use lua::Scripts;
 pub use oracle::Oracle;

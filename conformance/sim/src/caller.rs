@@ -1,6 +1,8 @@
 //! A thread or task of a user's program: it acquires a lock, holds it, and releases it.
 
 mod following;
+mod lengths;
+mod outcomes;
 mod passing;
 
 use std::rc::Rc;
@@ -8,23 +10,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::portable::{Event, Lock};
-use fencelock::{Error, ErrorKind, Expiry, LossReason, TokenAction};
+use fencelock::{Error, Expiry, TokenAction};
 
 use self::following::Watch;
+use self::lengths::Extension;
 pub(crate) use self::passing::Detached;
 use self::passing::Passing;
+use crate::deployment::Handover;
 use crate::disturbance::Subject;
 use crate::history::{Access, CallerId, Holding, Waiting};
 use crate::host::Process;
 use crate::ms;
-use crate::plan::{Feature, WORK_TIME};
+use crate::plan::WORK_TIME;
 use crate::rng::Rng;
+use crate::rules::{self, Backing, End};
 use crate::violation::Rule;
 use crate::workload::{Role, SLOTS, Task, Wait};
 use crate::world::Context;
 
 /// The client's default limit for a response.
 pub(crate) const RESPONSE_TIMEOUT: Duration = ms(5_000);
+/// What a holder adds to a fixed expiry.
+const ADDITION: Duration = ms(500);
 /// How long after its time limit a call may end.
 const SLACK: Duration = ms(1_000);
 
@@ -39,7 +46,13 @@ pub(crate) struct Caller {
     /// When the caller acts next, unless a call ends first.
     pub(crate) next: Duration,
     pub(crate) call: Option<Call>,
+    /// When the last call began.
+    called: Duration,
     leases: Vec<Lease>,
+    /// The lease whose release is in progress, unless its loss was reported.
+    released: Option<Holding>,
+    /// The task's extension, once it has begun.
+    extension: Option<Extension>,
     passing: Passing,
     watch: Watch,
 }
@@ -84,9 +97,21 @@ enum Handle {
 impl Caller {
     pub(crate) fn new(id: CallerId, role: Role, mut rng: Rng, now: Duration) -> Self {
         let next = if role == Role::Probe { now } else { role.next_start(&mut rng, now) };
-        let (step, leases, passing, watch) =
-            (Step::Start, Vec::new(), Passing::default(), Watch::default());
-        Self { id, role, rng, task: None, step, next, call: None, leases, passing, watch }
+        Self {
+            id,
+            role,
+            rng,
+            task: None,
+            step: Step::Start,
+            next,
+            call: None,
+            called: now,
+            leases: Vec::new(),
+            released: None,
+            extension: None,
+            passing: Passing::default(),
+            watch: Watch::default(),
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -118,6 +143,7 @@ impl Caller {
         let id = process.next_call();
         // The client's clock may be 1 % slow.
         let deadline = now.saturating_add(limit).saturating_add(limit / 100 + SLACK);
+        self.called = now;
         self.call = Some(Call { id, began: now, deadline, result: None });
         id
     }
@@ -134,6 +160,7 @@ impl Caller {
         } else if self.role == Role::Adopter && !self.receive_text(&mut task, cx) {
             return self.end_task(cx);
         }
+        self.record_acquire(&mut task, cx);
         let lock = match describe(&task, process) {
             Ok(lock) => lock,
             Err(error) => panic!("the workload has made an invalid lock: {error}"),
@@ -143,7 +170,11 @@ impl Caller {
         // The lookup of a finished job is retried for one response timeout.
         let extra = RESPONSE_TIMEOUT * (u32::from(has_more) + u32::from(task.tick.is_some()));
         let limit = match task.wait {
-            Wait::Try => RESPONSE_TIMEOUT * u32::try_from(task.names.len()).unwrap_or(1) + extra,
+            Wait::Try => {
+                let timeout =
+                    if has_more { RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT.min(task.ttl) };
+                timeout * u32::try_from(task.names.len()).unwrap_or(1) + extra
+            }
             Wait::For(time) => time + extra,
             Wait::Forever => self.wait_limit(cx),
         };
@@ -155,28 +186,46 @@ impl Caller {
             Wait::For(time) => process.client.acquire(call, &lock, Some(time), moment),
             Wait::Forever => process.client.acquire(call, &lock, None, moment),
         }
-        let key = (self.id.client, task.names[0].clone());
-        if task.settings.linger.is_some() {
-            cx.history.lingering.insert(key);
-        } else if task.is_simple() && task.wait != Wait::Try && !cx.history.lingering.contains(&key)
-        {
-            let waiting = Waiting {
-                lock: task.names[0].clone(),
-                is_exclusive: !task.settings.shared && task.settings.slots.is_none(),
-                began: now,
-                until: now.saturating_add(limit.saturating_sub(extra + limit / 20)),
-                // If the replicas don't confirm a grant, its caller releases it and queues again.
-                tolerated_outage: if cx.profile.waits_for_replicas || cx.profile.passes_slow_waiters
-                {
-                    Duration::ZERO
-                } else {
-                    (cx.profile.tolerated_outage)(task.ttl)
-                },
-            };
-            cx.history.waiters.insert(self.id, waiting);
-        }
+        self.record_wait(&task, limit.saturating_sub(extra + limit / 20), cx);
         self.next = task.cancel_after.map_or(Duration::MAX, |time| now + time);
         (self.step, self.task) = (Step::Acquire, Some((task, now)));
+    }
+
+    /// Adds an acquire to the history, and gives it the label by which the rules know it.
+    fn record_acquire(&self, task: &mut Task, cx: &mut Context<'_>) {
+        let (locks, client) = (lock_names(task), self.id.client);
+        if task.settings.linger.is_some() {
+            cx.history.lingering.insert((client, locks[0].clone()));
+        }
+        let lingers =
+            locks.iter().any(|lock| cx.history.lingering.contains(&(client, lock.clone())));
+        let (caller, acquire) = ((self.role, self.id), (&*task, locks.clone()));
+        task.settings.label = Some(cx.history.acquires.begin(caller, acquire, lingers, cx.io.now));
+        locks.iter().for_each(|lock| rules::look_at(lock, cx));
+    }
+
+    /// Adds a wait of at least `time` to the history, if it has a place that others must respect.
+    fn record_wait(&self, task: &Task, time: Duration, cx: &mut Context<'_>) {
+        let (lock, profile) = (task.names[0].clone(), cx.profile);
+        let lingers = cx.history.lingering.contains(&(self.id.client, lock.clone()));
+        if lingers || !task.is_simple() || task.wait == Wait::Try {
+            return;
+        }
+        // If the replicas don't confirm a grant, its caller releases it and queues again.
+        let is_fragile = profile.waits_for_replicas || profile.handover == Handover::Watch;
+        let waiting = Waiting {
+            lock,
+            is_exclusive: task.access(0) == Access::Exclusive,
+            began: cx.io.now,
+            until: cx.io.now.saturating_add(time),
+            tolerated_outage: if is_fragile {
+                Duration::ZERO
+            } else {
+                (profile.tolerated_outage)(task.ttl)
+            },
+            returns_by: (!is_fragile && profile.handover != Handover::Session).then_some(task.ttl),
+        };
+        cx.history.waiters.insert(self.id, waiting);
     }
 
     fn cancel(&mut self, process: &mut Process, cx: &mut Context<'_>) {
@@ -189,7 +238,8 @@ impl Caller {
 
     fn end_task(&mut self, cx: &mut Context<'_>) {
         cx.history.waiters.remove(&self.id);
-        (self.step, self.task) = (Step::Start, None);
+        cx.history.acquires.finish(self.id, cx.io.now);
+        (self.step, self.task, self.released, self.extension) = (Step::Start, None, None, None);
         let is_over = self.role == Role::Probe;
         self.next =
             if is_over { Duration::MAX } else { self.role.next_start(&mut self.rng, cx.io.now) };
@@ -206,7 +256,10 @@ impl Caller {
             cx.io.note(|| format!("{id}: {step:?} of {lock} failed: {error}"));
             self.check_campaign(error, process, cx);
             self.check_error(error, process, cx);
+        } else {
+            self.check_result(&result, cx);
         }
+        self.check_speed(cx);
         match (step, result) {
             (Step::Acquire, Event::Acquired { lease, .. }) => self.accept(lease, process, cx),
             (Step::Acquire, result) => {
@@ -215,6 +268,7 @@ impl Caller {
             }
             (Step::Detach, result) => self.end_detach(&result, process, cx),
             (Step::Extend, result) => {
+                self.check_extension(&result, process, cx);
                 if let (
                     Event::Done { found, valid, .. },
                     Some(Lease { handle: Handle::Token(_), .. }),
@@ -239,51 +293,6 @@ impl Caller {
         }
     }
 
-    /// Checks that a fault or the workload explains an error.
-    fn check_error(&self, error: &Error, process: &Process, cx: &mut Context<'_>) {
-        let Some((task, began)) = &self.task else { return };
-        let lock = self.lock_name();
-        // An acquire of a job's lock or of several locks may need any shard.
-        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
-        let is_disturbed = cx.io.disturbances.affecting(subject, *began, cx.io.now).count() > 0;
-        // A request that is sent just before the time limit can't get its response in time.
-        let has_more = task.has_requests_after_wait(cx.profile);
-        let is_hasty = matches!(task.wait, Wait::For(time)
-            if time < ms(300) || has_more && cx.io.now >= *began + time * 9 / 10);
-        let has_fault = |name| cx.plan.faults.iter().any(|fault| fault.name == name);
-        let is_explained = match error.kind() {
-            _ if process.is_closing() => true,
-            _ if self.role == Role::Probe && self.step == Step::Acquire => {
-                let message = format!("{} can't acquire after the last fault: {error}", self.id);
-                return cx.io.fail(Rule::Recovery, Some(&lock), message);
-            }
-            // `handle_loss` checks the causes of losses.
-            ErrorKind::AcquireTimeout | ErrorKind::Lost | ErrorKind::NotHeld => true,
-            // An open transaction under the detached lease's fence keeps it from being adopted.
-            ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
-            ErrorKind::Unavailable => is_disturbed || is_hasty,
-            ErrorKind::Backend => is_disturbed,
-            // A starting API server denies requests, which a new client can't tell from a wrong Role.
-            ErrorKind::Denied if has_fault("restart-api-server") => is_disturbed,
-            // The last error before a timeout may be an expired login. The client retries a release
-            // by itself, so that error is never retryable.
-            ErrorKind::Denied => {
-                is_disturbed
-                    && (error.is_retryable()
-                        || matches!(self.step, Step::Release | Step::Detach)
-                            && (has_fault("expire-logins") || cx.plan.has(Feature::Credentials)))
-            }
-            // After a step back of the server's clock, a new expiry can be shorter than the old
-            // one. Only Redis shortens a lease.
-            ErrorKind::Unsupported if self.step == Step::Extend => has_fault("clock-back"),
-            _ => false,
-        };
-        if !is_explained {
-            let message = format!("{:?} of {} failed without a cause: {error}", self.step, self.id);
-            cx.io.fail(Rule::ErrorHasCause, Some(&lock), message);
-        }
-    }
-
     /// Ends an acquire as the bindings do: returns its leases, or lets the client try again.
     fn accept(&mut self, first: u32, process: &mut Process, cx: &mut Context<'_>) {
         let Some((task, began)) = self.task.clone() else { return };
@@ -296,6 +305,7 @@ impl Caller {
                 Wait::Forever => Duration::MAX,
             };
             let call = self.begin_call(process, now, rest.saturating_add(RESPONSE_TIMEOUT * 3));
+            cx.history.acquires.set_pending(self.id, true);
             return process.client.resume(first, call, moment);
         }
         let others = std::iter::from_fn(|| process.client.next(first));
@@ -319,6 +329,8 @@ impl Caller {
             if task.tick.is_some() && !process.client.is_done(lease) {
                 cx.history.job_started(cx.io, &holding);
                 self.step = Step::MarkDone;
+            } else if task.tick.is_some() {
+                cx.history.job_skipped(cx.io, &holding);
             }
             self.check_grant(&holding, cx);
             cx.history.acquired(cx.io, holding);
@@ -346,11 +358,7 @@ impl Caller {
         cx: &Context<'_>,
     ) -> Holding {
         let moment = process.moment(cx.io.now);
-        let access = match (task.settings.shared, task.settings.slots) {
-            (true, _) => Access::Read,
-            (_, Some(_)) => Access::Slot(process.client.slot(lease)),
-            _ => Access::Exclusive,
-        };
+        let access = task.access(process.client.slot(lease));
         let remaining = process.client.remaining(lease, moment);
         // Callers without `linger` share a lock that lingers in their client.
         let lingers = cx.history.lingering.contains(&(self.id.client, lock.clone()));
@@ -366,6 +374,13 @@ impl Caller {
             returned: cx.io.now,
             until: process.true_time(moment + remaining),
             stale_renewals: 0,
+            backing: Backing {
+                id: cx.deployment.entry_id(&process.client.owner_token(lease)),
+                renewal_interval: task.is_renewed().then_some(task.ttl / 3),
+                is_notified: task.settings.expiry.is_none(),
+                renewed_at: task.settings.max_hold.is_none().then_some(cx.io.now),
+                missing_since: None,
+            },
         }
     }
 
@@ -375,11 +390,13 @@ impl Caller {
         let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
         let action = self.rng.pick(&[
             TokenAction::Set(Expiry::After(ttl)),
-            TokenAction::Add(500),
+            TokenAction::Add(ADDITION.subsec_millis().into()),
             TokenAction::Check,
         ]);
         let Lease { lock, handle, .. } = &self.leases[0];
-        cx.io.note(|| format!("{} extends {lock}", self.id));
+        cx.io.note(|| format!("{} extends {lock}: {action:?}", self.id));
+        let old_end = cx.history.holding(self.id, lock).and_then(|it| rules::end_on_server(it, cx));
+        self.extension = Some(Extension { action, old_end });
         match handle {
             Handle::Lease(lease) => process.client.renew(*lease, call, moment),
             Handle::Token(token) => {
@@ -396,16 +413,32 @@ impl Caller {
             (self.step, self.leases.first())
         {
             let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
+            cx.history.marked_jobs.insert(self.lock_name());
             return process.client.mark_done(lease, call, moment);
         }
         if self.detach(process, cx) {
             return;
         }
-        while let Some(Lease { lock, handle, .. }) = self.leases.pop() {
+        if self.abandon(process, cx) {
+            return self.end_task(cx);
+        }
+        while let Some(lease) = self.leases.pop() {
+            self.check_is_held(&lease, process, cx);
+            let Lease { lock, handle, .. } = lease;
             cx.io.note(|| format!("{} releases {lock}", self.id));
-            cx.history.ended(self.id, &lock);
+            self.released = cx.history.ended(self.id, &lock);
+            let has_left = matches!(handle, Handle::Lease(it) if process.client.leave(it, moment));
+            if self.leases.is_empty() {
+                let is_left =
+                    has_left && self.task.as_ref().is_some_and(|it| it.0.names.len() == 1);
+                cx.history.acquires.end(
+                    self.id,
+                    if is_left { End::Left } else { End::Released },
+                    now,
+                );
+            }
             match handle {
-                Handle::Lease(lease) if process.client.leave(lease, moment) => {}
+                Handle::Lease(_) if has_left => {}
                 Handle::Lease(lease) => {
                     let call = self.begin_call(process, now, RESPONSE_TIMEOUT);
                     process.discard_after(call, lease);
@@ -421,48 +454,23 @@ impl Caller {
         self.end_task(cx);
     }
 
-    /// Handles the client's report of a lost lease, if the lease is this caller's.
-    pub(crate) fn handle_loss(&mut self, id: u32, reason: LossReason, cx: &mut Context<'_>) {
-        let is_meant = |lease: &&mut Lease| matches!(lease.handle, Handle::Lease(own) if own == id);
-        let (Some(lease), Some((task, _))) = (self.leases.iter_mut().find(is_meant), &self.task)
+    /// Drops the caller's lease without a release, if its task says so. Returns whether it has.
+    fn abandon(&mut self, process: &mut Process, cx: &mut Context<'_>) -> bool {
+        let ([Lease { lock, handle: Handle::Lease(lease), is_lost: false }], Some((task, _))) =
+            (&self.leases[..], &self.task)
         else {
-            return;
+            return false;
         };
-        lease.is_lost = true;
-        cx.io.note(|| format!("{} has lost {}: {reason:?}", self.id, lease.lock));
-        let Some(mut holding) = cx.history.ended(self.id, &lease.lock) else { return };
-        holding.shard = cx.deployment.shard_of_lock(&lease.lock);
-        let (faults, subject, now) = (&cx.io.disturbances, holding.subject(), cx.io.now);
-        let has_cause = match reason {
-            LossReason::Closed => true,
-            LossReason::MaxHold => task.settings.max_hold.is_some(),
-            LossReason::Expired if !task.is_renewed() => true,
-            // A lease counts from its request, so a slow response can leave no time to renew it.
-            LossReason::Expired
-                if now < holding.returned + task.ttl / 4
-                    && faults.0.iter().any(|one| {
-                        one.client.is_none_or(|client| client == self.id.client)
-                            && one.overlaps(now.saturating_sub(task.ttl), holding.returned)
-                    }) =>
-            {
-                true
-            }
-            _ => {
-                let outage = faults.outage(subject, now.saturating_sub(task.ttl), now);
-                let needs_connection = cx.profile.waits_for_replicas;
-                outage > (cx.profile.tolerated_outage)(task.ttl)
-                    || faults.has_second_delay(subject, now, task.ttl)
-                    || faults.affecting(subject, holding.earliest_grant(), now).any(|one| {
-                        one.loses_data
-                            || one.breaks_exclusion
-                            || one.blocks_connections && needs_connection
-                    })
-            }
-        };
-        if !has_cause {
-            let message = format!("{} lost {} without a cause: {reason:?}", self.id, lease.lock);
-            cx.io.fail(Rule::LeaseIsKept, Some(&lease.lock), message);
+        let lingers = cx.history.lingering.contains(&(self.id.client, lock.clone()));
+        if !task.abandons || lingers || process.is_closing() {
+            return false;
         }
+        cx.io.note(|| format!("{} drops its lease of {lock}", self.id));
+        process.client.discard(*lease, process.moment(cx.io.now));
+        cx.history.abandoned(self.id, lock);
+        cx.history.acquires.end(self.id, End::Abandoned, cx.io.now);
+        self.leases.clear();
+        true
     }
 
     /// Updates the history with the ends of the leases, and checks that nothing is overdue. The
@@ -480,7 +488,10 @@ impl Caller {
                 call.deadline = call.deadline.max(now + RESPONSE_TIMEOUT + SLACK);
             }
         }
-        if self.call.as_ref().is_some_and(|call| call.result.is_none() && call.deadline <= now) {
+        // Closing a client ends its waits at once.
+        let is_ended = self.step == Step::Acquire && process.is_closing();
+        let is_late = |call: &Call| call.result.is_none() && (call.deadline <= now || is_ended);
+        if self.call.as_ref().is_some_and(is_late) {
             let (lock, step) = (self.lock_name(), self.step);
             let message = format!("{step:?} of {lock} by {} has not ended in time", self.id);
             cx.io.fail(Rule::Deadline, Some(&lock), message);
@@ -490,6 +501,12 @@ impl Caller {
             let until = process.client.lease(*lease).map(|held| process.true_time(held.until));
             let until = until.unwrap_or_default();
             cx.history.renewed(cx.io, self.id, lock, until);
+            if let (Some(holding), Some((task, _))) =
+                (cx.history.holding(self.id, lock), &self.task)
+                && let Err(message) = self.check_length(holding, task)
+            {
+                cx.io.fail(Rule::LeaseIsBacked, Some(lock), message);
+            }
             if until.saturating_add(ms(20)) < now {
                 let message =
                     format!("{} was not told that its lease of {lock} has ended", self.id);
@@ -534,5 +551,6 @@ fn summary(task: &Task) -> String {
     ];
     let options = options.iter().filter(|(is_set, _)| *is_set).flat_map(|(_, name)| [", ", name]);
     let (names, options) = (lock_names(task).join(" + "), options.collect::<String>());
-    format!("{names}: {:.0?}, TTL {:?}{options}", task.wait, task.ttl)
+    let label = settings.label.as_deref().unwrap_or_default();
+    format!("{names} as {label}: {:.0?}, TTL {:?}{options}", task.wait, task.ttl)
 }

@@ -28,6 +28,15 @@ pub trait Deployment {
         None
     }
 
+    /// The holders and waiters of a lock, by the servers that are in charge; `None` while no server
+    /// can tell.
+    fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState>;
+
+    /// The [`Entry::id`] of an owner token.
+    fn entry_id(&self, token: &str) -> String {
+        token.to_owned()
+    }
+
     /// The [further features](crate::extras) that runs may use. They need the next four methods.
     fn extras(&self) -> &'static [Feature] {
         &[]
@@ -82,9 +91,49 @@ pub struct Holder {
     pub id: String,
 }
 
+/// A lock, as the servers have it.
+#[derive(Clone, Debug, Default)]
+pub struct LockState {
+    /// The holders, and then the waiters in their order.
+    pub entries: Vec<Entry>,
+    /// Whether the servers neither grant the lock nor cancel claims, as while its slot moves.
+    pub is_frozen: bool,
+}
+
+/// A holder or a waiter of a lock.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// The owner token, or what the servers store in its place.
+    pub id: String,
+    /// The label; empty if the servers have lost it.
+    pub label: String,
+    /// Whether the entry is a lease, and not a place in the queue.
+    pub is_holder: bool,
+    /// When the lease ends, in true time; `Duration::MAX` if the entry has no end of its own.
+    pub until: Duration,
+}
+
+impl Entry {
+    pub(crate) fn waiter(id: &str, label: &str) -> Self {
+        Self { id: id.to_owned(), label: label.to_owned(), is_holder: false, until: Duration::MAX }
+    }
+}
+
+/// How a waiter learns that it is its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handover {
+    /// The server grants the lock, and sends a message.
+    Message,
+    /// The waiter polls.
+    Poll,
+    /// The server reports that the node ahead is gone. A place lasts as long as its session.
+    Session,
+    /// The waiter watches the lock, and takes it itself. Any outage can cost it its turn.
+    Watch,
+}
+
 /// What a [`Deployment`] supports and promises.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Profile {
     /// The number of nodes that clients can connect to.
     pub nodes: usize,
@@ -102,6 +151,6 @@ pub struct Profile {
     pub waits_for_replicas: bool,
     /// Whether the time to notice a silent connection grows with the TTL.
     pub notices_silence_late: bool,
-    /// Whether any outage can cost a waiter its turn, as it must take a free lock itself.
-    pub passes_slow_waiters: bool,
+    /// How a waiter learns that it is its turn.
+    pub handover: Handover,
 }

@@ -8,6 +8,10 @@ use crate::ms;
 /// fault takes 5 s to time out, and the next one follows within 1 s.
 const AFTERMATH: Duration = ms(6_500);
 
+/// How long a client takes to go on after a fault: its longest pause between two retries, and the
+/// round trips of a new connection.
+pub(crate) const RETRY_TIME: Duration = ms(1_300);
+
 /// The effects of one fault. The default has none, and applies to all clients and locks.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "a fault can have any combination of effects")]
@@ -37,6 +41,16 @@ pub struct Disturbance {
     pub breaks_exclusion: bool,
     /// Whether that happens only by ending leases for good, so that their renewals must fail.
     pub ends_leases: bool,
+    /// Whether the holders of those leases are notified at once, and not at their next renewal.
+    pub is_announced: bool,
+    /// Whether the servers may go back to an earlier state, or differ from each other.
+    pub undoes_writes: bool,
+    /// Whether the clients then release their recent leases again.
+    pub repeats_releases: bool,
+    /// Whether the servers' clock steps back, so that leases and places last longer.
+    pub steps_clock_back: bool,
+    /// Whether a waiter that is passed over may not return to its old place.
+    pub forgets_places: bool,
     /// Whether fencing tokens may fall or repeat from now on.
     pub breaks_fencing: bool,
 }
@@ -95,6 +109,30 @@ impl Disturbances {
         } else {
             total
         }
+    }
+
+    /// When something must have happened that is due `bound` after a moment. Each fault that
+    /// delays the subject's requests before then postpones it by what that fault may cost.
+    pub(crate) fn deadline(
+        &self,
+        subject: Subject<'_>,
+        from: Duration,
+        bound: Duration,
+    ) -> Duration {
+        let mut start = from;
+        for one in self.affecting(subject, from, Duration::MAX) {
+            let end = if one.blocks_connections || one.is_noticed_late {
+                one.until
+            } else if one.outage.is_zero() {
+                continue;
+            } else {
+                one.until.max(one.from + one.outage).min(start.max(one.from) + one.outage)
+            };
+            if one.from <= start + bound {
+                start = start.max(end + RETRY_TIME);
+            }
+        }
+        start + bound
     }
 
     /// Whether a second fault hit within the last `ttl`, while the subject's client was replacing a

@@ -9,9 +9,10 @@ use crate::caller::Detached;
 use crate::disturbance::{Disturbance, Subject};
 use crate::io::Io;
 use crate::ms;
+use crate::rules::{Acquires, Backing, heartbeat};
 use crate::violation::Rule;
 
-/// A waiter that began this much earlier than another is surely ahead of it in the queue.
+/// A waiter that began this much earlier than another is ahead of it, even if no look has seen it.
 const HEAD_START: Duration = ms(500);
 /// How long before its caller's acquire a client may have got a lingering lock from the server,
 /// without noticing a loss since.
@@ -68,6 +69,7 @@ pub(crate) struct Holding {
     pub(crate) until: Duration,
     /// How often the lease was renewed after a later caller had got the lock.
     pub(crate) stale_renewals: u8,
+    pub(crate) backing: Backing,
 }
 
 impl Holding {
@@ -78,6 +80,16 @@ impl Holding {
     /// The earliest moment at which the server may have granted the lease.
     pub(crate) fn earliest_grant(&self) -> Duration {
         if self.lingers { self.began.saturating_sub(LINGER_AGE) } else { self.began }
+    }
+
+    /// Whether a fault may have taken the lease from its holder, in one of the documented ways.
+    pub(crate) fn may_be_taken(&self, io: &Io) -> bool {
+        self.may_overlap(self, io)
+    }
+
+    /// Whether the servers may say that they don't have the lease.
+    pub(crate) fn may_have_ended(&self, io: &Io) -> bool {
+        self.until <= io.now || self.may_be_taken(io)
     }
 
     /// Whether a documented way to two holders has happened since either lease was requested.
@@ -97,11 +109,14 @@ pub(crate) struct Waiting {
     pub(crate) until: Duration,
     /// The longest outage through which the waiter must keep its place.
     pub(crate) tolerated_outage: Duration,
+    /// The TTL, if the waiter returns to its old place after it was passed over.
+    pub(crate) returns_by: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    holdings: Vec<Holding>,
+    pub(crate) holdings: Vec<Holding>,
+    pub(crate) acquires: Acquires,
     /// The holding with the greatest fencing token, for each lock and kind of access.
     greatest: BTreeMap<Rc<str>, BTreeMap<Access, Holding>>,
     pub(crate) waiters: BTreeMap<CallerId, Waiting>,
@@ -110,6 +125,8 @@ pub(crate) struct History {
     /// For each finished job, by the name of its lock: when it was requested, and from when on an
     /// acquire must find it finished.
     finished_jobs: BTreeMap<Rc<str>, (Duration, Duration)>,
+    /// The jobs that a caller has begun to mark as done.
+    pub(crate) marked_jobs: BTreeSet<Rc<str>>,
     /// The leases whose detach has succeeded.
     pub(crate) detached: Vec<Detached>,
     /// The number of leases that acquires have returned.
@@ -125,7 +142,20 @@ impl History {
         if !holding.is_adopted {
             self.check_order(io, &holding);
         }
+        if holding.lingers {
+            self.acquires.check_lingering(&holding, io);
+        }
         self.holdings.push(holding);
+    }
+
+    pub(crate) fn holding(&self, caller: CallerId, lock: &str) -> Option<&Holding> {
+        self.holdings.iter().find(|holding| holding.caller == caller && *holding.lock == *lock)
+    }
+
+    /// Records that a caller's call has a result.
+    pub(crate) fn call_ended(&mut self, caller: CallerId) {
+        self.waiters.remove(&caller);
+        self.acquires.set_pending(caller, false);
     }
 
     /// Records the new end of a lease.
@@ -133,6 +163,9 @@ impl History {
         let is_meant = |holding: &Holding| holding.caller == caller && *holding.lock == *lock;
         let Some(at) = self.holdings.iter().position(is_meant) else { return };
         if std::mem::replace(&mut self.holdings[at].until, until) < until && io.now < until {
+            if let Some(renewed_at) = &mut self.holdings[at].backing.renewed_at {
+                *renewed_at = io.now;
+            }
             let holding = &self.holdings[at];
             io.note(|| format!("{caller} relies on {lock} until {until:.3?}"));
             self.check_exclusion(io, holding);
@@ -145,6 +178,21 @@ impl History {
         let is_meant = |holding: &Holding| holding.caller == caller && *holding.lock == *lock;
         let at = self.holdings.iter().position(is_meant)?;
         Some(self.holdings.swap_remove(at))
+    }
+
+    /// Records that a caller has dropped a lease, whose work may go on until the lease ends.
+    pub(crate) fn abandoned(&mut self, caller: CallerId, lock: &str) {
+        if let Some(mut holding) = self.ended(caller, lock) {
+            (holding.caller.index, holding.backing.is_notified) = (usize::MAX, false);
+            self.holdings.push(holding);
+        }
+    }
+
+    /// Records that a client begins to close, which ends its waits, and the session of its dropped
+    /// leases.
+    pub(crate) fn closing(&mut self, client: usize) {
+        self.waiters.retain(|caller, _| caller.client != client);
+        self.holdings.retain(|holding| holding.caller != CallerId { client, index: usize::MAX });
     }
 
     pub(crate) fn forget_client(&mut self, client: usize) {
@@ -169,6 +217,14 @@ impl History {
         if !faults.any(|one| one.loses_data || one.breaks_exclusion) {
             drop(faults);
             let message = format!("{} runs the finished job {}", holding.caller, holding.lock);
+            io.fail(Rule::JobRunsOnce, Some(&holding.lock), message);
+        }
+    }
+
+    /// Checks that the job which a caller is told to skip has run.
+    pub(crate) fn job_skipped(&self, io: &mut Io, holding: &Holding) {
+        if !self.marked_jobs.contains(&holding.lock) {
+            let message = format!("{} skips {}, which has not run", holding.caller, holding.lock);
             io.fail(Rule::JobRunsOnce, Some(&holding.lock), message);
         }
     }
@@ -242,13 +298,20 @@ impl History {
             let reorders = |one: &Disturbance| {
                 one.reorders || one.blocks_connections && waiter.tolerated_outage.is_zero()
             };
+            let placed = self.acquires.placed_at(**caller).unwrap_or(waiter.began + HEAD_START);
+            // A waiter that was passed over is back in its place after its next heartbeat.
+            let granted = self.acquires.ungranted_at(new.caller);
+            let from = waiter.returns_by.map(|ttl| granted.saturating_sub(heartbeat(ttl)));
+            let from = from.unwrap_or_default().max(waiter.began);
+            let forgets = |one: &Disturbance| one.forgets_places || one.undoes_writes;
             waiter.lock == new.lock
                 && (waiter.is_exclusive || new.access == Access::Exclusive)
-                && waiter.began + HEAD_START < new.began
+                && placed < new.began
                 && now < waiter.until
                 && faults.affecting(joining, waiter.began, waiter.began + HEAD_START).count() == 0
-                && faults.outage(subject, waiter.began, now) <= waiter.tolerated_outage
-                && !faults.affecting(subject, waiter.began, now).any(reorders)
+                && faults.outage(subject, from, now) <= waiter.tolerated_outage
+                && !faults.affecting(subject, from, now).any(reorders)
+                && !faults.affecting(subject, waiter.began, now).any(forgets)
         };
         if let Some((passed, _)) = self.waiters.iter().find(was_passed).filter(|_| !new.lingers) {
             let message =

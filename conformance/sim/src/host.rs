@@ -10,6 +10,7 @@ use fencelock::ClientOptions;
 use fencelock::portable::{Address, CallerKind, Client, Event, HostFunctions, Moment, Platform};
 
 use crate::caller::Caller;
+use crate::deployment::Handover;
 use crate::disturbance::Disturbance;
 use crate::history::CallerId;
 use crate::io::START;
@@ -89,6 +90,8 @@ pub(crate) struct Process {
     /// When the program closes the client, and by when that must have ended.
     close_at: Duration,
     closing: Option<(u32, Duration)>,
+    /// When the grace period of that close may end.
+    grace_end: Duration,
     /// The leases that are being released, by call. A binding frees them when the call ends.
     releases: BTreeMap<u32, u32>,
     /// The index of each forced release among the disturbances, by call.
@@ -124,6 +127,10 @@ impl Process {
 
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.is_some()
+    }
+
+    pub(crate) fn grace_end(&self) -> Duration {
+        self.grace_end
     }
 
     pub(crate) fn give_up(&mut self, call: u32, now: Duration) {
@@ -194,6 +201,7 @@ impl Host {
             last_call: 0,
             close_at: close_at.unwrap_or(Duration::MAX),
             closing: None,
+            grace_end: Duration::MAX,
             releases: BTreeMap::new(),
             forced: BTreeMap::new(),
             answers: Vec::new(),
@@ -235,6 +243,7 @@ impl Host {
         }
         self.callers.clear();
         cx.history.forget_client(self.number);
+        cx.history.acquires.exit(self.number, false, cx.io.now);
         self.next = restart.max(self.paused_until);
     }
 
@@ -338,6 +347,7 @@ impl Host {
         self.process = Some(process);
         if is_closed {
             cx.io.note(|| format!("client {} is closed", self.number));
+            cx.history.acquires.exit(self.number, true, now);
             self.stop(cx, if now < WORK_TIME { now } else { Duration::MAX });
         }
     }
@@ -368,7 +378,9 @@ impl Host {
             // Without a response, the request may reach the server at any later time.
             let (lock_name, until) = (Some(lock.to_owned()), Duration::MAX);
             let forced = Disturbance { breaks_exclusion: true, ..Disturbance::outage(now, ms(0)) };
-            cx.io.disturb(Disturbance { lock: lock_name, until, ends_leases: true, ..forced });
+            let is_announced = matches!(cx.profile.handover, Handover::Message | Handover::Session);
+            let forced = Disturbance { ends_leases: true, is_announced, ..forced };
+            cx.io.disturb(Disturbance { lock: lock_name, until, ..forced });
             process.client.force_release(call, lock, moment);
         }
         if process.close_at <= now {
@@ -376,7 +388,8 @@ impl Host {
             cx.io.note(|| format!("client {} closes, with a grace of {grace:?}", self.number));
             process.close_at = Duration::MAX;
             process.closing = Some((call, now + grace + CLOSE_TIME));
-            cx.history.waiters.retain(|caller, _| caller.client != self.number);
+            process.grace_end = now + grace * 98 / 100;
+            cx.history.closing(self.number);
             process.client.close(call, grace, moment);
         }
     }
@@ -416,7 +429,7 @@ impl Host {
                 Event::Lost { lease, reason } => {
                     self.callers
                         .iter_mut()
-                        .for_each(|caller| caller.handle_loss(lease, reason, cx));
+                        .for_each(|caller| caller.handle_loss((lease, reason), process, cx));
                 }
                 Event::Acquired { call, .. }
                 | Event::Done { call, .. }
@@ -445,7 +458,7 @@ impl Host {
         let callers = self.callers.iter_mut().enumerate();
         let mut calls = callers.filter_map(|(index, caller)| Some((index, caller.call.as_mut()?)));
         if let Some((index, call)) = calls.find(|(_, call)| call.id == id) {
-            cx.history.waiters.remove(&CallerId { client: self.number, index });
+            cx.history.call_ended(CallerId { client: self.number, index });
             call.result = Some(result);
         } else if let Event::Acquired { lease, .. } = result {
             // The caller gave up just as its acquire ended.

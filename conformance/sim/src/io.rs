@@ -92,6 +92,14 @@ impl Io {
         self.network.holds.push(hold);
     }
 
+    /// Cuts a client off from some nodes for a time.
+    pub fn cut_off(&mut self, client: usize, nodes: impl Iterator<Item = NodeId>, time: Duration) {
+        let (client, kind, until) = (Some(client), HoldKind::Partition, self.now + time);
+        self.network.holds.extend(nodes.map(|node| Hold { client, node: Some(node), kind, until }));
+        let lasting = Disturbance::outage(self.now, time);
+        self.disturb(Disturbance { client, outage: time + crate::ms(1_000), ..lasting });
+    }
+
     /// Records the effects of a fault, for the checks.
     pub fn disturb(&mut self, disturbance: Disturbance) {
         self.disturbances.0.push(disturbance);

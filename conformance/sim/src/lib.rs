@@ -22,6 +22,7 @@ mod plan;
 pub mod postgres;
 pub mod redis;
 pub mod rng;
+mod rules;
 mod search;
 mod secrets;
 mod timeline;

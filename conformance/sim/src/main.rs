@@ -17,6 +17,7 @@ sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on
 sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
 --keep-going  does not shrink a failure, and continues the search
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
+--threads N   searches on this many threads
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
@@ -34,6 +35,7 @@ struct Options {
     seed: Option<u64>,
     from: Option<u64>,
     seconds: Option<u64>,
+    threads: Option<u64>,
     backend: Option<Backend>,
     bug: Option<PlantedBug>,
     /// Whether to print every event of the run.
@@ -52,6 +54,7 @@ fn parse() -> Result<Options, String> {
             "--seed" => options.seed = Some(value(&word, words.next(), number)?),
             "--from" => options.from = Some(value(&word, words.next(), number)?),
             "--seconds" => options.seconds = Some(value(&word, words.next(), number)?),
+            "--threads" => options.threads = Some(value(&word, words.next(), number)?),
             "--backend" => options.backend = Some(value(&word, words.next(), Backend::named)?),
             "--bug" => options.bug = Some(value(&word, words.next(), bug)?),
             "--timeline" => options.timeline = true,
@@ -135,7 +138,8 @@ fn search(options: &Options) -> bool {
         fencelock_testserver::report::seed_or(RandomState::new().hash_one(0) >> 34)
     });
     let (began, limit) = (Instant::now(), Duration::from_secs(options.seconds.unwrap_or(60)));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    let threads = options.threads.unwrap_or(cores).max(1);
     println!("seeds from {from}, on {threads} threads, for {limit:?}");
     let work = |offset| {
         let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };

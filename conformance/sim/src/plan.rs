@@ -15,6 +15,10 @@ use crate::{faults, ms};
 /// How long the clients work, and faults happen.
 pub(crate) const WORK_TIME: Duration = ms(60_000);
 
+/// The faults that sometimes last for most of a run.
+const LONG_FAULTS: [&str; 6] =
+    ["partition", "fail-over-split", "cut-replica", "move-slot", "cut-leader", "cut-follower"];
+
 /// A kind of deployment.
 #[derive(Clone, Copy, Debug)]
 pub struct Backend {
@@ -84,6 +88,8 @@ pub enum Feature {
     Lazy,
     /// Uncontended leases that are renewed for most of the run.
     LongHolds,
+    /// Leases that their holders drop without a release.
+    Abandon,
     /// Leases that are detached, and adopted by any client.
     Passing,
     /// Passwords that rotate, and come from a function.
@@ -194,7 +200,22 @@ impl Plan {
             faults,
             defect: None,
         }
+        .with_long_fault()
         .with_extras(deployment.extras())
+    }
+
+    /// Lets some plans have a split or a move of a slot that outlasts the TTLs, and dropped leases.
+    /// These choices have a stream of their own, so that a seed's other choices don't depend on them.
+    fn with_long_fault(mut self) -> Self {
+        let mut rng = Rng::new(self.seed, 6);
+        self.features.extend(rng.one_in(4).then_some(Feature::Abandon));
+        let long = self.faults.iter_mut().find(|fault| LONG_FAULTS.contains(&fault.name));
+        if let Some(fault) = long.filter(|_| rng.one_in(3)) {
+            fault.length = rng.millis(20_000..45_000);
+            fault.at = fault.at.min(WORK_TIME.saturating_sub(fault.length));
+        }
+        self.faults.sort_by_key(|fault| fault.at);
+        self
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {

@@ -10,23 +10,29 @@ pub enum Rule {
     Exclusion,
     /// Fencing tokens grow.
     Fencing,
-    /// A job that is marked as done doesn't run again.
+    /// A job that is marked as done doesn't run again, and no other job is skipped.
     JobRunsOnce,
     /// Waiters are served first come, first served.
     Order,
     /// An acquire returns no lease that has ended.
     LeaseIsHeld,
-    /// A renewed lease survives short outages, and those of other servers.
+    /// The servers have a lease for as long as its holder relies on it, and no longer than its TTL.
+    LeaseIsBacked,
+    /// A lease is renewed in time. It survives short outages, and those of other servers.
     LeaseIsKept,
-    /// A holder is notified when its lease ends.
+    /// A holder is notified in time when its lease ends, or is taken from it.
     LossIsReported,
+    /// A caller gets its lock in time once nobody is ahead of it.
+    Progress,
+    /// A wait goes on until its timeout, or through 30 s of an outage.
+    Patience,
     /// Each call ends by its deadline.
     Deadline,
     /// A call fails only during a fault, and with an error that a fault explains.
     ErrorHasCause,
     /// After the last fault, each client can acquire again in time.
     Recovery,
-    /// Nothing is left on a server or in a client.
+    /// Nothing is left on a server soon after a call, or in a client at the end.
     NothingLeft,
     /// A detached lease keeps its lock, and is adopted once at most.
     Passing,

@@ -7,7 +7,7 @@ use fencelock::Expiry;
 use fencelock::portable::LockSettings;
 
 use crate::deployment::Profile;
-use crate::history::CallerId;
+use crate::history::{Access, CallerId};
 use crate::ms;
 use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
@@ -69,6 +69,8 @@ pub(crate) struct Task {
     pub(crate) hold: Duration,
     /// Whether the holder renews or extends its lock in the middle of the hold.
     pub(crate) extends: bool,
+    /// Whether the holder drops its lease in place of releasing it.
+    pub(crate) abandons: bool,
 }
 
 impl Role {
@@ -120,7 +122,17 @@ impl Task {
     fn plain(name: &str, ttl: Duration, wait: Wait, hold: Duration) -> Self {
         let settings = LockSettings { ttl: Some(ttl), ..LockSettings::default() };
         let (names, tick, cancel_after) = (vec![name.into()], None, None);
-        Self { names, settings, ttl, tick, wait, cancel_after, hold, extends: false }
+        Self {
+            names,
+            settings,
+            ttl,
+            tick,
+            wait,
+            cancel_after,
+            hold,
+            extends: false,
+            abandons: false,
+        }
     }
 
     fn of_worker(id: CallerId, plan: &Plan, ttl: Duration, rng: &mut Rng, now: Duration) -> Self {
@@ -169,7 +181,17 @@ impl Task {
         if task.settings.linger.is_none() && uses(rng, Feature::ManualRenewal, 4) {
             (task.settings.renew, task.extends) = (Some(false), rng.one_in(2));
         }
+        task.abandons = plan.has(Feature::Abandon) && rng.one_in(10);
         task
+    }
+
+    /// How the task holds its lock, if a semaphore gives it this slot.
+    pub(crate) fn access(&self, slot: u16) -> Access {
+        match (self.settings.shared, self.settings.slots) {
+            (true, _) => Access::Read,
+            (_, Some(_)) => Access::Slot(slot),
+            _ => Access::Exclusive,
+        }
     }
 
     /// Whether the acquire is one request, and a wait in one queue.

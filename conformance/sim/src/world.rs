@@ -10,6 +10,7 @@ use crate::io::Io;
 use crate::ms;
 use crate::network::{Direction, SocketId};
 use crate::plan::{Feature, Plan, WORK_TIME};
+use crate::rules::{self, LOOK_INTERVAL};
 use crate::violation::{Rule, Violation};
 
 /// How long after the work everything must be over: waits behind dead holders have ended, and the
@@ -54,6 +55,8 @@ pub(crate) struct World<'a> {
     pub(crate) dead_connections: Vec<(Duration, SocketId)>,
     /// The index of the next fault in the plan.
     next_fault: usize,
+    /// When the rules look at the servers next.
+    next_look: Duration,
     events: u64,
 }
 
@@ -74,6 +77,7 @@ enum Source {
     DeadConnection(usize),
     Network,
     Host(usize),
+    Look,
 }
 
 impl<'a> World<'a> {
@@ -92,6 +96,7 @@ impl<'a> World<'a> {
             history: History::default(),
             dead_connections: Vec::new(),
             next_fault: 0,
+            next_look: LOOK_INTERVAL,
             events: 0,
         }
     }
@@ -160,6 +165,7 @@ impl<'a> World<'a> {
         let others = [
             (self.deployment.next_timeout(), Source::Deployment),
             (self.io.network.next_arrival(), Source::Network),
+            (self.next_look, Source::Look),
         ];
         hosts.chain(dead).chain(others).fold((fault, Source::Fault), Ord::min)
     }
@@ -181,7 +187,10 @@ impl<'a> World<'a> {
                     self.next_fault += 1;
                     self.inject(&self.plan.faults[self.next_fault - 1]);
                 }
-                Source::Deployment => self.deployment.handle_timeout(&mut self.io),
+                Source::Deployment => {
+                    self.deployment.handle_timeout(&mut self.io);
+                    rules::glance(&mut self.host(0).1);
+                }
                 Source::DeadConnection(index) => {
                     let (_, socket) = self.dead_connections.remove(index);
                     let ends = [Direction::ToNode, Direction::ToClient];
@@ -192,6 +201,11 @@ impl<'a> World<'a> {
                     let (host, mut context) = self.host(number);
                     host.run(&mut context);
                 }
+                Source::Look => {
+                    rules::look(&mut self.host(0).1);
+                    let goes_on = at < WORK_TIME || self.history.acquires.needs_looks(at);
+                    self.next_look = if goes_on { at + LOOK_INTERVAL } else { Duration::MAX };
+                }
             }
         }
     }
@@ -201,6 +215,8 @@ impl<'a> World<'a> {
             let client = self.io.network.socket(packet.socket).client;
             let (host, mut context) = self.host(client);
             host.receive(packet.socket, &packet.payload, &mut context);
+        } else {
+            rules::glance(&mut self.host(0).1);
         }
     }
 }

@@ -6,8 +6,10 @@ mod directed;
 mod kubernetes;
 mod postgres;
 mod redis;
+mod releases;
 mod renewals;
 mod slowness;
+mod waits;
 mod zookeeper;
 
 use fencelock::model::{PlantedBug, with_planted_bug};

@@ -13,6 +13,7 @@ use crate::history::Holding;
 use crate::host::Process;
 use crate::ms;
 use crate::plan::{Feature, WORK_TIME};
+use crate::rules::End;
 use crate::violation::Rule;
 use crate::workload::{Role, Task};
 use crate::world::Context;
@@ -110,6 +111,7 @@ impl Caller {
             return true;
         };
         cx.io.secrets.push(token.clone());
+        cx.history.acquires.end(self.id, End::Kept, now);
         let holding = Holding { until: now + keep, ..holding };
         let deliveries = Vec::new();
         self.passing.detaching =

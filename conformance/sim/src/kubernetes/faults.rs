@@ -103,7 +103,11 @@ impl Kubernetes {
                 self.epoch -= fault.length;
                 troubles.has_stepped_back = true;
                 // A Lease that is created again gets its first fence from the clock. So do tickets.
-                Disturbance { breaks_fencing: troubles.has_deleted, ..instant }
+                Disturbance {
+                    breaks_fencing: troubles.has_deleted,
+                    steps_clock_back: true,
+                    ..instant
+                }
             }
             _ => {
                 self.epoch += fault.length;

@@ -2,6 +2,7 @@
 //! differ, and which share one [`Store`].
 
 mod faults;
+mod holders;
 mod store;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use self::store::status;
 pub use self::store::{Request, Store};
-use crate::deployment::{Deployment, Profile};
+use crate::deployment::{Deployment, Handover, LockState, Profile};
 use crate::disturbance::Disturbance;
 use crate::io::{Io, START};
 use crate::ms;
@@ -26,6 +27,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/sim/leases";
 #[derive(Debug)]
 pub struct Kubernetes {
     store: Store,
+    locks: holders::Locks,
     connections: BTreeMap<SocketId, Connection>,
     /// How far the second server's clock is ahead of the first one's.
     skew: Duration,
@@ -58,6 +60,7 @@ impl Kubernetes {
     pub fn new(rng: &mut Rng) -> Self {
         Self {
             store: Store::default(),
+            locks: holders::Locks::default(),
             connections: BTreeMap::new(),
             skew: ms(rng.pick(&[0, 0, 300, 9_000])),
             epoch: START + rng.millis(0..1_000),
@@ -119,6 +122,7 @@ impl Kubernetes {
     /// Offers the store's changes to the watches.
     fn publish(&mut self, io: &Io) {
         for (kind, lease) in std::mem::take(&mut self.store.events) {
+            self.locks.update(kind, &lease, io.now);
             let name = lease["metadata"]["name"].as_str();
             for (&socket, _) in
                 self.connections.iter().filter(|(_, of)| of.watched.as_deref() == name)
@@ -198,12 +202,20 @@ impl Deployment for Kubernetes {
             recovery: ms(8_000),
             waits_for_replicas: false,
             notices_silence_late: true,
-            passes_slow_waiters: true,
+            handover: Handover::Watch,
         }
     }
 
     fn resolve(&self, host: &str, _port: u16) -> Option<NodeId> {
         (host == HOST).then_some(0)
+    }
+
+    fn lock_state(&self, lock: &str, _now: Duration) -> Option<LockState> {
+        Some(self.locks.state(lock))
+    }
+
+    fn entry_id(&self, token: &str) -> String {
+        holders::id_of(token)
     }
 
     fn accept(&mut self, io: &mut Io, _node: NodeId, socket: SocketId) -> bool {

@@ -113,7 +113,8 @@ impl Postgres {
             (name, _) => {
                 self.busy_until = until;
                 self.stop_primary(io, fault);
-                Disturbance { reorders: reorders || name != "restart", ..lasting }
+                let undoes_writes = name != "restart";
+                Disturbance { reorders: reorders || undoes_writes, undoes_writes, ..lasting }
             }
         };
         let breaks_fencing = self.stepped_back > self.shortest_pause;
@@ -217,7 +218,13 @@ impl Postgres {
             self.report_pause(io);
         }
         let instant = Disturbance::outage(io.now, Duration::ZERO);
-        Disturbance { breaks_exclusion: is_forward, reorders: is_forward, ..instant }
+        let instant = Disturbance { steps_clock_back: !is_forward, ..instant };
+        Disturbance {
+            breaks_exclusion: is_forward,
+            reorders: is_forward,
+            forgets_places: is_forward,
+            ..instant
+        }
     }
 
     /// Opens a transaction of the application, which calls `check` for all leases of some locks, or

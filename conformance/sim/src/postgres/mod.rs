@@ -8,6 +8,7 @@ mod database;
 mod endpoint;
 mod faults;
 mod functions;
+mod holders;
 mod pool;
 mod server;
 mod session;
@@ -24,7 +25,7 @@ use self::faults::Timer;
 pub use self::server::Call;
 use self::server::{TERMINATED, micros};
 pub use self::tables::Tables;
-use crate::deployment::{Deployment, Holder, Profile};
+use crate::deployment::{Deployment, Handover, Holder, LockState, Profile};
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -128,7 +129,7 @@ impl Deployment for Postgres {
             recovery: ms(38_000),
             waits_for_replicas: false,
             notices_silence_late: false,
-            passes_slow_waiters: false,
+            handover: if self.has_pooler() { Handover::Poll } else { Handover::Message },
         }
     }
 
@@ -136,6 +137,10 @@ impl Deployment for Postgres {
         let node = usize::from(port.checked_sub(FIRST_PORT)?);
         let has_moving_address = !self.names_both_nodes && !self.has_pooler();
         (host == HOST && node < 2).then_some(if has_moving_address { self.primary } else { node })
+    }
+
+    fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
+        self.state_of(lock, now)
     }
 
     fn extras(&self) -> &'static [Feature] {

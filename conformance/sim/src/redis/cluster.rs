@@ -33,6 +33,11 @@ impl Slots {
         self.moved.get(&slot).copied().unwrap_or_else(first_owner)
     }
 
+    /// The shard of a slot, and the one that it is moving to.
+    pub(super) fn shards_of(&self, slot: usize) -> (usize, Option<usize>) {
+        (self.shard_of(slot), self.moving.filter(|(moving, _)| *moving == slot).map(|(_, to)| to))
+    }
+
     /// The shard of a lock whose slot has never moved.
     pub(super) fn fixed_shard_of(&self, lock: &str) -> Option<usize> {
         let slot = slot_of(lock);
@@ -63,8 +68,7 @@ impl Redis {
         if keys.iter().any(|key| slot_of_key(key) != slot) {
             return Some(Reply::error("CROSSSLOT Keys in request don't hash to the same slot"));
         }
-        let owner = self.slots.shard_of(slot);
-        let target = self.slots.moving.filter(|(moving, _)| *moving == slot).map(|(_, to)| to);
+        let (owner, target) = self.slots.shards_of(slot);
         let keyspace = self.keyspace(node, now);
         let missing = keys.iter().filter(|key| keyspace.entry(key).is_none()).count();
         let is_owner = self.primary_seen_by(node, owner) == node;

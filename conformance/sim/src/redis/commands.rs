@@ -47,8 +47,10 @@ impl Redis {
             }
             [b"INFO", ..] => self.info(node),
             [b"CLIENT", b"INFO"] => Reply::text(format!("id={id} addr={}\n", client_address(id))),
-            // No fault flushes a running server, so it never reports a flush.
-            [b"CLIENT", b"TRACKING", ..] => Reply::ok(),
+            [b"CLIENT", b"TRACKING", ..] => {
+                self.session(id).is_tracking = true;
+                Reply::ok()
+            }
             [b"CLUSTER", b"SLOTS"] => self.cluster_slots(node),
             [b"ASKING"] => {
                 self.session(id).is_asking = true;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fencelock::model::slot_of;
 
+use super::resp::Reply;
 use super::{Redis, State, Timer, Topology};
 use crate::deployment::Deployment;
 use crate::disturbance::Disturbance;
@@ -14,7 +15,8 @@ use crate::plan::Fault;
 use crate::rng::Rng;
 
 /// Each topology has a range of these faults. One that is listed twice is chosen more often.
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 19] = [
+    "flush",
     "restart-empty",
     "stall",
     "short-stall",
@@ -43,9 +45,9 @@ const RECORD_LIFE: Duration = ms(240_000);
 
 pub(super) fn names(topology: Topology) -> &'static [&'static str] {
     match topology {
-        Topology::Single | Topology::Proxy => &NAMES[..12],
-        Topology::Sentinel => &NAMES[1..16],
-        Topology::Cluster => &NAMES[1..],
+        Topology::Single | Topology::Proxy => &NAMES[..13],
+        Topology::Sentinel => &NAMES[2..17],
+        Topology::Cluster => &NAMES[2..],
     }
 }
 
@@ -78,9 +80,12 @@ impl Redis {
                     loses_data,
                     breaks_exclusion: loses_data,
                     ends_leases: true,
+                    is_announced: self.proxy.is_none(),
+                    forgets_places: loses_data,
                     ..lasting
                 }
             }
+            "flush" => self.flush(io, node),
             "flush-scripts" => return self.servers[node].scripts.clear(),
             "expire-logins" => self.expire_logins(now),
             "late-errors" => {
@@ -109,6 +114,9 @@ impl Redis {
                 Disturbance {
                     loses_data: true,
                     breaks_exclusion: !self.settings.has_min_replicas,
+                    is_announced: self.topology == Topology::Sentinel,
+                    undoes_writes: true,
+                    repeats_releases: self.topology == Topology::Sentinel,
                     ..lasting
                 }
             }
@@ -118,6 +126,25 @@ impl Redis {
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Empties a running server, as `FLUSHALL` does.
+    fn flush(&mut self, io: &mut Io, node: NodeId) -> Disturbance {
+        self.servers[node].keyspace.flush();
+        let message = Reply::Push(vec![Reply::text("invalidate"), Reply::Nil]);
+        for socket in self.sockets_of(node) {
+            if self.sessions[&socket].is_tracking && self.sessions[&socket].is_resp3 {
+                self.send(io, socket, &message);
+            }
+        }
+        Disturbance {
+            loses_data: true,
+            breaks_exclusion: true,
+            ends_leases: true,
+            is_announced: self.proxy.is_none() && !self.settings.is_resp2,
+            forgets_places: true,
+            ..Disturbance::outage(io.now, Duration::ZERO)
+        }
     }
 
     fn expire_logins(&mut self, now: Duration) -> Disturbance {
@@ -160,6 +187,11 @@ impl Redis {
                 self.timers.push((until, Timer::Enter(node, State::Up)));
             }
             "fail-over-stalled" => io.stall(node, until),
+            // A client may be on the old primary's side of the split.
+            _ if fault.seed.is_multiple_of(2) => {
+                let others = (0..self.profile().nodes).filter(|&other| other != node);
+                io.cut_off(0, others, fault.length);
+            }
             _ => {}
         }
         // A stalled server first runs the requests that it has received meanwhile.
@@ -217,7 +249,9 @@ impl Redis {
         self.stepped_back += back.saturating_sub(forward);
         self.has_clock_stepped = true;
         let breaks_exclusion = !forward.is_zero();
-        Disturbance { breaks_exclusion, ..Disturbance::outage(now, Duration::ZERO) }
+        let (steps_clock_back, instant) =
+            (back > forward, Disturbance::outage(now, Duration::ZERO));
+        Disturbance { breaks_exclusion, steps_clock_back, forgets_places: true, ..instant }
     }
 
     /// Whether some clients may use the watermark, and others not: an error fails a client's proof

@@ -1,13 +1,89 @@
-//! Reads who holds a lock directly from the servers' data.
+//! Reads who holds a lock, and who waits for it, directly from the servers' data.
 
 use std::time::Duration;
 
-use super::Redis;
-use crate::deployment::Holder;
+use fencelock::model::slot_of;
+use fencelock_reference::Data;
+
+use super::{Redis, Topology};
+use crate::deployment::{Entry, Holder, LockState};
 use crate::io::START;
 use crate::network::NodeId;
 
+/// The scores in the set of sharers are the end of a lease in ms times this, plus its slot.
+const SLOT_RANGE: i64 = 1_024;
+
+/// The part of a text after its first `words`.
+fn label_after(words: usize, text: &str) -> &str {
+    text.splitn(words + 1, ' ').nth(words).unwrap_or_default()
+}
+
+fn text(bytes: &[u8]) -> &str {
+    str::from_utf8(bytes).unwrap_or_default()
+}
+
 impl Redis {
+    /// A lock, as the primaries of its slot have it.
+    pub(super) fn state_of(&self, lock: &str, now: Duration) -> LockState {
+        let (shard, target) = match self.topology {
+            Topology::Cluster => self.slots.shards_of(slot_of(lock)),
+            _ => (slot_of(lock) % self.shards.len(), None),
+        };
+        let clock = i64::try_from((START + now).as_micros()).unwrap_or(0) + self.clock_offset;
+        // A key exists during the whole ms of its expiry.
+        let end = |last_ms: i64| {
+            let rest = u64::try_from((last_ms + 1) * 1_000 - clock).ok().filter(|rest| *rest > 0);
+            rest.map(|rest| now + Duration::from_micros(rest))
+        };
+        let get = |key: &str| {
+            let mut nodes = [Some(shard), target].into_iter().flatten();
+            let found =
+                nodes.find_map(|at| self.servers[self.shards[at].primary].keyspace.entry(key))?;
+            Some((&found.data, found.expires.map_or(Some(Duration::MAX), end)?))
+        };
+        let part = |suffix: &str| get(&format!("{{{lock}}}:fl:{suffix}")).map(|(data, _)| data);
+        let field = |hash: Option<&Data>, token: &[u8], words| match hash {
+            Some(Data::Hash(hash)) => {
+                hash.get(token).map(|it| label_after(words, text(it)).to_owned())
+            }
+            _ => None,
+        };
+        let holder =
+            |id: &str, label, until| Entry { id: id.to_owned(), label, is_holder: true, until };
+        let mut entries = Vec::new();
+        match get(lock) {
+            Some((Data::Text(value), until)) if value.starts_with(b"fl1-=:") => {
+                let (Some(Data::Zset(sharers)), notes) = (part("h"), part("i")) else {
+                    // The sharers were evicted, and the lock stays taken without them.
+                    return LockState {
+                        entries: vec![holder("", String::new(), until)],
+                        is_frozen: true,
+                    };
+                };
+                entries.extend(sharers.iter().filter_map(|(score, token)| {
+                    let label = field(notes, token, 2).unwrap_or_default();
+                    Some(holder(text(token), label, end(score / SLOT_RANGE)?.min(until)))
+                }));
+            }
+            Some((Data::Text(value), until)) => {
+                let record =
+                    if let Some(Data::Text(record)) = part("f") { text(record) } else { "" };
+                let owner = label_after(2, record);
+                let is_own = owner.starts_with(text(value)) || owner.starts_with('~');
+                let label = if is_own { label_after(3, record) } else { "" };
+                entries.push(holder(text(value), label.to_owned(), until));
+            }
+            _ => {}
+        }
+        if let Some(Data::Zset(queue)) = part("q") {
+            let notes = part("w");
+            let label = |token| field(notes, token, 3).unwrap_or_default();
+            entries
+                .extend(queue.iter().map(|(_, token)| Entry::waiter(text(token), &label(token))));
+        }
+        LockState { entries, is_frozen: target.is_some() }
+    }
+
     /// The exclusive holder of a lock, as one server has it.
     pub(super) fn holder_on(&self, node: NodeId, lock: &str, now: Duration) -> Option<Holder> {
         let keyspace = &self.servers[node].keyspace;

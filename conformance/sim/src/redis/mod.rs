@@ -22,7 +22,7 @@ pub use self::proxy::Proxy;
 use self::replication::Shard;
 use self::resp::Reply;
 use self::sentinel::{SENTINELS, View};
-use crate::deployment::{Deployment, Holder, Profile};
+use crate::deployment::{Deployment, Handover, Holder, LockState, Profile};
 use crate::io::{Io, START};
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -111,11 +111,14 @@ enum State {
 
 /// A server's state of one connection.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct Session {
     node: NodeId,
     input: Vec<u8>,
     is_logged_in: bool,
     is_resp3: bool,
+    /// Whether the connection is told of a flush.
+    is_tracking: bool,
     /// Whether the last command was `ASKING`.
     is_asking: bool,
     channels: BTreeSet<Vec<u8>>,
@@ -288,7 +291,7 @@ impl Deployment for Redis {
             recovery: ms(8_000),
             waits_for_replicas: self.settings.has_min_replicas,
             notices_silence_late: false,
-            passes_slow_waiters: false,
+            handover: if self.proxy.is_some() { Handover::Poll } else { Handover::Message },
         }
     }
 
@@ -303,6 +306,10 @@ impl Deployment for Redis {
 
     fn shard_of_lock(&self, lock: &str) -> Option<usize> {
         self.slots.fixed_shard_of(lock).filter(|_| self.topology == Topology::Cluster)
+    }
+
+    fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
+        Some(self.state_of(lock, now))
     }
 
     fn extras(&self) -> &'static [Feature] {

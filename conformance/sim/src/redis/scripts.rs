@@ -42,6 +42,12 @@ fn with_defect(hash: String, defect: Option<Defect>) -> String {
     changed.map_or(hash, |source| load(source.as_bytes()))
 }
 
+fn is_bundle(hash: &str) -> bool {
+    HASHES.with_borrow(|hashes| {
+        hashes.iter().any(|(source, known)| known == hash && name_in(source).ends_with("_bundle"))
+    })
+}
+
 impl Redis {
     /// Executes `EVAL` or `EVALSHA` on a server.
     pub(super) fn run_script(
@@ -76,7 +82,8 @@ impl Redis {
         self.writes += 1;
         self.session(id).last_write = self.writes;
         self.schedule_sync(io, self.servers[node].shard);
-        if io.now < self.late_errors_until && io.rng.one_in(3) {
+        // Such an error comes from a proxy, and no client sends bundles through one.
+        if io.now < self.late_errors_until && io.rng.one_in(3) && !is_bundle(&hash) {
             return Reply::error("ERR upstream failure");
         }
         reply.into()

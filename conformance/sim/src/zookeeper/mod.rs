@@ -7,6 +7,7 @@ mod connections;
 mod election;
 mod faults;
 mod follower;
+mod holders;
 mod leader;
 mod links;
 mod tree;
@@ -21,7 +22,7 @@ use self::follower::Follower;
 use self::leader::Leader;
 use self::links::Links;
 use self::tree::{Transaction, Tree};
-use crate::deployment::{Deployment, Holder, Profile};
+use crate::deployment::{Deployment, Handover, Holder, LockState, Profile};
 use crate::io::Io;
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -183,12 +184,20 @@ impl Deployment for Ensemble {
             recovery: ms(8_000),
             waits_for_replicas: false,
             notices_silence_late: true,
-            passes_slow_waiters: false,
+            handover: Handover::Session,
         }
     }
 
     fn resolve(&self, host: &str, port: u16) -> Option<NodeId> {
         HOSTS.iter().position(|known| *known == host && port == PORT)
+    }
+
+    fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
+        Some(self.servers[self.working_leader(now)?].tree.lock_state(lock))
+    }
+
+    fn entry_id(&self, token: &str) -> String {
+        holders::id_of(token)
     }
 
     fn extras(&self) -> &'static [Feature] {

@@ -95,6 +95,16 @@ impl Tree {
         Some(Holder { token: name.to_owned(), id })
     }
 
+    /// The names and the data of a node's children, in the order of their creation.
+    pub(super) fn children(&self, path: &str) -> Vec<(&str, &[u8])> {
+        let names = self.nodes.get(path).into_iter().flat_map(|node| &node.children);
+        let mut nodes: Vec<_> = names
+            .filter_map(|name| Some((name, self.nodes.get(&format!("{path}/{name}"))?)))
+            .collect();
+        nodes.sort_by_key(|(_, node)| node.stat.created);
+        nodes.into_iter().map(|(name, node)| (&**name, &*node.data)).collect()
+    }
+
     /// The containers that had children, and have none left.
     pub(super) fn emptied_containers(&self) -> Vec<String> {
         let is_emptied =

@@ -1,0 +1,274 @@
+//! Checks that each error, each "busy" and each loss has a cause, and doesn't come early.
+
+use std::time::Duration;
+
+use fencelock::portable::Event;
+use fencelock::{Error, ErrorKind, LossReason};
+
+use super::{Caller, Handle, Lease, Step};
+use crate::disturbance::Subject;
+use crate::history::Holding;
+use crate::host::Process;
+use crate::ms;
+use crate::plan::Feature;
+use crate::rules::{End, PROMPT, is_on_server};
+use crate::violation::Rule;
+use crate::workload::{Role, Task, Wait};
+use crate::world::Context;
+
+/// How long an outage lasts before it ends a wait without a timeout.
+const MAX_OUTAGE: Duration = ms(30_000);
+/// With `min_replicas`, a wait begins no further attempt this close to its end.
+const REPLICATION_TIME: Duration = ms(260);
+
+/// The least true time in which a client's clock, which may be 2 % fast, advances by `time`.
+fn at_least(time: Duration) -> Duration {
+    time * 98 / 100
+}
+
+impl Caller {
+    /// Checks that a fault or the workload explains an error.
+    pub(super) fn check_error(&self, error: &Error, process: &Process, cx: &mut Context<'_>) {
+        let Some((task, began)) = &self.task else { return };
+        let lock = self.lock_name();
+        // An acquire of a job's lock or of several locks may need any shard.
+        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let since = if self.step == Step::Acquire { *began } else { self.called };
+        let is_disturbed = cx.io.disturbances.affecting(subject, since, cx.io.now).count() > 0;
+        // A request that is sent just before the time limit can't get its response in time.
+        let has_more = task.has_requests_after_wait(cx.profile);
+        let is_hasty = self.step == Step::Acquire
+            && matches!(task.wait, Wait::For(time)
+                if time < ms(300) || has_more && cx.io.now >= *began + time * 9 / 10);
+        let has_fault = |name| cx.plan.faults.iter().any(|fault| fault.name == name);
+        let is_explained = match error.kind() {
+            ErrorKind::Closed => process.is_closing(),
+            _ if self.role == Role::Probe && self.step == Step::Acquire => {
+                let message = format!("{} can't acquire after the last fault: {error}", self.id);
+                return cx.io.fail(Rule::Recovery, Some(&lock), message);
+            }
+            ErrorKind::AcquireTimeout => {
+                is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id)
+            }
+            ErrorKind::Lost => self.explains_loss(is_disturbed, cx),
+            // An open transaction under the detached lease's fence keeps it from being adopted.
+            ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
+            ErrorKind::Unavailable => is_disturbed || is_hasty,
+            ErrorKind::Backend => is_disturbed,
+            // A starting API server denies requests, which a new client can't tell from a wrong Role.
+            ErrorKind::Denied if has_fault("restart-api-server") => is_disturbed,
+            // The last error before a timeout may be an expired login. The client retries a release
+            // by itself, so that error is never retryable.
+            ErrorKind::Denied => {
+                is_disturbed
+                    && (error.is_retryable()
+                        || matches!(self.step, Step::Release | Step::Detach)
+                            && (has_fault("expire-logins") || cx.plan.has(Feature::Credentials)))
+            }
+            // After a step back of the server's clock, a new expiry can be shorter than the old
+            // one. Only Redis shortens a lease.
+            ErrorKind::Unsupported if self.step == Step::Extend => has_fault("clock-back"),
+            _ => false,
+        };
+        if !is_explained {
+            let message = format!("{:?} of {} failed without a cause: {error}", self.step, self.id);
+            cx.io.fail(Rule::ErrorHasCause, Some(&lock), message);
+        }
+        if self.step == Step::Acquire && self.role != Role::Adopter {
+            self.check_patience(error, (task, *began), cx);
+        }
+    }
+
+    /// Checks that a wait has gone on for as long as it promises.
+    fn check_patience(
+        &self,
+        error: &Error,
+        (task, began): (&Task, Duration),
+        cx: &mut Context<'_>,
+    ) {
+        let (lock, now) = (self.lock_name(), cx.io.now);
+        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let spare = if cx.profile.waits_for_replicas { REPLICATION_TIME } else { Duration::ZERO };
+        let is_early = match task.wait {
+            _ if !error.is_retryable() && error.kind() != ErrorKind::AcquireTimeout => false,
+            // The requests after the wait are retried only while the new lease lasts.
+            _ if task.tick.is_some() && error.kind() != ErrorKind::AcquireTimeout => false,
+            Wait::Try => false,
+            Wait::For(time) => now + spare < began + at_least(time),
+            Wait::Forever => {
+                let from = now.saturating_sub(at_least(MAX_OUTAGE));
+                from < began || cx.io.disturbances.affecting(subject, from, from).count() == 0
+            }
+        };
+        if is_early {
+            let message = format!("{} has stopped waiting too soon: {error}", self.id);
+            cx.io.fail(Rule::Patience, Some(&lock), message);
+        }
+    }
+
+    /// Checks that a call which waits for no holder has ended at once, unless a fault has delayed it.
+    pub(super) fn check_speed(&self, cx: &mut Context<'_>) {
+        let Some((task, _)) = &self.task else { return };
+        let (lock, now) = (self.lock_name(), cx.io.now);
+        // An open transaction delays an adoption.
+        let waits = task.wait != Wait::Try || self.role == Role::Adopter;
+        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        if self.called + PROMPT < now
+            && !(self.step == Step::Acquire && waits)
+            && cx.io.disturbances.affecting(subject, self.called, now).count() == 0
+        {
+            let message = format!("{:?} of {} is slow without a cause", self.step, self.id);
+            cx.io.fail(Rule::Deadline, Some(&lock), message);
+        }
+    }
+
+    /// Whether a call may fail with `Lost`.
+    fn explains_loss(&self, is_disturbed: bool, cx: &Context<'_>) -> bool {
+        match self.step {
+            // `passing.rs` checks these.
+            Step::Detach => true,
+            Step::Acquire if self.role == Role::Adopter => true,
+            Step::Acquire => is_disturbed && cx.profile.waits_for_replicas,
+            // Without a holding, the loss was reported, and `handle_loss` has checked it.
+            Step::Release => self.released.as_ref().is_none_or(|it| it.may_have_ended(cx.io)),
+            _ => self.leases.iter().any(|lease| lease.is_lost),
+        }
+    }
+
+    /// Checks the result of a call that has not failed.
+    pub(super) fn check_result(&self, result: &Event, cx: &mut Context<'_>) {
+        let (lock, now) = (self.lock_name(), cx.io.now);
+        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let faults = cx.io.disturbances.affecting(subject, self.called, now);
+        let (is_calm, has_old_primary) =
+            (faults.clone().count() == 0, faults.clone().any(|one| one.undoes_writes));
+        drop(faults);
+        let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
+        let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
+        let (rule, problem) = match (result, self.released.as_ref(), extended) {
+            (Event::Busy { .. }, ..)
+                if !(cx.history.acquires.had_rival(self.id) || has_old_primary) =>
+            {
+                (Rule::ErrorHasCause, "found a free lock taken")
+            }
+            (Event::Done { found: false, .. }, Some(held), _)
+            | (Event::Done { found: false, .. }, _, Some(held))
+                if is_token && !held.may_have_ended(cx.io) && !may_be_undone(held, cx) =>
+            {
+                (Rule::ErrorHasCause, "was told that its token holds no lock")
+            }
+            (Event::Done { .. }, Some(held), _)
+                if is_calm && !held.lingers && is_on_server(held, cx) == Some(true) =>
+            {
+                (Rule::NothingLeft, "still has its lease after the release")
+            }
+            (Event::Done { found, .. }, Some(held), _)
+                if (*found || !is_token) && self.is_release_of_taken_lease(held, cx) =>
+            {
+                (Rule::LossIsReported, "was not told by its release that the lease was gone")
+            }
+            _ => return,
+        };
+        cx.io.fail(rule, Some(&lock), format!("{} {problem}", self.id));
+    }
+
+    /// Whether the servers lacked a lease before its release, whose response was not lost.
+    fn is_release_of_taken_lease(&self, held: &Holding, cx: &Context<'_>) -> bool {
+        let mut faults = cx.io.disturbances.affecting(held.subject(), held.began, cx.io.now);
+        // The loss of a finished job's lease is no failure.
+        self.task.as_ref().is_some_and(|(task, _)| task.tick.is_none())
+            && held.backing.missing_since.is_some()
+            && !held.lingers
+            && faults.all(|one| one.ends_leases && one.outage.is_zero())
+    }
+
+    /// Checks that a lease that is about to end is held unless its loss was reported.
+    pub(super) fn check_is_held(&self, lease: &Lease, process: &mut Process, cx: &mut Context<'_>) {
+        let (Handle::Lease(id), moment) = (&lease.handle, process.moment(cx.io.now)) else {
+            return;
+        };
+        let until = cx.history.holding(self.id, &lease.lock).map(|holding| holding.until);
+        let is_held = process.client.is_held(*id, moment);
+        // A lease that has just run out is reported after this check.
+        if is_held != until.is_some_and(|until| cx.io.now < until) && (is_held == lease.is_lost) {
+            let message = format!("is_held is {is_held} for the lease of {}", self.id);
+            cx.io.fail(Rule::LossIsReported, Some(&lease.lock), message);
+        }
+    }
+
+    /// Handles the client's report of a lost lease, if the lease is this caller's.
+    pub(crate) fn handle_loss(
+        &mut self,
+        (id, reason): (u32, LossReason),
+        process: &Process,
+        cx: &mut Context<'_>,
+    ) {
+        let is_meant = |lease: &&mut Lease| matches!(lease.handle, Handle::Lease(own) if own == id);
+        let is_only = self.leases.len() == 1;
+        let (Some(lease), Some((task, _))) = (self.leases.iter_mut().find(is_meant), &self.task)
+        else {
+            return;
+        };
+        let (lock, now) = (lease.lock.clone(), cx.io.now);
+        cx.io.note(|| format!("{} has lost {lock}: {reason:?}", self.id));
+        if std::mem::replace(&mut lease.is_lost, true) {
+            let message = format!("{} was told twice that it has lost {lock}", self.id);
+            cx.io.fail(Rule::LossIsReported, Some(&lock), message);
+        }
+        let Some(mut holding) = cx.history.ended(self.id, &lock) else { return };
+        holding.shard = cx.deployment.shard_of_lock(&lock);
+        let has_cause = match reason {
+            LossReason::Closed => process.grace_end() <= now,
+            LossReason::MaxHold => {
+                if is_only {
+                    cx.history.acquires.end(self.id, End::Released, now);
+                }
+                task.settings.max_hold.is_some_and(|time| holding.began + at_least(time) <= now)
+            }
+            LossReason::Expired if !task.is_renewed() => holding.until <= now,
+            _ => is_loss_explained(&holding, (task, reason), cx),
+        };
+        if !has_cause {
+            let message = format!("{} lost {lock} without a cause: {reason:?}", self.id);
+            cx.io.fail(Rule::LeaseIsKept, Some(&lock), message);
+        }
+    }
+}
+
+/// Whether the servers may have lost a grant, which only a renewal would claim back.
+fn may_be_undone(holding: &Holding, cx: &Context<'_>) -> bool {
+    let mut faults = cx.io.disturbances.affecting(holding.subject(), holding.began, cx.io.now);
+    !cx.profile.waits_for_replicas && faults.any(|one| one.undoes_writes)
+}
+
+/// Whether the faults may cost a renewed lease.
+fn is_loss_explained(
+    holding: &Holding,
+    (task, reason): (&Task, LossReason),
+    cx: &Context<'_>,
+) -> bool {
+    let (faults, subject, now) = (&cx.io.disturbances, holding.subject(), cx.io.now);
+    let recent = faults.affecting(subject, holding.earliest_grant(), now);
+    // Another server than the one in charge may have refused the lease.
+    let is_gone = is_on_server(holding, cx) != Some(true)
+        || holding.backing.missing_since.is_some()
+        || recent.clone().any(|one| one.undoes_writes);
+    if holding.may_be_taken(cx.io) && is_gone {
+        return true;
+    }
+    if !is_gone && matches!(reason, LossReason::Refused | LossReason::FailedOver) {
+        return false;
+    }
+    // A lease counts from its request, so a slow response can leave no time to renew it.
+    let was_late = reason == LossReason::Expired
+        && now < holding.returned + task.ttl / 4
+        && faults.0.iter().any(|one| {
+            one.client.is_none_or(|client| client == subject.client)
+                && one.overlaps(now.saturating_sub(task.ttl), holding.returned)
+        });
+    let outage = faults.outage(subject, now.saturating_sub(task.ttl), now);
+    was_late
+        || outage > (cx.profile.tolerated_outage)(task.ttl)
+        || faults.has_second_delay(subject, now, task.ttl)
+        || cx.profile.waits_for_replicas && recent.clone().any(|one| one.blocks_connections)
+}

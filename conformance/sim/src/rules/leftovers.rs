@@ -1,0 +1,121 @@
+//! Checks that a holder or waiter leaves the servers soon after its caller has released the lock,
+//! or has failed to get it.
+
+use std::time::Duration;
+
+use super::acquires::{Acquire, End};
+use super::bounds::MAX_LINGER;
+use super::{LOOK_INTERVAL, PROMPT};
+use crate::deployment::{Entry, Handover, LockState};
+use crate::disturbance::RETRY_TIME;
+use crate::history::Access;
+use crate::ms;
+use crate::violation::Rule;
+use crate::world::Context;
+
+/// `ZooKeeper` raises a shorter TTL to this.
+const MIN_SESSION_TIMEOUT: Duration = ms(4_000);
+
+/// The entries of a lock that no caller needs.
+#[derive(Debug, Default)]
+pub(super) struct Sightings {
+    /// The id of each entry, and when it was first seen without a caller.
+    entries: Vec<(String, Duration)>,
+    /// When the servers were last unable to cancel a claim.
+    frozen_at: Option<Duration>,
+}
+
+impl Sightings {
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    fn first_seen(&self, entry: &Entry) -> Option<Duration> {
+        self.entries.iter().find(|(id, _)| *id == entry.id).map(|(_, at)| *at)
+    }
+}
+
+pub(super) fn check(lock: &str, state: Option<&LockState>, cx: &mut Context<'_>) {
+    let now = cx.io.now;
+    let Some(record) = cx.history.acquires.locks.get_mut(lock) else { return };
+    if state.is_none_or(|state| state.is_frozen) {
+        record.sightings.frozen_at = Some(now);
+    }
+    let Some(state) = state else { return };
+    let (acquires, mut entries) = (&cx.history.acquires, Vec::new());
+    let sightings = &acquires.locks[lock].sightings;
+    for entry in state.entries.iter().filter(|entry| now < entry.until) {
+        let Some(owner) = acquires.owner(lock, entry).map(|number| &acquires.all[number]) else {
+            continue;
+        };
+        let Some(since) = unneeded_since(owner, lock, cx) else { continue };
+        let seen = sightings.first_seen(entry).unwrap_or(now);
+        entries.push((entry.id.clone(), seen));
+        if deadline((owner, entry), lock, (since, seen), sightings.frozen_at, cx) < now {
+            let (caller, end) = (owner.caller, owner.end.map(|(_, end)| end));
+            let what = if entry.is_holder { "holds" } else { "waits for" };
+            let message = format!(
+                "{caller} still {what} {lock} as {}, which ended at {since:.3?}: {end:?}",
+                entry.label
+            );
+            cx.io.fail(Rule::NothingLeft, Some(lock), message);
+        }
+    }
+    if let Some(record) = cx.history.acquires.locks.get_mut(lock) {
+        record.sightings.entries = entries;
+    }
+}
+
+/// From when on no caller needs the entries of an acquire; `None` if they may stay.
+fn unneeded_since(owner: &Acquire, lock: &str, cx: &Context<'_>) -> Option<Duration> {
+    let since = match (owner.end, owner.exit) {
+        (_, Some((_, false)))
+        | (Some((_, End::Kept)), _)
+        | (Some((_, End::Abandoned)), Some(_)) => {
+            return None;
+        }
+        // Closing a client doesn't release a lock that only its token names.
+        (None, Some(_)) if owner.is_fixed => return None,
+        (Some((at, End::Abandoned)), _) if cx.profile.handover == Handover::Session => {
+            at + owner.ttl.max(MIN_SESSION_TIMEOUT) * 102 / 100
+        }
+        (Some((at, End::Abandoned)), _) => at + owner.ttl * 102 / 100,
+        _ => owner.ended_at()?,
+    };
+    if !owner.lingers {
+        return Some(since);
+    }
+    let is_sharer =
+        |other: &&Acquire| (other.caller.client, other.exit) == (owner.caller.client, owner.exit);
+    let mut sharers = cx.history.acquires.of_lock(lock).filter(is_sharer);
+    sharers.try_fold(since, |since, other| Some(since.max(other.ended_at()? + MAX_LINGER)))
+}
+
+/// When an entry must be gone that has had no caller `since` a moment, and was `seen` at another.
+fn deadline(
+    (owner, entry): (&Acquire, &Entry),
+    lock: &str,
+    (since, seen): (Duration, Duration),
+    frozen_at: Option<Duration>,
+    cx: &Context<'_>,
+) -> Duration {
+    let (subject, faults) = (owner.subject(lock), &cx.io.disturbances);
+    let mut recent = faults.affecting(subject, owner.began, cx.io.now);
+    let is_disturbed = recent.clone().next().is_some();
+    let was_released = entry.is_holder && matches!(owner.end, Some((_, End::Released | End::Left)));
+    // A closed client retries nothing, and no client retries beyond the end of a lease.
+    if owner.exit.is_some() && (is_disturbed || frozen_at.is_some_and(|at| owner.began <= at))
+        || entry.is_holder && recent.clone().any(|one| one.steps_clock_back)
+        || recent.any(|one| one.undoes_writes && !(one.repeats_releases && was_released))
+    {
+        return Duration::MAX;
+    }
+    let is_freed_at_once = was_released && owner.access == Access::Exclusive && !owner.is_fixed;
+    let thawed = frozen_at.filter(|_| !is_freed_at_once).map(|at| at + RETRY_TIME);
+    let since = since.max(thawed.unwrap_or_default());
+    // A delayed request can overtake its cancel, which is repeated a second and a TTL later.
+    if is_disturbed && seen > since + LOOK_INTERVAL {
+        return faults.deadline(subject, seen, ms(1_000) + owner.ttl + PROMPT);
+    }
+    faults.deadline(subject, since, PROMPT)
+}
