@@ -240,17 +240,18 @@ impl Client {
     pub fn prefix(&self) -> &str {
         &self.shared.settings.prefix
     }
-}
-
-pub(super) fn into_inspection(outcome: Result<Outcome>) -> Result<Inspection> {
-    match outcome? {
-        Outcome::Inspection(seen) => Ok(*seen),
-        _ => Err(unparsable_reply("an inspection")),
-    }
 
     /// The [TTL](Lock::ttl) of a lock that sets none: 30 s on Kubernetes, and otherwise
     /// [`DEFAULT_TTL`](crate::DEFAULT_TTL).
     pub fn default_ttl(&self) -> Duration {
         self.shared.settings.defaults.ttl
+    }
+}
+
+
+pub(super) fn into_inspection(outcome: Result<Outcome>) -> Result<Inspection> {
+    match outcome? {
+        Outcome::Inspection(seen) => Ok(*seen),
+        _ => Err(unparsable_reply("an inspection")),
     }
 }
