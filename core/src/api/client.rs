@@ -248,7 +248,6 @@ impl Client {
     }
 }
 
-
 pub(super) fn into_inspection(outcome: Result<Outcome>) -> Result<Inspection> {
     match outcome? {
         Outcome::Inspection(seen) => Ok(*seen),

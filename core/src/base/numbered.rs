@@ -2,9 +2,12 @@
 //! `BTreeMap` for each would make up a fifth of its size.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+
+use crate::base::ids::Id;
 
 /// A sorted map whose keys are usually inserted in increasing order. Appending and removing take
 /// amortized constant time, apart from the lookup, which takes logarithmic time.
@@ -108,17 +111,17 @@ impl<K: Copy + Ord + fmt::Debug, T: fmt::Debug> fmt::Debug for Numbered<K, T> {
     }
 }
 
-/// Maps names to numeric ids.
+/// Maps names to ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names(FxHashMap<Arc<str>, u32>);
+pub(crate) struct Names<I>(FxHashMap<Arc<str>, u32>, PhantomData<I>);
 
-impl Names {
-    pub(crate) fn get(&self, name: &str) -> Option<u32> {
-        self.0.get(name).copied()
+impl<I: Id> Names<I> {
+    pub(crate) fn get(&self, name: &str) -> Option<I> {
+        self.0.get(name).copied().map(I::from_number)
     }
 
-    pub(crate) fn insert(&mut self, name: Arc<str>, number: u32) {
-        self.0.insert(name, number);
+    pub(crate) fn insert(&mut self, name: Arc<str>, id: I) {
+        self.0.insert(name, id.number());
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
@@ -127,7 +130,7 @@ impl Names {
 }
 
 #[cfg(feature = "model")]
-impl std::hash::Hash for Names {
+impl<I> std::hash::Hash for Names<I> {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         crate::base::hash_map(&self.0, state);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::waiter::is_outage;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ServerId;
 use crate::base::log_record::LogRecord;
 use crate::protocol::Response;
 
@@ -70,7 +71,7 @@ impl Outages {
         &mut self,
         lock: &str,
         contact: &Contact<'_>,
-        server_of: impl Fn(&str) -> u32,
+        server_of: impl Fn(&str) -> ServerId,
         now: Moment,
     ) -> Option<LogRecord> {
         let server = server_of(lock);
@@ -135,7 +136,7 @@ mod tests {
             ms: u64,
         ) -> String {
             let now = Moment::from_nanos(0) + Duration::from_millis(ms);
-            let server_of = |lock: &str| u32::try_from(lock.len()).unwrap();
+            let server_of = |lock: &str| ServerId(lock.len().try_into().unwrap());
             let contact = Contact::of(response, is_acquire);
             let line = contact.and_then(|contact| self.0.note(lock, &contact, server_of, now));
             line.map_or_else(String::new, |line| format!("{line:?}"))

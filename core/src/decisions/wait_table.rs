@@ -11,6 +11,7 @@ use super::urgency::Urgency;
 use super::waiter::{NextStep, WaitStage, Waiter, is_outage};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ListenerId;
 use crate::base::options::LockOptions;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -192,7 +193,7 @@ impl<C> WaitTable<C> {
 
     /// Records which listener receives the waiter's grant message. Call this before
     /// [`hand_to_engine`](Self::hand_to_engine).
-    pub(crate) fn set_listener(&mut self, id: u64, listener: u32) {
+    pub(crate) fn set_listener(&mut self, id: u64, listener: ListenerId) {
         if let Some(waiter) = self.waiters.get_mut(&id)
             && waiter.claim.listener != listener
         {
@@ -315,7 +316,7 @@ impl<C> WaitTable<C> {
     /// token, and checks its listener when the attempt ends.
     pub(crate) fn handle_listener_lost(
         &mut self,
-        listener: u32,
+        listener: ListenerId,
         now: Moment,
         mut new_token: impl FnMut() -> Result<Token>,
     ) -> Vec<WaitEffect<C>> {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::base::clock::valid_until;
 use crate::base::error::Redirect;
+use crate::base::ids::ListenerId;
 use crate::protocol::withdrawal::Withdrawal;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -254,10 +255,10 @@ fn messages_missed_during_a_request_cause_a_poll_after_its_response() {
 fn a_wait_whose_listener_breaks_moves_to_the_engine_with_a_new_token() {
     let mut table = WaitTable::default();
     let (id, claim) = enter(&mut table, Moment::NEVER);
-    table.set_listener(id, 3);
+    table.set_listener(id, ListenerId(3));
     table.hand_to_engine(id, &Ok(queued(START, START + TTL)), START, Token::generate);
     assert!(plan(&mut table, START).task.is_none());
-    let effects = table.handle_listener_lost(3, START, Token::generate);
+    let effects = table.handle_listener_lost(ListenerId(3), START, Token::generate);
     assert!(matches!(effects[..], [WaitEffect::WakeLoop(_)]), "{effects:?}");
     let Plan { task: Some(join), effects, .. } = plan(&mut table, START) else {
         panic!("it joins at once")
@@ -275,20 +276,20 @@ fn a_wait_whose_listener_breaks_moves_to_the_engine_with_a_new_token() {
     let [WaitEffect::Withdraw { claim: old, maybe_in_flight: false }] = &effects[..] else {
         panic!("{effects:?}")
     };
-    assert_eq!((old.token, old.listener), (claim.token, 3));
+    assert_eq!((old.token, old.listener.0), (claim.token, 3));
     assert_ne!(renamed.token, claim.token);
-    assert_eq!((renamed.listener, renamed.ticket), (0, 7), "its place in the queue is kept");
+    assert_eq!((renamed.listener.0, renamed.ticket), (0, 7), "its place in the queue is kept");
     // The loss affects neither the engine's waiters nor a caller's own attempt in flight.
     let (id, _) = enter(&mut table, Moment::NEVER);
-    table.set_listener(id, 3);
-    assert!(table.handle_listener_lost(3, START, Token::generate).is_empty());
+    table.set_listener(id, ListenerId(3));
+    assert!(table.handle_listener_lost(ListenerId(3), START, Token::generate).is_empty());
 }
 
 #[test]
 fn an_attempt_lost_with_its_listener_is_not_retried_with_the_same_token() {
     let mut table = WaitTable::default();
     let (id, claim) = enter(&mut table, Moment::NEVER);
-    table.set_listener(id, 3);
+    table.set_listener(id, ListenerId(3));
     let effects = table.hand_to_engine(id, &broken(), START, Token::generate);
     let [WaitEffect::Withdraw { claim: old, maybe_in_flight: true }, WaitEffect::StartLoop(_)] =
         &effects[..]
@@ -304,13 +305,13 @@ fn waiters_of_different_listeners_are_polled_separately() {
     let mut polled = Vec::new();
     for listener in [0, 1, 0, 2, 1] {
         let (id, _) = enter(&mut table, Moment::NEVER);
-        table.set_listener(id, listener);
+        table.set_listener(id, ListenerId(listener));
         table.hand_to_engine(id, &Ok(queued(START, START)), START, Token::generate);
     }
     for _ in 0..3 {
         let task = plan(&mut table, START).task.unwrap();
         let WaitTask::Poll { claims, .. } = &task else { panic!("{task:?}") };
-        polled.push(claims.iter().map(|claim| claim.listener).collect::<Vec<_>>());
+        polled.push(claims.iter().map(|claim| claim.listener.0).collect::<Vec<_>>());
         let count = claims.len();
         let responses = task.split_response(Ok(vec![queued(START, START + TTL); count]));
         table.handle_responses(responses, START, Token::generate);

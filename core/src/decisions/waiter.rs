@@ -9,7 +9,7 @@ use crate::base::error::{Error, ErrorDetail, ErrorKind, Result};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Answer, Claim, Granted, Obstacle};
+use crate::protocol::{Answer, Claim, ENGINE, Granted, Obstacle};
 
 /// If a wait lasts this long, and the lock can't become free, a warning is logged.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(10);
@@ -264,7 +264,7 @@ impl<C> Waiter<C> {
                 // The token is spent if its lease may have been granted and run out; or if it may
                 // be in the queue with a listener that is gone.
                 let spent =
-                    self.claim.listener != 0 || now.since(self.first_sent) >= self.claim.ttl();
+                    self.claim.listener != ENGINE || now.since(self.first_sent) >= self.claim.ttl();
                 if self.has_lost_request && spent {
                     return self.change_token(at, new_token);
                 }

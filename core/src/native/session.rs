@@ -21,7 +21,7 @@ use super::task::{self, Connections};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
-use crate::base::ids::CallId;
+use crate::base::ids::{CallId, Id};
 use crate::base::label::default_label;
 use crate::base::log;
 use crate::base::numbered::Numbered;
@@ -109,7 +109,7 @@ impl State {
     /// Returns a call id that has no slot.
     pub(super) fn next_call(&mut self) -> CallId {
         loop {
-            self.last_call = self.last_call.wrapping_add(1);
+            self.last_call.advance();
             if !self.slots.contains_key(&self.last_call) {
                 return self.last_call;
             }
@@ -138,7 +138,7 @@ impl Session {
             let (label, now) = (default_label(&NATIVE), Moment::now());
             let state = State {
                 client: Client::new(settings.clone(), protocol, Tokens::draw(), label, now),
-                last_call: 0,
+                last_call: CallId::default(),
                 slots: Numbered::default(),
                 end_callbacks: EndCallbacks::default(),
                 sockets: Sockets::default(),

@@ -8,6 +8,7 @@ use super::fake::{FakeBackend, Recorded};
 use crate::Lease;
 use crate::base::clock::{Moment, testing, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::ids::ServerId;
 use crate::base::token::Token;
 use crate::process::exit::ProcessClient;
 use crate::protocol::{Answer, Granted, Obstacle, Scope, Signal};
@@ -91,7 +92,7 @@ async fn a_grant_message_that_may_be_old_is_confirmed_by_a_poll() {
 async fn a_grant_message_that_a_former_primary_may_have_sent_is_confirmed_by_a_poll() {
     let mut backend = FakeBackend::new();
     let (token, acquiring) = start_waiting(&mut backend, Duration::ZERO).await;
-    backend.signal(Signal::Suspect(Scope::Server(0)));
+    backend.signal(Signal::Suspect(Scope::Server(ServerId(0))));
     assert_eq!(backend.next().await, Recorded::Poll(token));
     backend.push_poll_response(Ok(queued(Duration::ZERO)));
     while backend.is_asked() {
@@ -358,11 +359,11 @@ async fn a_wait_continues_if_its_lease_ended_before_the_grant_arrived() {
 async fn a_suspect_signal_affects_only_the_locks_in_its_scope() {
     let mut backend = FakeBackend::new();
     let (token, lease) = lease(&mut backend, Duration::ZERO).await;
-    backend.signal(Signal::Suspect(Scope::Server(7)));
+    backend.signal(Signal::Suspect(Scope::Server(ServerId(7))));
     backend.signal(Signal::Suspect(Scope::Lock("another".to_owned())));
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(backend.has_no_unread_requests(), "it is on server 0");
-    backend.signal(Signal::Suspect(Scope::Server(0)));
+    backend.signal(Signal::Suspect(Scope::Server(ServerId(0))));
     assert_eq!(backend.next().await, Recorded::Extend(token));
     assert!(lease.is_held());
 }
@@ -392,7 +393,7 @@ async fn a_lease_that_is_not_renewed_gets_no_time_when_it_is_confirmed() {
     let lease = backend.client().lock("a").ttl(TTL).renew(false).acquire().await.unwrap();
     let Recorded::Attempt(token, 0) = backend.next().await else { panic!("nothing was attempted") };
     backend.push_extend_response(Some(Moment::now() + TTL * 2));
-    backend.signal(Signal::Suspect(Scope::Server(0)));
+    backend.signal(Signal::Suspect(Scope::Server(ServerId(0))));
     assert_eq!(backend.next().await, Recorded::Extend(token));
     // The manual renewal waits for the response to the confirmation.
     backend.push_extend_response(Some(Moment::now()));

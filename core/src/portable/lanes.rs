@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{Client, Event};
 use crate::base::clock::Moment;
+use crate::base::ids::{CallId, ConnectionId, LoopId};
 use crate::client::{ConnectionEvent, Duty, LaneOutput, LaneUser, Route};
 use crate::protocol::Input;
 use crate::protocol::lane::Connected;
@@ -20,18 +21,18 @@ pub enum CallerKind {
     /// A thread that blocks only for its first response, as Go's do.
     BriefThread,
     /// A caller on the event loop with this number.
-    Loop(u64),
+    Loop(u32),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Callers {
     kind: CallerKind,
     /// The call that is being started.
-    call: Option<u32>,
+    call: Option<CallId>,
     /// The borrowed lanes, each with the call that blocks on it.
-    borrowed: Vec<(u32, Option<u32>)>,
+    borrowed: Vec<(ConnectionId, Option<CallId>)>,
     /// The lanes of event loops, with their loops.
-    loops: Vec<(u32, u64)>,
+    loops: Vec<(ConnectionId, LoopId)>,
     /// Whether requests are buffered instead of written.
     is_corked: bool,
     /// Whether this is the model checker's client, which keeps all its lanes open.
@@ -59,17 +60,17 @@ impl Client {
 
     /// Whether this connection is a lane.
     pub fn is_lane(&self, connection: u32) -> bool {
-        self.client.is_lane(connection)
+        self.client.is_lane(ConnectionId(connection))
     }
 
     /// The event loop that reads this connection, if it is a loop's lane.
-    pub fn loop_of(&self, connection: u32) -> Option<u64> {
-        self.callers.loops.iter().find(|(lane, _)| *lane == connection).map(|(_, of)| *of)
+    pub fn loop_of(&self, connection: u32) -> Option<u32> {
+        self.callers.loops.iter().find(|(lane, _)| lane.0 == connection).map(|(_, of)| of.0)
     }
 
     /// Ends an event loop, and so its lanes.
-    pub fn end_loop(&mut self, event_loop: u64, now: Moment) {
-        let lanes = self.callers.loops.iter().filter(|(_, of)| *of == event_loop);
+    pub fn end_loop(&mut self, event_loop: u32, now: Moment) {
+        let lanes = self.callers.loops.iter().filter(|(_, of)| of.0 == event_loop);
         for lane in lanes.map(|(lane, _)| *lane).collect::<Vec<_>>() {
             self.with_client(now, |client| client.lane_abandoned(lane, now));
         }
@@ -82,13 +83,13 @@ impl Client {
         self.with_client(self.now, |_| ());
     }
 
-    pub(super) fn begin_call(&mut self, call: u32) -> Route {
+    pub(super) fn begin_call(&mut self, call: CallId) -> Route {
         self.callers.call = Some(call);
         match self.callers.kind {
             CallerKind::Hosted => Route::Background,
             CallerKind::Thread => Route::Thread { stays: true },
             CallerKind::BriefThread => Route::Thread { stays: false },
-            CallerKind::Loop(id) => Route::Loop(Some(id)),
+            CallerKind::Loop(id) => Route::Loop(Some(LoopId(id))),
         }
     }
 
@@ -96,12 +97,12 @@ impl Client {
         match self.callers.kind {
             CallerKind::Hosted => Route::Background,
             CallerKind::Thread | CallerKind::BriefThread => Route::Leaving(Some(LaneUser::Thread)),
-            CallerKind::Loop(id) => Route::Leaving(Some(LaneUser::Loop(id))),
+            CallerKind::Loop(id) => Route::Leaving(Some(LaneUser::Loop(LoopId(id)))),
         }
     }
 
     /// Notes that no thread blocks for this call any more.
-    pub(super) fn end_call(&mut self, call: u32) {
+    pub(super) fn end_call(&mut self, call: CallId) {
         for (lane, _) in self.callers.borrowed.iter().filter(|(_, of)| *of == Some(call)) {
             self.client.stop_waiting_on(*lane);
         }
@@ -111,7 +112,7 @@ impl Client {
         }
     }
 
-    pub(super) fn handle_lane_output(&mut self, lane: u32, output: LaneOutput) {
+    pub(super) fn handle_lane_output(&mut self, lane: ConnectionId, output: LaneOutput) {
         match output {
             LaneOutput::Open(dial, user) => {
                 if let LaneUser::Loop(id) = user {
@@ -138,18 +139,18 @@ impl Client {
         now: Moment,
     ) -> Option<Input<'a>> {
         match input {
-            Input::Connected { connection, local } if self.is_lane(connection) => {
+            Input::Connected { connection, local } if self.client.is_lane(connection) => {
                 let socket = Connected { round_trip: Duration::ZERO, local };
                 self.with_client(now, |client| client.lane_connected(connection, socket, now));
             }
-            Input::Received(lane, bytes) if self.is_lane(lane) => {
+            Input::Received(lane, bytes) if self.client.is_lane(lane) => {
                 self.with_client(now, |client| client.lane_received(lane, bytes, now));
             }
-            Input::Broken(lane, failure) if self.is_lane(lane) => {
+            Input::Broken(lane, failure) if self.client.is_lane(lane) => {
                 self.with_client(now, |client| client.lane_broken(lane, failure, now));
                 // The host has closed the connection.
                 self.events
-                    .retain(|event| !matches!(event, Event::Close(closed) if *closed == lane));
+                    .retain(|event| !matches!(event, Event::Close(closed) if *closed == lane.0));
             }
             input => return Some(input),
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Client;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::ids::LeaseId;
 use crate::client::{self, Command};
 
 /// The error of a call on a lease that was already released.
@@ -21,43 +22,46 @@ impl Client {
 
     /// How long the lease lasts without a renewal; zero if it is not held.
     pub fn remaining(&mut self, lease: u32, now: Moment) -> Duration {
-        self.client.remaining(lease, now)
+        self.client.remaining(LeaseId(lease), now)
     }
 
     /// The lease's fencing token.
     pub fn fence(&self, lease: u32) -> u64 {
-        self.client.lease_info(lease).map_or(0, |info| info.grant.fence)
+        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.fence)
     }
 
     /// The lease's owner token, which is a secret; empty for an unknown lease.
     pub fn owner_token(&self, lease: u32) -> String {
-        self.client.lease_info(lease).map(|info| info.claim.owner_token()).unwrap_or_default()
+        self.client
+            .lease_info(LeaseId(lease))
+            .map(|info| info.claim.owner_token())
+            .unwrap_or_default()
     }
 
     /// The lease's slot; 0 for a lock without slots.
     pub fn slot(&self, lease: u32) -> u16 {
-        self.client.lease_info(lease).map_or(0, |info| info.grant.slot)
+        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.slot)
     }
 
     /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
     pub fn replicas(&self, lease: u32) -> u32 {
-        self.client.lease_info(lease).map_or(0, |info| info.replicas)
+        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.replicas)
     }
 
     /// How long the lease's acquire waited in the queue; zero if no other caller was ahead.
     pub fn waited(&self, lease: u32) -> Duration {
-        self.client.lease_info(lease).map_or(Duration::ZERO, |info| info.waited)
+        self.client.lease_info(LeaseId(lease)).map_or(Duration::ZERO, |info| info.waited)
     }
 
     /// Whether the lease's `once` job was already done. If so, only release the lease.
     pub fn is_done(&self, lease: u32) -> bool {
-        self.client.lease_info(lease).is_some_and(|info| info.is_done)
+        self.client.lease_info(LeaseId(lease)).is_some_and(|info| info.is_done)
     }
 
     /// Takes the next lease that was acquired together with this one, in the order the locks were
     /// given.
     pub fn next(&mut self, lease: u32) -> Option<u32> {
-        self.client.take_other(lease)
+        self.client.take_other(LeaseId(lease)).map(|other| other.0)
     }
 
     /// Why the lease was lost, if it was.
@@ -71,7 +75,7 @@ impl Client {
     ///
     /// `Lost` with the reason, or `NotHeld` after a release.
     pub fn check(&mut self, lease: u32, now: Moment) -> Result<()> {
-        self.client.check(lease, now)
+        self.client.check(LeaseId(lease), now)
     }
 }
 
@@ -81,9 +85,9 @@ impl Client {
     /// before any other use of the lease. If it is false, the lease is only an offer or has ended:
     /// call [`resume`](Self::resume).
     pub fn accept(&mut self, lease: u32, now: Moment) -> bool {
-        let is_accepted = self.with_client(now, |client| client.accept(lease, now));
+        let is_accepted = self.with_client(now, |client| client.accept(LeaseId(lease), now));
         if is_accepted {
-            self.client.end_acquire(lease);
+            self.client.end_acquire(LeaseId(lease));
         }
         is_accepted
     }
@@ -91,39 +95,39 @@ impl Client {
     /// Continues the acquire whose lease was not accepted, within its time limit. The call ends as
     /// the acquire does, and the lease's number is void.
     pub fn resume(&mut self, lease: u32, call: u32, now: Moment) {
-        self.start(call, Command::Resume(lease), now);
+        self.start(call, Command::Resume(LeaseId(lease)), now);
     }
 
     /// Releases a lease. The call ends with [`Event::Done`](super::Event::Done), which invalidates
     /// the lease's id, or with [`Event::Failed`](super::Event::Failed). After `limit` the call
     /// fails, and the release continues in the background.
     pub fn release(&mut self, lease: u32, call: u32, limit: Option<Duration>, now: Moment) {
-        self.start(call, Command::Release { lease, limit }, now);
+        self.start(call, Command::Release { lease: LeaseId(lease), limit }, now);
     }
 
     /// Returns a lingering lock to the client without a request, and invalidates the lease's id.
     /// Returns false, and does nothing, if the lock does not linger or the lease is lost.
     pub fn hand_on(&mut self, lease: u32, now: Moment) -> bool {
-        self.with_client(now, |client| client.hand_on(lease, now))
+        self.with_client(now, |client| client.hand_on(LeaseId(lease), now))
     }
 
     /// Ends a lease at once if its lock lingers or has `confirm_release` off, and invalidates its
     /// id. Otherwise returns false: call [`release`](Self::release), which also reports a loss.
     pub fn leave(&mut self, lease: u32, now: Moment) -> bool {
         let route = self.leaving_route();
-        self.with_client(now, |client| client.leave(lease, route, now))
+        self.with_client(now, |client| client.leave(LeaseId(lease), route, now))
     }
 
     /// Renews a lease now, for its full TTL. The call ends with [`Event::Done`](super::Event::Done)
     /// or [`Event::Failed`](super::Event::Failed).
     pub fn renew(&mut self, lease: u32, call: u32, now: Moment) {
-        self.start(call, Command::Renew(lease), now);
+        self.start(call, Command::Renew(LeaseId(lease)), now);
     }
 
     /// Marks a lease's job as done, so that no other client runs it again. The call ends with
     /// [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).
     pub fn mark_done(&mut self, lease: u32, call: u32, now: Moment) {
-        self.start(call, Command::MarkDone(lease), now);
+        self.start(call, Command::MarkDone(LeaseId(lease)), now);
     }
 
     /// Ends a lease, leaves its lock taken for `keep`, and returns the text that adopts the lease.
@@ -142,7 +146,11 @@ impl Client {
         now: Moment,
     ) -> Result<String> {
         let mut text = String::new();
-        self.try_start(call, Command::Detach { lease, keep, text: &mut text }, now)?;
+        self.try_start(
+            call,
+            Command::Detach { lease: LeaseId(lease), keep, text: &mut text },
+            now,
+        )?;
         Ok(text)
     }
 
@@ -153,17 +161,17 @@ impl Client {
     ///
     /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
     pub fn fenced_name(&mut self, lease: u32, has_mark: bool, now: Moment) -> Result<String> {
-        self.client.fenced_name(lease, has_mark, now)
+        self.client.fenced_name(LeaseId(lease), has_mark, now)
     }
 
     /// Has the server confirm a lease soon, because a resource has refused its fence.
     pub fn confirm(&mut self, lease: u32, now: Moment) {
-        self.with_client(now, |client| client.confirm(lease, now));
+        self.with_client(now, |client| client.confirm(LeaseId(lease), now));
     }
 
     /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
     /// on it.
     pub fn discard(&mut self, lease: u32, now: Moment) {
-        self.with_client(now, |client| client.discard(lease, now));
+        self.with_client(now, |client| client.discard(LeaseId(lease), now));
     }
 }

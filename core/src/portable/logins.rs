@@ -8,6 +8,7 @@ use super::{Client, Event};
 use crate::base::clock::Moment;
 use crate::base::credentials::{CredentialCache, Credentials, Refresh};
 use crate::base::error::Result;
+use crate::base::ids::ConnectionId;
 use crate::base::platform::Platform;
 use crate::base::tls::policy::HostTls;
 use crate::protocol::Dial;
@@ -20,7 +21,7 @@ pub(super) struct Logins {
     pub(super) tls: Option<HostTls>,
     credentials: Option<Arc<CredentialCache>>,
     /// The connections that wait for credentials. The host does not know them yet.
-    delayed: Vec<(u32, Dial, Refresh)>,
+    delayed: Vec<(ConnectionId, Dial, Refresh)>,
 }
 
 impl Logins {
@@ -50,7 +51,7 @@ impl Logins {
     }
 
     /// Forgets a delayed connection, and returns whether it was one.
-    pub(super) fn forget(&mut self, connection: u32) -> bool {
+    pub(super) fn forget(&mut self, connection: ConnectionId) -> bool {
         self.delayed.extract_if(.., |(delayed, ..)| *delayed == connection).count() > 0
     }
 }
@@ -68,11 +69,11 @@ impl Client {
     }
 
     /// Has the host open a connection, once the credentials for its login are current.
-    pub(super) fn open(&mut self, connection: u32, dial: Dial) {
+    pub(super) fn open(&mut self, connection: ConnectionId, dial: Dial) {
         self.open_or_delay(connection, dial, self.now);
     }
 
-    fn open_or_delay(&mut self, connection: u32, dial: Dial, now: Moment) {
+    fn open_or_delay(&mut self, connection: ConnectionId, dial: Dial, now: Moment) {
         let cache = self.logins.credentials.as_ref();
         match cache.and_then(|cache| cache.prepare(dial.deadline, now)) {
             Some(wait) => {
@@ -95,12 +96,12 @@ impl Client {
         }
     }
 
-    fn open_now(&mut self, connection: u32, dial: Dial) {
+    fn open_now(&mut self, connection: ConnectionId, dial: Dial) {
         let (place, is_private) = (dial.to.clone(), dial.tls);
         if is_private {
             self.logins.reload_certificate();
         }
-        self.events.push_back(Event::Connect { connection, place, is_private });
+        self.events.push_back(Event::Connect { connection: connection.0, place, is_private });
         self.opening.push((connection, Opening::Dialing(dial)));
     }
 }

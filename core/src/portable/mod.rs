@@ -48,6 +48,7 @@ use self::host::{Opening, Woken};
 use self::logins::Logins;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::{ExpirySupport, TokenAction};
+use crate::base::ids::{CallId, ConnectionId};
 use crate::base::label::default_label;
 use crate::base::options::ClientOptions;
 use crate::base::token::client_id_from;
@@ -151,7 +152,7 @@ pub struct Client {
     woken: Arc<Woken>,
     catch_up: CatchUp,
     /// The connections that the host is opening.
-    opening: Vec<(u32, Opening)>,
+    opening: Vec<(ConnectionId, Opening)>,
     /// The bytes that the host has not taken yet, by connection.
     output: Vec<(u32, Vec<u8>)>,
     events: VecDeque<Event>,
@@ -323,8 +324,8 @@ impl Client {
     }
 
     fn try_start(&mut self, call: u32, command: Command<'_>, now: Moment) -> Result<()> {
-        let route = self.begin_call(call);
-        self.with_client(now, |client| client.start(call, command, route, now))
+        let route = self.begin_call(CallId(call));
+        self.with_client(now, |client| client.start(CallId(call), command, route, now))
     }
 
     /// Acquires a lock. `wait` is the timeout: `None` is no limit, and zero makes one attempt. The
@@ -349,12 +350,12 @@ impl Client {
 
     /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
     pub fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<u32> {
-        self.with_client(now, |client| client.take_lingering(lock, now))
+        self.with_client(now, |client| client.take_lingering(lock, now)).map(|lease| lease.0)
     }
 
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
     pub fn give_up(&mut self, call: u32, now: Moment) {
-        let route = self.leaving_route();
+        let (call, route) = (CallId(call), self.leaving_route());
         self.end_call(call);
         self.with_client(now, |client| client.cancel(call, route, now));
     }
@@ -368,6 +369,7 @@ impl Client {
 
     /// Reports that a connection is open, including its TLS handshake if it has one.
     pub fn connected(&mut self, connection: u32, now: Moment) {
+        let connection = ConnectionId(connection);
         if let Some(Opening::Dialing(dial)) = self.take_opening(connection)
             && !dial.tls
             && self.tls().is_some()
@@ -379,18 +381,20 @@ impl Client {
 
     /// Reports that the handshake of [`Event::StartTls`] is complete.
     pub fn tls_started(&mut self, connection: u32, handshake: Handshake, now: Moment) {
+        let connection = ConnectionId(connection);
         self.opening.retain(|(opening, _)| *opening != connection);
         self.handle(Input::TlsStarted(connection, handshake), now);
     }
 
     /// Passes bytes that were received on a connection.
     pub fn received(&mut self, connection: u32, bytes: &[u8], now: Moment) {
-        self.handle(Input::Received(connection, bytes), now);
+        self.handle(Input::Received(ConnectionId(connection), bytes), now);
     }
 
     /// Reports that a connection has ended or could not be opened. `cause` is 0, or a TLS failure
     /// code.
     pub fn broken(&mut self, connection: u32, cause: u32, why: &str, now: Moment) {
+        let connection = ConnectionId(connection);
         let opening = self.forget_connection(connection);
         let failure = host::failure(self.tls(), opening.as_ref(), cause, why);
         self.handle(Input::Broken(connection, failure), now);
@@ -403,12 +407,12 @@ impl Client {
     }
 
     /// Drops a connection's unsent bytes. Returns its state if it was still being opened.
-    fn forget_connection(&mut self, connection: u32) -> Option<Opening> {
-        self.output.retain(|(of, _)| *of != connection);
+    fn forget_connection(&mut self, connection: ConnectionId) -> Option<Opening> {
+        self.output.retain(|(of, _)| *of != connection.0);
         self.take_opening(connection)
     }
 
-    fn take_opening(&mut self, connection: u32) -> Option<Opening> {
+    fn take_opening(&mut self, connection: ConnectionId) -> Option<Opening> {
         let at = self.opening.iter().position(|(opening, _)| *opening == connection)?;
         Some(self.opening.remove(at).1)
     }
@@ -447,7 +451,7 @@ impl Client {
         self.take_outputs();
         let event = self.events.pop_front();
         if let Some(Event::Close(connection)) = event {
-            self.forget_connection(connection);
+            self.forget_connection(ConnectionId(connection));
         }
         event
     }
@@ -502,7 +506,7 @@ impl Client {
         }
     }
 
-    fn buffer(&mut self, connection: u32, bytes: &mut Vec<u8>) {
+    fn buffer(&mut self, ConnectionId(connection): ConnectionId, bytes: &mut Vec<u8>) {
         match self.output.iter_mut().find(|(of, _)| *of == connection) {
             Some((_, unsent)) => unsent.append(bytes),
             None => self.output.push((connection, std::mem::take(bytes))),
@@ -519,14 +523,14 @@ impl Client {
                     _ => host.clone(),
                 };
                 self.opening.push((connection, Opening::StartingTls { name, host: host.clone() }));
-                self.events.push_back(Event::StartTls { connection, host });
+                self.events.push_back(Event::StartTls { connection: connection.0, host });
             }
             // Hosts can't identify the user at the other end of a socket.
             ConnectionEvent::IdentifyPeer(connection) => {
                 self.client.handle(Input::PeerUser(connection, None), self.now);
             }
             ConnectionEvent::Close(connection) if self.logins.forget(connection) => {}
-            ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection)),
+            ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection.0)),
         }
     }
 
@@ -536,12 +540,13 @@ impl Client {
             match output {
                 Output::Ended(call, outcome) => {
                     self.end_call(call);
+                    let call = call.0;
                     let event = outcome.and_then(|outcome| self.event_of(call, outcome));
                     self.events
                         .push_back(event.unwrap_or_else(|error| Event::Failed { call, error }));
                 }
                 Output::LeaseEnded(lease, Some(reason)) => {
-                    self.events.push_back(Event::Lost { lease, reason });
+                    self.events.push_back(Event::Lost { lease: lease.0, reason });
                 }
                 Output::Log(record) => record.log(),
                 #[cfg(feature = "model")]
@@ -558,7 +563,7 @@ impl Client {
         Ok(match outcome {
             Outcome::Lease(lease) => {
                 let grant = self.client.lease_info(lease).ok_or_else(Error::closed)?.grant;
-                Event::Acquired { call, lease, fence: grant.fence, slot: grant.slot }
+                Event::Acquired { call, lease: lease.0, fence: grant.fence, slot: grant.slot }
             }
             Outcome::Busy => Event::Busy { call },
             Outcome::Held(Some(valid)) => Event::Done { call, found: true, valid },
@@ -574,7 +579,7 @@ impl Client {
 #[cfg(not(feature = "model"))]
 #[expect(clippy::unused_self, reason = "the feature `model` needs it")]
 impl Client {
-    fn begin_call(&self, _: u32) -> client::Route {
+    fn begin_call(&self, _: CallId) -> client::Route {
         client::Route::Background
     }
 
@@ -582,7 +587,7 @@ impl Client {
         client::Route::Background
     }
 
-    fn end_call(&self, _: u32) {}
+    fn end_call(&self, _: CallId) {}
 }
 
 /// The error of a call on a closed client.

@@ -7,6 +7,7 @@ use super::Client;
 use super::host::{HostFunctions, Woken};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
+use crate::base::ids::{ConnectionId, LeaseId};
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::client::{Held, Tokens};
@@ -39,7 +40,7 @@ impl Client {
 
     /// Returns a lease's view. For a lingering lock, it shows the outer lease's token and expiry.
     pub fn lease(&self, lease: u32) -> Option<Held> {
-        self.client.lease(lease)
+        self.client.lease(LeaseId(lease))
     }
 
     /// Whether the client will still use or withdraw this token.
@@ -69,6 +70,7 @@ impl Client {
 
     /// As [`connected`](Self::connected), with the socket's own address, which bundles need.
     pub fn connected_from(&mut self, connection: u32, local: SocketAddr, now: Moment) {
+        let connection = ConnectionId(connection);
         self.take_opening(connection);
         self.handle(Input::Connected { connection, local: Some(local) }, now);
     }

@@ -3,13 +3,14 @@
 //! connections: a hop to the engine's thread and back would take longer than the server does.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::Token;
 use rustc_hash::FxHashMap;
 
+use crate::base::ids::LoopId;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::process::descriptor::{BorrowedFd, RawFd, wait_readable};
 use crate::process::engine;
@@ -40,7 +41,7 @@ pub struct EventLoop {
 #[derive(Debug)]
 pub(crate) struct SharedLoop {
     /// The loop's number in this process.
-    pub(crate) id: u64,
+    pub(crate) id: LoopId,
     poll: ProcessLocal<Mutex<Poller>>,
     pub(super) waker: ProcessLocal<Waker>,
     connections: Mutex<Connections>,
@@ -112,12 +113,12 @@ impl EventLoop {
     }
 
     fn with(flusher: Option<Flusher>, is_engine_loop: bool) -> io::Result<Self> {
-        static LAST: AtomicU64 = AtomicU64::new(0);
+        static LAST: AtomicU32 = AtomicU32::new(0);
         fork::watch();
         let (poll, waker) = Poller::new(flusher.is_some())?;
         let descriptor = poll.descriptor();
         let shared = SharedLoop {
-            id: LAST.fetch_add(1, Ordering::Relaxed) + 1,
+            id: LoopId(LAST.fetch_add(1, Ordering::Relaxed)),
             poll: ProcessLocal::new(Mutex::new(poll)),
             waker: ProcessLocal::new(waker),
             connections: Mutex::default(),

@@ -13,10 +13,8 @@ use std::time::Duration;
 use super::{Claim, ConnectionId, Dial, Failure, Request, RequestId, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+pub(crate) use crate::base::ids::LaneGroup;
 use crate::base::ids::ListenerId;
-
-/// Identifies the lanes to one server. The group ends with the shared connection to that server.
-pub(crate) type LaneGroup = u32;
 
 /// Identifies a request on its lane, for a cancel.
 pub(crate) type Ticket = u64;

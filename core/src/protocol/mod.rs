@@ -36,7 +36,7 @@ pub(crate) mod zookeeper;
 pub(crate) use self::request::{Request, Response, release_outcome, why};
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
-    Capabilities, ConnectionId, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
+    Capabilities, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
 };
 pub use self::types::{
     Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
@@ -47,4 +47,5 @@ pub(crate) use self::types::{
 };
 pub(crate) use self::waiter::WAITERS_SHOWN;
 pub use self::waiter::Waiter;
+pub(crate) use crate::base::ids::ConnectionId;
 pub use crate::base::mode::Mode;

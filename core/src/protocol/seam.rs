@@ -7,14 +7,12 @@ use super::{Request, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::options::LockOptions;
 use crate::base::url::Host;
 
 /// Identifies a request. The caller of [`Protocol::submit`] chooses the id.
 pub(crate) type RequestId = u64;
-
-/// Identifies a connection. The protocol chooses the id, and never reuses it.
-pub(crate) type ConnectionId = u32;
 
 /// A backend without sockets, threads or a clock.
 ///
@@ -74,16 +72,15 @@ pub(crate) struct Capabilities {
 /// What a client knows about the server of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ServerStatus {
-    /// The server's number in [`Scope::Server`](super::Scope::Server); 0 if there is only one, or
-    /// if it is not known.
-    pub(crate) number: u32,
+    /// The server's id in [`Scope::Server`](super::Scope::Server).
+    pub(crate) number: ServerId,
     /// When the server last took over from another one; [`Moment::PAST`] if it never did.
     pub(crate) failed_over_at: Moment,
 }
 
 impl Default for ServerStatus {
     fn default() -> Self {
-        Self { number: 0, failed_over_at: Moment::PAST }
+        Self { number: ServerId::ONLY, failed_over_at: Moment::PAST }
     }
 }
 

@@ -7,6 +7,7 @@ use crate::base::clock::Moment;
 use crate::base::detached::Predecessor;
 use crate::base::error::{Error, ErrorKind, LossReason};
 use crate::base::expiry::{Expiry, StoredToken};
+use crate::base::ids::{ListenerId, ServerId};
 use crate::base::mode::Mode;
 use crate::base::token::Token;
 
@@ -36,7 +37,7 @@ impl Granted {
 
 /// The number of the engine's connection as a listener: it is notified of a claim's grant unless
 /// the claim names another one ([`Claim::listener`]).
-pub(crate) const ENGINE: u32 = 0;
+pub(crate) const ENGINE: ListenerId = ListenerId(0);
 
 /// One request for a lock, the same through every retry: a backend grants each token only once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -55,7 +56,7 @@ pub struct Claim {
     pub ticket: u64,
     /// The listener that is notified of the grant: 0 for the engine's connection, otherwise a lane
     /// of the caller's thread, event loop or runtime.
-    pub listener: u32,
+    pub listener: ListenerId,
     /// Set if the claim asks Redis for a fixed expiry. Such a claim never joins the queue, and its
     /// TTL only limits the waits for responses.
     pub fixed: Option<Arc<Fixed>>,
@@ -294,7 +295,7 @@ pub enum Signal {
         reason: LossReason,
     },
     /// This listener is not notified of grants any more.
-    ListenerLost(u32),
+    ListenerLost(ListenerId),
     /// The shared connection was reopened. This only feeds a metric.
     Reconnected,
 }
@@ -305,7 +306,7 @@ pub enum Scope {
     /// The lock with this name.
     Lock(String),
     /// All locks on the server with this number.
-    Server(u32),
+    Server(ServerId),
     /// All locks of the client.
     All,
 }

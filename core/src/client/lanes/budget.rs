@@ -124,6 +124,7 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::ids::LoopId;
 
     /// Counts `per_second` misses in each of these seconds, and returns the lanes that were opened.
     fn miss(
@@ -137,8 +138,9 @@ mod tests {
         let mut opened = Vec::new();
         for number in seconds.start * per_second..seconds.end * per_second {
             let now = Moment::from_nanos(u64::from(number) * 1_000_000_000 / u64::from(per_second));
-            if budgets.count_miss(1, || Some(address.clone()), user, &limits, now) {
-                budgets.add(1, &address, user, number);
+            let number = ConnectionId(number);
+            if budgets.count_miss(LaneGroup(1), || Some(address.clone()), user, &limits, now) {
+                budgets.add(LaneGroup(1), &address, user, number);
                 budgets.finish_opening(number, now + limits.open_pause);
                 opened.push(number);
                 if !stay_open {
@@ -161,8 +163,8 @@ mod tests {
     fn threads_and_event_loops_each_get_a_first_lane_but_share_the_bound() {
         let mut budgets = Budgets::default();
         let threads = miss(&mut budgets, LaneUser::Thread, 0..5, 10, true);
-        let loops = miss(&mut budgets, LaneUser::Loop(1), 5..10, 10, true);
-        let more = miss(&mut budgets, LaneUser::Loop(2), 10..20, 1000, true);
+        let loops = miss(&mut budgets, LaneUser::Loop(LoopId(1)), 5..10, 10, true);
+        let more = miss(&mut budgets, LaneUser::Loop(LoopId(2)), 10..20, 1000, true);
         assert_eq!((threads.len(), loops.len(), more.len(), budgets.sockets()), (1, 1, 2, 4));
         budgets.remove(threads[0]);
         assert_eq!(miss(&mut budgets, LaneUser::Thread, 20..30, 1000, true).len(), 1);
@@ -170,6 +172,9 @@ mod tests {
 
     #[test]
     fn lanes_that_close_at_once_are_opened_only_once_a_second() {
-        assert_eq!(miss(&mut Budgets::default(), LaneUser::Loop(1), 0..10, 1000, false).len(), 10);
+        assert_eq!(
+            miss(&mut Budgets::default(), LaneUser::Loop(LoopId(1)), 0..10, 1000, false).len(),
+            10
+        );
     }
 }

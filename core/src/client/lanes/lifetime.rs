@@ -171,7 +171,7 @@ impl Client {
             && open.subscription == Subscription::Confirmed
         {
             open.subscription = Subscription::Requested;
-            self.signal(Signal::ListenerLost(connection));
+            self.signal(Signal::ListenerLost(connection.into()));
             self.dispatch(Route::Background, None);
         }
     }

@@ -77,8 +77,8 @@ impl Client {
             && stays
             && open.subscription == Subscription::Confirmed
         {
-            on_lane.listener = connection;
-            *claim = Arc::new(Claim { listener: connection, ..Claim::clone(claim) });
+            on_lane.listener = connection.into();
+            *claim = Arc::new(Claim { listener: on_lane.listener, ..Claim::clone(claim) });
         }
         // If no caller waits for a response, there is nothing to batch this request with.
         let is_batched = is_awaited && open.awaited > 0;
@@ -187,7 +187,7 @@ impl Client {
                 open.subscription = Subscription::None;
                 if self.protocol.lanes().is_some_and(|lanes| lanes.delivers_grants(group)) {
                     open.subscription = Subscription::Requested;
-                    open.lane.subscribe(connection, self.now);
+                    open.lane.subscribe(connection.into(), self.now);
                     open.times.0.timeout_at = open.lane.poll_timeout();
                 }
             } else {

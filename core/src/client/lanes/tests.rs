@@ -8,7 +8,7 @@ use super::{Duty, LaneOutput, LaneUser};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
-use crate::base::ids::{CallId, LeaseId, ListenerId};
+use crate::base::ids::{CallId, LeaseId, ListenerId, LoopId};
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::base::sync::Mutex;
 use crate::client::{
@@ -24,9 +24,9 @@ use crate::protocol::{
     Obstacle, Protocol, Released, Request, RequestId, Response,
 };
 
-const LANE: ConnectionId = 7;
+const LANE: ConnectionId = ConnectionId(7);
 const THREAD: Route = Route::Thread { stays: true };
-const LOOP: Route = Route::Loop(Some(1));
+const LOOP: Route = Route::Loop(Some(LoopId(1)));
 
 /// What the client has sent, and what the test has scripted.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl Protocol for Backend {
 
 impl LaneSource for Backend {
     fn group(&mut self, _: Option<&str>) -> Option<LaneGroup> {
-        Some(1)
+        Some(LaneGroup(1))
     }
 
     fn dial(&self, _: LaneGroup, _: Moment) -> Option<Dial> {
@@ -178,16 +178,16 @@ impl Test {
         );
         let (script, protocol) = (backend.0.clone(), AnyProtocol::Other(Box::new(backend)));
         let mut client = Client::new(settings.into(), protocol, Tokens::draw(), "".into(), now);
-        (0..3).for_each(|_| client.count_miss(1, user));
+        (0..3).for_each(|_| client.count_miss(LaneGroup(1), user));
         client.lane_connected(LANE, Connected { round_trip: Duration::ZERO, local: None }, now);
-        let mut test = Self { client, script, now, last_call: 0 };
+        let mut test = Self { client, script, now, last_call: CallId(0) };
         assert_eq!(test.duty(), None);
         test.outputs();
         test
     }
 
     fn start(&mut self, command: Command<'_>, route: Route) -> CallId {
-        self.last_call += 1;
+        self.last_call.0 += 1;
         self.client.start(self.last_call, command, route, self.now).unwrap();
         self.last_call
     }
@@ -256,7 +256,7 @@ fn listener_of(request: &Request) -> Option<ListenerId> {
 #[test]
 fn a_waiting_thread_keeps_its_lane_and_its_next_wait_names_it() {
     let mut test = Test::new(LaneUser::Thread);
-    for listener in [ENGINE, LANE] {
+    for listener in [ENGINE, LANE.into()] {
         test.acquire(THREAD);
         assert_eq!(test.duty(), Some(Duty::Read));
         assert_eq!(listener_of(&test.respond_queued()), Some(listener));
@@ -272,15 +272,15 @@ fn a_waiting_thread_keeps_its_lane_and_its_next_wait_names_it() {
 
 #[test]
 fn a_waiter_whose_listener_ended_before_its_response_moves_to_the_shared_connection() {
-    let mut test = Test::new(LaneUser::Loop(1));
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let first = test.acquire(LOOP);
     test.respond_queued();
     test.client.cancel(first, Route::Background, test.now);
     test.acquire(LOOP);
     let end = LaneEnd { why: Error::closed(), how: Closing::Finish };
-    test.script.lock().events.push_back(Event::EndLanes(1, end));
+    test.script.lock().events.push_back(Event::EndLanes(LaneGroup(1), end));
     assert!(test.shared().iter().all(|request| listener_of(request).is_none()));
-    assert_eq!(listener_of(&test.respond_queued()), Some(LANE));
+    assert_eq!(listener_of(&test.respond_queued()), Some(LANE.into()));
     let joins = |request: &Request| matches!(request, Request::Attempt { claim, .. } if (claim.ticket, claim.listener) == (5, ENGINE));
     assert!(test.shared().iter().any(joins));
 }
@@ -305,7 +305,7 @@ fn an_attempt_is_withdrawn_on_its_lane_after_its_thread_has_left() {
 
 #[test]
 fn no_attempt_takes_a_lane_while_it_could_overtake_a_release() {
-    let mut test = Test::new(LaneUser::Loop(1));
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let lease = test.lease(LOOP);
     test.client.drop_lease(lease, Route::Leaving(None), test.now);
     test.acquire(LOOP);
@@ -332,9 +332,9 @@ fn a_release_is_not_sent_on_a_lane_that_has_broken_unnoticed() {
 
 #[test]
 fn the_host_reads_an_unawaited_response_less_and_less_often() {
-    let mut test = Test::new(LaneUser::Loop(1));
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let lease = test.lease(LOOP);
-    test.client.drop_lease(lease, Route::Leaving(Some(LaneUser::Loop(1))), test.now);
+    test.client.drop_lease(lease, Route::Leaving(Some(LaneUser::Loop(LoopId(1)))), test.now);
     test.outputs();
     let mut reads = Vec::new();
     for millis in 1..=700 {
@@ -348,7 +348,7 @@ fn the_host_reads_an_unawaited_response_less_and_less_often() {
 
 #[test]
 fn a_lane_is_read_before_its_request_times_out() {
-    let mut test = Test::new(LaneUser::Loop(1));
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     test.acquire(LOOP);
     test.outputs();
     assert!(test.advance(1_000).is_empty(), "the loop reads for its own callers");
@@ -357,7 +357,7 @@ fn a_lane_is_read_before_its_request_times_out() {
 
 #[test]
 fn the_end_of_a_loop_fails_its_acquire_and_closes_its_lane_after_the_withdrawal() {
-    let mut test = Test::new(LaneUser::Loop(1));
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let call = test.acquire(LOOP);
     test.outputs();
     test.client.lane_abandoned(LANE, test.now);

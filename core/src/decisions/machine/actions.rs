@@ -7,6 +7,7 @@ use super::attempts::Caller;
 use super::leases::Lapse;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
+use crate::base::ids::{CallId, JobId, LeaseId, LingerId, ServerId};
 use crate::decisions::wait_table::WaitTask;
 use crate::protocol::{Claim, Scope, ServerStatus};
 pub(crate) use crate::protocol::{Request, Response, release_outcome, why};
@@ -43,28 +44,32 @@ pub(crate) enum ReplyTo {
     /// A wait loop's request to join a lock's queue, or to poll its waiters.
     Wait { name: Arc<str>, task: WaitTask },
     /// The replication of a new lease.
-    Replicate { caller: Caller, lease: u32 },
+    Replicate { caller: Caller, lease: LeaseId },
     /// The lookup or removal of the done marker for the job under this lease.
-    DoneMarker { caller: Caller, lease: u32 },
+    DoneMarker { caller: Caller, lease: LeaseId },
     /// A request for a new range of fencing tokens for a lingering lock.
-    FenceRefresh { lock: u32, lease: u32, sent: Moment },
+    FenceRefresh { lock: LingerId, lease: LeaseId, sent: Moment },
     /// A batch of renewals, which must reach `wanted` replicas.
     Renew { wanted: u32 },
     /// A release that the holder waits for.
-    Release { lease: u32 },
+    Release { lease: LeaseId },
     /// The last renewal of a lease that is left to lapse. `call` waits for the outcome, if set.
-    Keep { call: Option<u32>, claim: Arc<Claim>, lapse: Lapse, deadline: Moment },
+    Keep { call: Option<CallId>, claim: Arc<Claim>, lapse: Lapse, deadline: Moment },
     /// A request that leaves a lock taken until it expires. `failure` is that of the last renewal,
     /// and `release`, which may be kept for its time, is withdrawn if either request fails.
-    LetLapse { call: Option<u32>, failure: Option<Error>, release: Option<(Arc<Claim>, Duration)> },
+    LetLapse {
+        call: Option<CallId>,
+        failure: Option<Error>,
+        release: Option<(Arc<Claim>, Duration)>,
+    },
     /// An inspection for a call that waits for another holder.
-    Watch { call: u32 },
+    Watch { call: CallId },
     /// The release of the holder that an acquire replaces.
     Replace { caller: Caller },
     /// A request of a call that identifies its lock by an owner token, without a lease.
-    Token { call: u32 },
+    Token { call: CallId },
     /// A request of a background job.
-    BackgroundJob(u32),
+    BackgroundJob(JobId),
 }
 
 /// The information about the servers that a machine needs from its host.
@@ -73,7 +78,7 @@ pub(crate) trait Servers {
     fn is_in(&self, lock: &str, scope: &Scope) -> bool;
 
     /// The number of a lock's server.
-    fn number_of(&self, lock: &str) -> u32;
+    fn number_of(&self, lock: &str) -> ServerId;
 
     /// Why the server now refuses a lease that it last confirmed at `confirmed`.
     fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason;
@@ -88,7 +93,7 @@ impl<F: Fn(&str) -> ServerStatus> Servers for F {
         }
     }
 
-    fn number_of(&self, lock: &str) -> u32 {
+    fn number_of(&self, lock: &str) -> ServerId {
         self(lock).number
     }
 

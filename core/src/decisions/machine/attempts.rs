@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::ids::ListenerId;
+use crate::base::ids::{CallId, LeaseId, LingerId, ListenerId};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
@@ -16,11 +16,11 @@ use crate::protocol::{Answer, Claim, ENGINE};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Caller {
     /// An acquire call from the host.
-    Call(u32),
+    Call(CallId),
     /// A `mark_done` call from the host, which acquires the job's done marker.
-    DoneMarker(u32),
+    DoneMarker(CallId),
     /// The client itself, acquiring the outer lease of the lingering lock with this id.
-    Outer(u32),
+    Outer(LingerId),
 }
 
 /// The acquire of one lock, from its first request until it is granted or fails.
@@ -46,7 +46,7 @@ pub(super) struct Attempt {
     is_retry: bool,
     /// For a single attempt, this client's leases on the lock whose release was unconfirmed at the
     /// start.
-    unconfirmed_releases: Vec<u32>,
+    unconfirmed_releases: Vec<LeaseId>,
 }
 
 impl Machine {
@@ -103,7 +103,7 @@ impl Machine {
     }
 
     /// Records the listener that a call's attempt has named on a lane. Call it before the response.
-    pub(crate) fn set_listener(&mut self, call: u32, listener: ListenerId) {
+    pub(crate) fn set_listener(&mut self, call: CallId, listener: ListenerId) {
         if let Some(attempt) = self.attempts.get_mut(&Caller::Call(call)) {
             attempt.listener = listener;
         }

@@ -9,6 +9,7 @@ use super::numbered::Numbered;
 use super::{Machine, ReplyTo, Request, Response, Servers, earliest, release_outcome};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
+use crate::base::ids::{CallId, Id, JobId, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::release::Backoff;
 use crate::decisions::waiter::Waiter;
@@ -27,7 +28,7 @@ pub(super) enum BackgroundJob {
     },
     /// Releases a lease in the background, with retries.
     Release {
-        lease: u32,
+        lease: LeaseId,
         claim: Arc<Claim>,
         /// When the lease expires, as far as the client knows. A slow server keeps it for longer,
         /// so one release is sent in any case.
@@ -44,47 +45,47 @@ pub(super) enum BackgroundJob {
     /// Retries a single attempt that has waited long enough for its own client's release.
     RetryAttempt(Caller),
     /// Retries, after a delay, a call that identifies its lock by an owner token.
-    RetryTokenCall(u32),
+    RetryTokenCall(CallId),
     /// Inspects the lock of this watch again.
-    PollWatch(u32),
+    PollWatch(CallId),
 }
 
 #[derive(Debug, Default)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct BackgroundJobs {
-    all: Numbered<u32, BackgroundJob>,
+    all: Numbered<JobId, BackgroundJob>,
     /// The jobs that wait for their time, by due time. Jobs that wait for a response are not here.
     due: BTreeSet<(Moment, u64)>,
-    last_id: u32,
+    last_id: JobId,
 }
 
 impl BackgroundJobs {
-    pub(super) fn add(&mut self, job: BackgroundJob, at: Moment) -> u32 {
-        self.last_id = self.last_id.wrapping_add(1);
+    pub(super) fn add(&mut self, job: BackgroundJob, at: Moment) -> JobId {
+        self.last_id.advance();
         self.all.insert(self.last_id, job);
         self.schedule(self.last_id, at);
         self.last_id
     }
 
-    fn schedule(&mut self, id: u32, at: Moment) {
+    fn schedule(&mut self, id: JobId, at: Moment) {
         if at != Moment::NEVER {
-            self.due.insert((at, id.into()));
+            self.due.insert((at, id.key()));
         }
     }
 
-    pub(super) fn get(&self, id: u32) -> Option<&BackgroundJob> {
+    pub(super) fn get(&self, id: JobId) -> Option<&BackgroundJob> {
         self.all.get(&id)
     }
 
     /// The name of the lock that this job releases, if it is a release.
-    pub(super) fn released_lock(&self, id: u32) -> Option<&Arc<str>> {
+    pub(super) fn released_lock(&self, id: JobId) -> Option<&Arc<str>> {
         match self.get(id)? {
             BackgroundJob::Release { claim, .. } => Some(&claim.name),
             _ => None,
         }
     }
 
-    pub(super) fn remove(&mut self, id: u32) -> Option<BackgroundJob> {
+    pub(super) fn remove(&mut self, id: JobId) -> Option<BackgroundJob> {
         self.all.remove(&id)
     }
 
@@ -93,11 +94,11 @@ impl BackgroundJobs {
     }
 
     /// Takes the id of a job that is due.
-    pub(super) fn pop_due(&mut self, now: Moment) -> Option<u32> {
+    pub(super) fn pop_due(&mut self, now: Moment) -> Option<JobId> {
         if self.next_deadline() > now {
             return None;
         }
-        self.due.pop_first().and_then(|(_, id)| u32::try_from(id).ok())
+        self.due.pop_first().map(|(_, key)| JobId::from_key(key))
     }
 
     /// The claims that are still to be withdrawn or released.
@@ -124,7 +125,7 @@ impl BackgroundJobs {
     }
 
     /// The leases whose release the server has not confirmed.
-    pub(super) fn unreleased_leases(&self) -> Vec<u32> {
+    pub(super) fn unreleased_leases(&self) -> Vec<LeaseId> {
         let leases = self.all.values().filter_map(|job| match job {
             BackgroundJob::Release { lease, .. } => Some(*lease),
             _ => None,
@@ -166,7 +167,7 @@ impl Machine {
     }
 
     /// Releases a lease in the background, with retries.
-    pub(super) fn release_unawaited(&mut self, lease: u32) {
+    pub(super) fn release_unawaited(&mut self, lease: LeaseId) {
         if let Some((claim, until)) = self.leases.claim_and_expiry(lease) {
             let backoff = Backoff::default();
             // A renewal without a response may have extended the lease until a TTL from now.
@@ -185,7 +186,7 @@ impl Machine {
     }
 
     /// Ends a background release, because the server has responded or the lease has expired.
-    fn end_release(&mut self, id: u32) {
+    fn end_release(&mut self, id: JobId) {
         if let Some(BackgroundJob::Release { lease, claim, .. }) = self.background_jobs.remove(id) {
             self.finish_release(lease);
             // Pass the name explicitly: a lost lease is removed before its release ends, so
@@ -194,7 +195,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn run_job(&mut self, id: u32) {
+    pub(super) fn run_job(&mut self, id: JobId) {
         let now = self.now;
         let (request, deadline) = match self.background_jobs.all.get_mut(&id) {
             Some(BackgroundJob::Withdraw { claim, withdrawal, .. }) => {
@@ -231,7 +232,7 @@ impl Machine {
 
     pub(super) fn handle_job_response(
         &mut self,
-        id: u32,
+        id: JobId,
         response: Result<Response>,
         servers: &dyn Servers,
     ) {

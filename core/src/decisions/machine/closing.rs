@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Action, Machine};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
+use crate::base::ids::CallId;
 use crate::base::log_record::LogRecord;
 
 /// How long closing waits for the server after the grace period, or after its last release.
@@ -34,7 +35,7 @@ fn unreleased_warnings<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec
 pub(super) struct Closing {
     stage: CloseStage,
     /// The `close` calls that wait for the client to be closed.
-    calls: Vec<u32>,
+    calls: Vec<CallId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +73,7 @@ impl Machine {
     /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for `grace`. Then
     /// it releases the remaining leases and closes the connections, within 1 s of the server's last
     /// confirmation. A further call can shorten the grace period.
-    pub(crate) fn close(&mut self, call: u32, grace: Duration, now: Moment) {
+    pub(crate) fn close(&mut self, call: CallId, grace: Duration, now: Moment) {
         self.now = now;
         let until = now + grace;
         if let Some(closing) = &mut self.closing {

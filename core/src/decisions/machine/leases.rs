@@ -18,6 +18,7 @@ use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest}
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::{CallId, Id, LeaseId, LingerId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -56,14 +57,14 @@ struct Lease {
     /// The calls that wait for a manual renewal.
     renew_calls: Vec<RenewCall>,
     /// The call that waits for the release, and its deadline.
-    release_call: Option<(u32, Moment)>,
+    release_call: Option<(CallId, Moment)>,
     /// Whether the host still has a handle to the lease.
     has_handle: bool,
     /// How many replicas had the lease when it was acquired.
     replicas: u32,
     job: Job,
     /// The leases that were acquired together with this one, until the host takes them.
-    others: VecDeque<u32>,
+    others: VecDeque<LeaseId>,
     /// Set if the lock lingers, so that this lease is backed by the client's outer lease.
     sublease: Option<SubLease>,
     /// Whether the lease only reserves a lock with a fixed expiry, until the caller claims it.
@@ -78,9 +79,9 @@ struct Lease {
 /// A call that waits for a manual renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct RenewCall {
-    call: u32,
+    call: CallId,
     /// The caller's lease. For a lingering lock, the lease that is renewed is its outer lease.
-    lease: u32,
+    lease: LeaseId,
     /// The call's deadline.
     until: Moment,
     /// Whether a renewal was sent for this call.
@@ -91,9 +92,9 @@ struct RenewCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SubLease {
     /// The id of the outer lease.
-    pub(super) outer: u32,
+    pub(super) outer: LeaseId,
     /// The id of the lingering lock.
-    pub(super) lock: u32,
+    pub(super) lock: LingerId,
     /// The holder's id in the lock's linger table.
     pub(super) holder: u64,
 }
@@ -139,9 +140,9 @@ impl Job {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Leases {
-    all: Numbered<u32, Lease>,
-    last_id: u32,
-    schedule: LeaseSchedule<u32>,
+    all: Numbered<LeaseId, Lease>,
+    last_id: LeaseId,
+    schedule: LeaseSchedule<LeaseId>,
     /// When the schedule's next entry is due.
     due: Moment,
     early_ends: VecDeque<(Token, LossReason)>,
@@ -153,7 +154,7 @@ impl Default for Leases {
     fn default() -> Self {
         Self {
             all: Numbered::default(),
-            last_id: 0,
+            last_id: LeaseId::default(),
             schedule: LeaseSchedule::default(),
             due: Moment::NEVER,
             early_ends: VecDeque::new(),
@@ -163,11 +164,10 @@ impl Default for Leases {
 }
 
 impl Leases {
-    /// Returns an unused lease id, which is never 0.
-    fn next_id(&mut self) -> u32 {
+    /// Returns an unused lease id, which is never `NONE`.
+    fn next_id(&mut self) -> LeaseId {
         loop {
-            self.last_id = self.last_id.wrapping_add(1);
-            if self.last_id != 0 && !self.all.contains_key(&self.last_id) {
+            if self.last_id.advance() != LeaseId::NONE && !self.all.contains_key(&self.last_id) {
                 return self.last_id;
             }
         }
@@ -177,33 +177,39 @@ impl Leases {
         self.due.min(earliest(&self.deadlines))
     }
 
-    pub(super) fn grant(&self, lease: u32) -> Option<Granted> {
+    pub(super) fn grant(&self, lease: LeaseId) -> Option<Granted> {
         self.all.get(&lease).map(|lease| lease.grant)
     }
 
-    pub(super) fn contains(&self, lease: u32) -> bool {
+    pub(super) fn contains(&self, lease: LeaseId) -> bool {
         self.all.contains_key(&lease)
     }
 
-    pub(super) fn name(&self, lease: u32) -> Option<Arc<str>> {
+    pub(super) fn name(&self, lease: LeaseId) -> Option<Arc<str>> {
         self.all.get(&lease).map(|lease| lease.claim.name.clone())
     }
 
     /// Returns a lease's lock, its measured times, and whether it is held.
-    pub(super) fn holding(&mut self, lease: u32) -> Option<(&Lock, &mut HoldTimes, bool)> {
+    pub(super) fn holding(&mut self, lease: LeaseId) -> Option<(&Lock, &mut HoldTimes, bool)> {
         let Lease { lock, holding, state, .. } = self.all.get_mut(&lease)?;
         Some((lock, &mut holding.0, state.phase == LeasePhase::Held))
     }
 
     /// Records how many replicas had a lease.
-    pub(super) fn note_replicas(&mut self, lease: u32, count: u32) {
+    pub(super) fn note_replicas(&mut self, lease: LeaseId, count: u32) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.replicas = count;
         }
     }
 
     /// Records whether a lease's `once` job was already done.
-    pub(super) fn set_job(&mut self, lease: u32, is_done: bool, lock: &Arc<Lock>, begun: Moment) {
+    pub(super) fn set_job(
+        &mut self,
+        lease: LeaseId,
+        is_done: bool,
+        lock: &Arc<Lock>,
+        begun: Moment,
+    ) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.job = if is_done {
                 Job::Done
@@ -214,14 +220,14 @@ impl Leases {
     }
 
     /// Records that the server has stored the done marker for a lease's job.
-    pub(super) fn note_marked(&mut self, lease: u32) {
+    pub(super) fn note_marked(&mut self, lease: LeaseId) {
         if let Some(Lease { job: Job::ToDo { is_marked, .. }, .. }) = self.all.get_mut(&lease) {
             *is_marked = true;
         }
     }
 
     /// Returns the done marker to acquire now for the job that ran under this lease.
-    pub(super) fn done_marker(&self, lease: u32, now: Moment) -> Result<Lock> {
+    pub(super) fn done_marker(&self, lease: LeaseId, now: Moment) -> Result<Lock> {
         let Some(Lease { job: Job::ToDo { lock, begun, .. }, .. }) = self.all.get(&lease) else {
             return Err(done_markers::no_job_error());
         };
@@ -231,8 +237,8 @@ impl Leases {
 
     /// Attaches the leases of a multi-lock acquire to the first lock's lease, and returns that
     /// lease. `taken` is in acquisition order.
-    pub(super) fn join(&mut self, lock: &Lock, taken: &[u32]) -> Option<u32> {
-        let mut leases = vec![0; taken.len()];
+    pub(super) fn join(&mut self, lock: &Lock, taken: &[LeaseId]) -> Option<LeaseId> {
+        let mut leases = taken.to_vec();
         for (at, &lease) in taken.iter().enumerate() {
             leases[lock.index_after(at)] = lease;
         }
@@ -256,7 +262,7 @@ impl Leases {
 
     /// Until when an outer lease has enough time left to serve another caller; `PAST` if it has
     /// ended.
-    pub(super) fn usable_until(&self, lease: u32) -> Moment {
+    pub(super) fn usable_until(&self, lease: LeaseId) -> Moment {
         match self.all.get(&lease).filter(|lease| lease.is_held()) {
             Some(lease) => lease.state.valid_until() - lease.lasts / 4,
             None => Moment::PAST,
@@ -284,7 +290,7 @@ impl Leases {
         sublease: SubLease,
         fence: u64,
         now: Moment,
-    ) -> Option<u32> {
+    ) -> Option<LeaseId> {
         let outer = self.all.get(&sublease.outer)?;
         let ends_at = lock.options.max_hold.map_or(Moment::NEVER, |time| now + time);
         let lease = Lease {
@@ -314,14 +320,14 @@ impl Leases {
     }
 
     /// The leases that are held on the server, which excludes sub-leases.
-    pub(super) fn held(&self) -> Vec<u32> {
+    pub(super) fn held(&self) -> Vec<LeaseId> {
         let held = self.all.iter().filter(|(_, lease)| lease.is_held() && lease.sublease.is_none());
         held.map(|(&id, _)| id).collect()
     }
 
     /// The model checker's view of a lease. A sub-lease shows its outer lease's token and expiry.
     #[cfg(feature = "model")]
-    pub(super) fn observed(&self, lease: u32) -> Option<super::Held> {
+    pub(super) fn observed(&self, lease: LeaseId) -> Option<super::Held> {
         let lease = self.all.get(&lease)?;
         let until = self.state(lease).valid_until();
         let (token, slot) = (lease.claim.token, lease.grant.slot);
@@ -338,24 +344,24 @@ impl Leases {
         self.all.is_empty()
     }
 
-    pub(super) fn renews(&self, lease: u32) -> bool {
+    pub(super) fn renews(&self, lease: LeaseId) -> bool {
         self.all.get(&lease).is_some_and(|lease| lease.renews)
     }
 
     /// Returns a lease's claim, and when the lease expires on the server.
-    pub(super) fn claim_and_expiry(&self, lease: u32) -> Option<(Arc<Claim>, Moment)> {
+    pub(super) fn claim_and_expiry(&self, lease: LeaseId) -> Option<(Arc<Claim>, Moment)> {
         self.all.get(&lease).map(|lease| (lease.claim.clone(), lease.state.until))
     }
 
     /// Makes a call on a lease fail at `until`, unless it has ended before.
-    fn set_deadline(&mut self, call: u32, lease: u32, until: Moment) {
+    fn set_deadline(&mut self, call: CallId, lease: LeaseId, until: Moment) {
         if until != Moment::NEVER {
             self.deadlines.insert((until, deadline_key(call, lease)));
         }
     }
 
     /// Removes the deadline of a call that has ended.
-    fn clear_deadline(&mut self, call: u32, lease: u32, until: Moment) {
+    fn clear_deadline(&mut self, call: CallId, lease: LeaseId, until: Moment) {
         if until != Moment::NEVER {
             self.deadlines.remove(&(until, deadline_key(call, lease)));
         }
@@ -405,8 +411,8 @@ impl Lease {
 }
 
 /// Packs the ids of a call and its lease into one key.
-fn deadline_key(call: u32, lease: u32) -> u64 {
-    u64::from(call) << 32 | u64::from(lease)
+fn deadline_key(call: CallId, lease: LeaseId) -> u64 {
+    call.key() << 32 | lease.key()
 }
 
 /// The error of a call on a lease that was already released.
@@ -417,12 +423,12 @@ pub(crate) fn released(name: &str) -> Error {
 /// Queries about a lease, which need no request.
 impl Machine {
     /// Whether the lock is held at this moment.
-    pub(super) fn is_held(&mut self, lease: u32, now: Moment) -> bool {
+    pub(super) fn is_held(&mut self, lease: LeaseId, now: Moment) -> bool {
         self.check(lease, now).is_ok()
     }
 
     /// How long the lease lasts without a renewal; zero if it is not held.
-    pub(crate) fn remaining(&mut self, lease: u32, now: Moment) -> Duration {
+    pub(crate) fn remaining(&mut self, lease: LeaseId, now: Moment) -> Duration {
         if !self.is_held(lease, now) {
             return Duration::ZERO;
         }
@@ -431,12 +437,12 @@ impl Machine {
     }
 
     /// The token of the lease's claim.
-    pub(crate) fn token(&self, lease: u32) -> Option<Token> {
+    pub(crate) fn token(&self, lease: LeaseId) -> Option<Token> {
         self.leases.all.get(&lease).map(|lease| lease.claim.token)
     }
 
     /// The properties of a lease that never change, for the holder's handle.
-    pub(crate) fn lease_info(&self, lease: u32) -> Option<LeaseInfo> {
+    pub(crate) fn lease_info(&self, lease: LeaseId) -> Option<LeaseInfo> {
         self.leases.all.get(&lease).map(|lease| LeaseInfo {
             claim: lease.claim.clone(),
             grant: lease.grant,
@@ -450,7 +456,7 @@ impl Machine {
 
     /// Takes the next lease that was acquired together with this one, in the order the locks were
     /// given.
-    pub(crate) fn take_other(&mut self, lease: u32) -> Option<u32> {
+    pub(crate) fn take_other(&mut self, lease: LeaseId) -> Option<LeaseId> {
         self.leases.all.get_mut(&lease)?.others.pop_front()
     }
 
@@ -459,7 +465,7 @@ impl Machine {
     /// # Errors
     ///
     /// `Lost` with the reason, or `NotHeld` after a release.
-    pub(crate) fn check(&mut self, lease: u32, now: Moment) -> Result<()> {
+    pub(crate) fn check(&mut self, lease: LeaseId, now: Moment) -> Result<()> {
         self.now = self.now.max(now);
         let found = self.leases.all.get(&lease).ok_or_else(|| Error::not_held(RELEASED))?;
         // A loss is final, so the first check that finds the lease expired records it.
@@ -483,7 +489,7 @@ impl Machine {
     /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
     pub(crate) fn fenced_name(
         &mut self,
-        lease: u32,
+        lease: LeaseId,
         has_mark: bool,
         now: Moment,
     ) -> Result<String> {
@@ -503,7 +509,7 @@ impl Machine {
     }
 
     /// Has the server confirm a lease soon, because a resource has refused its fence.
-    pub(crate) fn confirm(&mut self, lease: u32, now: Moment) {
+    pub(crate) fn confirm(&mut self, lease: LeaseId, now: Moment) {
         self.now = now;
         if let Some(token) = self.token(lease) {
             self.confirm_soon(&token);
@@ -535,7 +541,13 @@ impl Machine {
     /// Releases a lease. The call ends with [`Event::Done`], which invalidates the lease's id, or
     /// with [`Event::Failed`]. After `limit` the call fails, and the release continues in the
     /// background.
-    pub(crate) fn release(&mut self, lease: u32, call: u32, limit: Option<Duration>, now: Moment) {
+    pub(crate) fn release(
+        &mut self,
+        lease: LeaseId,
+        call: CallId,
+        limit: Option<Duration>,
+        now: Moment,
+    ) {
         let held = self.check(lease, now);
         self.now = now;
         if self.release_sublease(lease) {
@@ -577,7 +589,7 @@ impl Machine {
 
     /// Returns a lingering lock to the client without a request, and invalidates the lease's id.
     /// Returns false, and does nothing, if the lock does not linger or the lease is lost.
-    pub(crate) fn hand_on(&mut self, lease: u32, now: Moment) -> bool {
+    pub(crate) fn hand_on(&mut self, lease: LeaseId, now: Moment) -> bool {
         let held = self.check(lease, now);
         self.now = now;
         held.is_ok() && self.release_sublease(lease)
@@ -585,7 +597,7 @@ impl Machine {
 
     /// Ends a lease without waiting for the server, if its lock lingers or has `confirm_release`
     /// off. Otherwise returns false, and the host must call [`release`](Self::release).
-    pub(crate) fn leave(&mut self, lease: u32, now: Moment) -> bool {
+    pub(crate) fn leave(&mut self, lease: LeaseId, now: Moment) -> bool {
         let at_once =
             |lease: &Lease| lease.sublease.is_some() || !lease.lock.options.confirm_release;
         let leaves = self.is_held(lease, now) && self.leases.all.get(&lease).is_some_and(at_once);
@@ -596,7 +608,7 @@ impl Machine {
     }
 
     /// Ends a sub-lease. Returns false if the lease is not a sub-lease.
-    fn release_sublease(&mut self, lease: u32) -> bool {
+    fn release_sublease(&mut self, lease: LeaseId) -> bool {
         let Some(found) = self.leases.all.get_mut(&lease) else { return false };
         let Some(sublease) = found.sublease else { return false };
         if found.end(LeaseEvent::ReleaseBegun, &mut self.meter.0, self.now) {
@@ -613,7 +625,7 @@ impl Machine {
 
     /// Renews a lease now, for its full TTL. The call ends with [`Event::Done`] or
     /// [`Event::Failed`].
-    pub(crate) fn renew(&mut self, lease: u32, call: u32, now: Moment) {
+    pub(crate) fn renew(&mut self, lease: LeaseId, call: CallId, now: Moment) {
         let held = self.check(lease, now);
         self.now = now;
         let sublease = self.leases.all.get(&lease).and_then(|lease| lease.sublease);
@@ -633,7 +645,7 @@ impl Machine {
     }
 
     /// Releases a lease that its holder has dropped, without waiting for the response.
-    pub(crate) fn drop_lease(&mut self, lease: u32, now: Moment) {
+    pub(crate) fn drop_lease(&mut self, lease: LeaseId, now: Moment) {
         self.now = now;
         let found = self.leases.all.get(&lease);
         if found.is_some_and(Lease::is_unsafe_to_undo) {
@@ -646,7 +658,7 @@ impl Machine {
     }
 
     /// Drops the handle to a lease, and releases the lease in the background if it is held.
-    pub(super) fn release_and_forget(&mut self, lease: u32) {
+    pub(super) fn release_and_forget(&mut self, lease: LeaseId) {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
         found.has_handle = false;
         if found.sublease.is_some() {

@@ -13,6 +13,7 @@ use super::pending_acquires::{AcquireStage, ONCE};
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::ids::{CallId, Id, LeaseId, LingerId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::linger_table::{EnterOutcome, LingerEffect, LingerRequest, LingerTable};
@@ -29,14 +30,14 @@ struct LingeringLock {
     name: Arc<str>,
     /// The TTL of the outer lease. Only calls with this TTL share the lock.
     ttl: Duration,
-    table: LingerTable<u32>,
+    table: LingerTable<CallId>,
     /// The client's own lease on the server, which backs the calls' sub-leases.
-    outer: Option<u32>,
+    outer: Option<LeaseId>,
     /// The sub-lease of the current or the last holder.
-    holder: Option<u32>,
+    holder: Option<LeaseId>,
     /// The outer lease whose release is in flight. Until it ends, the server reports the lock as
     /// taken.
-    releasing_outer: Option<u32>,
+    releasing_outer: Option<LeaseId>,
     /// Set if the outer lease must be requested; true for a single attempt.
     outer_to_request: Option<bool>,
     /// When [`LingerTable::plan`] must next run for this lock.
@@ -52,13 +53,13 @@ struct LingeringLock {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Lingering {
-    all: Numbered<u32, LingeringLock>,
-    names: Names,
-    last_id: u32,
+    all: Numbered<LingerId, LingeringLock>,
+    names: Names<LingerId>,
+    last_id: LingerId,
     /// The ids of the locks, by the time at which their tables plan next.
     due: BTreeSet<(Moment, u64)>,
     /// The locks whose outer lease may have to be requested.
-    outer_to_request: VecDeque<u32>,
+    outer_to_request: VecDeque<LingerId>,
     /// Whether the backend supports lingering.
     is_supported: bool,
     /// Whether the warning about calls with different TTLs has been logged.
@@ -70,7 +71,7 @@ impl Lingering {
         Self {
             all: Numbered::default(),
             names: Names::default(),
-            last_id: 0,
+            last_id: LingerId::default(),
             due: BTreeSet::new(),
             outer_to_request: VecDeque::new(),
             is_supported,
@@ -89,28 +90,28 @@ impl Lingering {
     }
 
     /// Schedules a lock's table to plan at `at`, unless it is already due earlier.
-    fn schedule_update(&mut self, lock_id: u32, at: Moment) {
+    fn schedule_update(&mut self, lock_id: LingerId, at: Moment) {
         let Some(lock) = self.all.get_mut(&lock_id) else { return };
         if at < lock.due {
-            self.due.remove(&(lock.due, lock_id.into()));
+            self.due.remove(&(lock.due, lock_id.key()));
             lock.due = at;
-            self.due.insert((at, lock_id.into()));
+            self.due.insert((at, lock_id.key()));
         }
     }
 
     /// Removes and returns the id of a lingering lock whose update is due.
-    fn pop_due(&mut self, now: Moment) -> Option<u32> {
+    fn pop_due(&mut self, now: Moment) -> Option<LingerId> {
         if self.next_deadline() > now {
             return None;
         }
-        let lock_id = self.due.pop_first().and_then(|(_, lock_id)| u32::try_from(lock_id).ok())?;
+        let lock_id = self.due.pop_first().map(|(_, key)| LingerId::from_key(key))?;
         self.all.get_mut(&lock_id)?.due = Moment::NEVER;
         Some(lock_id)
     }
 
     /// Takes the id of a lock whose outer lease must be requested now, and whether by a single
     /// attempt.
-    fn next_outer_request(&mut self) -> Option<(u32, bool)> {
+    fn next_outer_request(&mut self) -> Option<(LingerId, bool)> {
         while let Some(lock_id) = self.outer_to_request.pop_front() {
             let Some(lock) = self.all.get_mut(&lock_id) else { continue };
             // A waiting acquire may be sent while the client's last lease is being released, as it
@@ -123,7 +124,7 @@ impl Lingering {
     }
 
     /// Returns the caller that will get this lock first, once the client has acquired it.
-    pub(super) fn first_caller(&self, lock_id: u32) -> Option<Caller> {
+    pub(super) fn first_caller(&self, lock_id: LingerId) -> Option<Caller> {
         self.all.get(&lock_id)?.table.first().copied().map(Caller::Call)
     }
 
@@ -135,7 +136,7 @@ impl Lingering {
     /// Finds or creates the lingering lock for a call. A call without `linger` shares an existing
     /// one, or it would wait for its own client. The TTLs must match, so that a crashed holder
     /// never blocks the lock for longer than its own TTL.
-    fn find(&mut self, lock: &Lock, log_records: &mut VecDeque<LogRecord>) -> Option<u32> {
+    fn find(&mut self, lock: &Lock, log_records: &mut VecDeque<LogRecord>) -> Option<LingerId> {
         if !self.may_apply_to(lock) || !self.is_supported || !lock.may_linger() {
             return None;
         }
@@ -162,16 +163,16 @@ impl Lingering {
             last_handover: Moment::PAST,
             is_fast: false,
         };
-        self.last_id += 1;
+        self.last_id.advance();
         self.all.insert(self.last_id, entry);
         self.names.insert(lock.name.clone(), self.last_id);
         Some(self.last_id)
     }
 
-    fn forget(&mut self, lock_id: u32) {
+    fn forget(&mut self, lock_id: LingerId) {
         if let Some(lock) = self.all.remove(&lock_id) {
             self.names.remove(&lock.name);
-            self.due.remove(&(lock.due, lock_id.into()));
+            self.due.remove(&(lock.due, lock_id.key()));
         }
     }
 }
@@ -179,7 +180,7 @@ impl Lingering {
 /// Calls on lingering locks.
 impl Machine {
     /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
-    pub(crate) fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<u32> {
+    pub(crate) fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<LeaseId> {
         self.now = now;
         self.check_open().ok().filter(|()| lock.count() == 1)?;
         let lock_id = self.lingering.find(lock, &mut self.log_records)?;
@@ -202,7 +203,7 @@ impl Machine {
     /// Starts to acquire a lingering lock. Returns false if the lock does not linger.
     pub(super) fn acquire_lingering(
         &mut self,
-        call: u32,
+        call: CallId,
         lock: &Arc<Lock>,
         wait_limit: WaitLimit,
         since: Moment,
@@ -248,7 +249,11 @@ impl Machine {
     }
 
     /// As [`refresh_entry`](Self::refresh_entry), and also applies this call's `linger` setting.
-    fn refresh_entry_for_lock(&mut self, lock_id: u32, lock: &Lock) -> Option<&mut LingeringLock> {
+    fn refresh_entry_for_lock(
+        &mut self,
+        lock_id: LingerId,
+        lock: &Lock,
+    ) -> Option<&mut LingeringLock> {
         let now = self.now;
         let entry = self.refresh_entry(lock_id)?;
         if let Some(linger) = lock.options.linger {
@@ -259,7 +264,7 @@ impl Machine {
 
     /// Returns a lock's state, updated with its outer lease's expiry. No call may get a lease that
     /// has expired, or is about to because the server does not respond.
-    fn refresh_entry(&mut self, lock_id: u32) -> Option<&mut LingeringLock> {
+    fn refresh_entry(&mut self, lock_id: LingerId) -> Option<&mut LingeringLock> {
         let entry = self.lingering.all.get_mut(&lock_id)?;
         if let Some(outer) = entry.outer {
             entry.table.set_usable_until(self.leases.usable_until(outer));
@@ -270,11 +275,11 @@ impl Machine {
     /// Gives a call its own lease, which rests on the lease that the client has at the server.
     fn hand_to_call(
         &mut self,
-        lock_id: u32,
+        lock_id: LingerId,
         lock: &Arc<Lock>,
         holder: u64,
         fence: u64,
-    ) -> Option<u32> {
+    ) -> Option<LeaseId> {
         let entry = self.lingering.all.get_mut(&lock_id)?;
         let sublease = SubLease { outer: entry.outer?, lock: lock_id, holder };
         entry.is_fast = self.now.since(entry.last_handover) < SPIN_THRESHOLD;
@@ -286,7 +291,7 @@ impl Machine {
 
     /// Notifies the next caller that it will get the lock soon, if the previous holders were quick.
     /// A caller that has just `entered` is notified only if it is next.
-    fn notify_next_caller(&mut self, lock_id: u32, entered: Option<u32>) {
+    fn notify_next_caller(&mut self, lock_id: LingerId, entered: Option<CallId>) {
         let entry = self.lingering.all.get(&lock_id).filter(|entry| entry.is_fast);
         let next = entry.and_then(|entry| entry.table.first().copied());
         if let Some(call) = next.filter(|call| entered.is_none_or(|entered| entered == *call)) {
@@ -295,12 +300,17 @@ impl Machine {
     }
 
     /// Removes a call that has given up waiting for a lingering lock.
-    pub(super) fn give_up_lingering(&mut self, lock_id: u32, waiter: u64) {
+    pub(super) fn give_up_lingering(&mut self, lock_id: LingerId, waiter: u64) {
         self.update_lingering(lock_id, |table, _, effects| table.give_up(waiter, effects));
     }
 
     /// Leaves the outer lease to expire, if this sub-lease is the current holder.
-    pub(super) fn let_outer_lapse(&mut self, sublease: SubLease, call: Option<u32>, lapse: Lapse) {
+    pub(super) fn let_outer_lapse(
+        &mut self,
+        sublease: SubLease,
+        call: Option<CallId>,
+        lapse: Lapse,
+    ) {
         let entry = self.lingering.all.get_mut(&sublease.lock);
         let held = entry.filter(|entry| entry.table.is_held_by(sublease.holder));
         if let Some(outer) = held.and_then(|entry| entry.outer.take()) {
@@ -317,8 +327,8 @@ impl Machine {
     /// Updates a lock's table, and applies the resulting effects.
     pub(super) fn update_lingering(
         &mut self,
-        lock_id: u32,
-        change: impl FnOnce(&mut LingerTable<u32>, Moment, &mut Vec<LingerEffect<u32>>),
+        lock_id: LingerId,
+        change: impl FnOnce(&mut LingerTable<CallId>, Moment, &mut Vec<LingerEffect<CallId>>),
     ) {
         let (now, mut effects) = (self.now, Vec::new());
         if let Some(entry) = self.refresh_entry(lock_id) {
@@ -327,7 +337,7 @@ impl Machine {
         }
     }
 
-    fn apply_linger_effects(&mut self, lock_id: u32, effects: Vec<LingerEffect<u32>>) {
+    fn apply_linger_effects(&mut self, lock_id: LingerId, effects: Vec<LingerEffect<CallId>>) {
         for effect in effects {
             let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
             match effect {
@@ -414,7 +424,7 @@ impl Machine {
     }
 
     /// Requests the outer lease, with the options of the first waiting caller.
-    fn request_outer(&mut self, lock_id: u32, once: bool) {
+    fn request_outer(&mut self, lock_id: LingerId, once: bool) {
         let first = self.lingering.all.get(&lock_id).and_then(|lock| lock.table.first().copied());
         let first = first.and_then(|first| self.pending_acquires.get(&Caller::Call(first)));
         let Some(acquire) = first else { return };
@@ -424,7 +434,11 @@ impl Machine {
     }
 
     /// Handles the outcome of acquiring an outer lease.
-    pub(super) fn handle_outer_outcome(&mut self, lock_id: u32, outcome: Result<Option<u32>>) {
+    pub(super) fn handle_outer_outcome(
+        &mut self,
+        lock_id: LingerId,
+        outcome: Result<Option<LeaseId>>,
+    ) {
         let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
             if let Ok(Some(lease)) = outcome {
                 self.release_and_forget(lease);
@@ -454,7 +468,7 @@ impl Machine {
     }
 
     /// Handles the loss of an outer lease, which also ends the current holder's sub-lease.
-    pub(super) fn handle_outer_lost(&mut self, lease: u32, name: &str, reason: LossReason) {
+    pub(super) fn handle_outer_lost(&mut self, lease: LeaseId, name: &str, reason: LossReason) {
         let Some(lock_id) = self.lingering.names.get(name) else { return };
         let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
         if entry.outer != Some(lease) {
@@ -471,7 +485,7 @@ impl Machine {
     }
 
     /// Handles a finished release. If it was of an outer lease, the lock may be requested again.
-    pub(super) fn handle_release_finished(&mut self, lease: u32, name: &str) {
+    pub(super) fn handle_release_finished(&mut self, lease: LeaseId, name: &str) {
         let Some(lock_id) = self.lingering.names.get(name) else { return };
         if self
             .lingering
@@ -483,7 +497,7 @@ impl Machine {
         }
     }
 
-    fn finish_outer_release(&mut self, lock_id: u32) {
+    fn finish_outer_release(&mut self, lock_id: LingerId) {
         if let Some(entry) = self.lingering.all.get_mut(&lock_id) {
             entry.releasing_outer = None;
             self.lingering.outer_to_request.push_back(lock_id);
@@ -495,8 +509,8 @@ impl Machine {
     /// waits.
     pub(super) fn handle_fence_refresh(
         &mut self,
-        lock_id: u32,
-        lease: u32,
+        lock_id: LingerId,
+        lease: LeaseId,
         sent: Moment,
         response: Result<Response>,
         servers: &dyn Servers,

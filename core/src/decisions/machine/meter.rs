@@ -8,6 +8,7 @@ use super::pending_acquires::PendingAcquire;
 use super::{Lock, Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::ids::LeaseId;
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
 use crate::base::unhashed::Unhashed;
 use crate::protocol::{Answer, Change};
@@ -291,14 +292,14 @@ impl Machine {
 
     /// Records that a caller that began at `since` has acquired a lock.
     #[inline]
-    pub(super) fn note_acquired(&mut self, lease: u32, since: Moment, wait: Option<Wait>) {
+    pub(super) fn note_acquired(&mut self, lease: LeaseId, since: Moment, wait: Option<Wait>) {
         if self.meter.0.is_on || wait.is_some() {
             self.count_acquired(lease, since, wait);
         }
     }
 
     #[cold]
-    fn count_acquired(&mut self, lease: u32, since: Moment, wait: Option<Wait>) {
+    fn count_acquired(&mut self, lease: LeaseId, since: Moment, wait: Option<Wait>) {
         let (meter, now) = (&mut self.meter.0, self.now);
         let Some((lock, holding, is_held)) = self.leases.holding(lease) else { return };
         holding.waited = meter.acquire_ended(lock, "acquired", (since, wait), now);

@@ -65,6 +65,7 @@ use self::watches::Watch;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::{CallId, LeaseId};
 use crate::base::log_record::LogRecord;
 pub(crate) use crate::base::numbered;
 use crate::base::planted_bug::{self, PlantedBug};
@@ -79,22 +80,22 @@ use crate::protocol::{Inspection, Signal};
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) enum Event {
     /// A call has ended with a lease.
-    Acquired { call: u32, lease: u32 },
+    Acquired { call: CallId, lease: LeaseId },
     /// A call that returns no value has succeeded.
-    Done { call: u32 },
+    Done { call: CallId },
     /// A call by token has ended. The lock is held for `valid` from the start of the call, or
     /// without end for `Duration::MAX`. `None` if the token did not hold the lock.
-    Held { call: u32, valid: Option<Duration> },
+    Held { call: CallId, valid: Option<Duration> },
     /// A watch has found the lock with another holder.
-    Changed { call: u32, inspection: Box<Inspection> },
+    Changed { call: CallId, inspection: Box<Inspection> },
     /// The lock is taken, and the call does not wait.
-    Busy { call: u32 },
+    Busy { call: CallId },
     /// A call has failed.
-    Failed { call: u32, error: Error },
+    Failed { call: CallId, error: Error },
     /// A held lease was lost.
-    Lost { lease: u32, reason: LossReason },
+    Lost { lease: LeaseId, reason: LossReason },
     /// A call will get its lease within microseconds, so spinning is faster than sleeping.
-    Soon { call: u32 },
+    Soon { call: CallId },
 }
 
 /// The earliest due time in the set. The set is usually empty, and `is_empty` is cheaper than
@@ -122,8 +123,8 @@ pub(crate) struct Machine {
     now: Moment,
     pending_acquires: Numbered<Caller, PendingAcquire>,
     attempts: Numbered<Caller, Attempt>,
-    token_calls: Numbered<u32, TokenCall>,
-    watches: Numbered<u32, Watch>,
+    token_calls: Numbered<CallId, TokenCall>,
+    watches: Numbered<CallId, Watch>,
     waits: Waits,
     leases: Leases,
     unconfirmed: Unconfirmed,
@@ -344,11 +345,11 @@ impl Machine {
         if is_in_grace_period { Ok(()) } else { self.check_open() }
     }
 
-    fn fail(&mut self, call: u32, error: Error) {
+    fn fail(&mut self, call: CallId, error: Error) {
         self.events.push_back(Event::Failed { call, error });
     }
 
-    fn done(&mut self, call: u32) {
+    fn done(&mut self, call: CallId) {
         self.events.push_back(Event::Done { call });
     }
 

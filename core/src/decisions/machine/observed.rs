@@ -2,6 +2,7 @@
 
 use super::Machine;
 use crate::base::clock::Moment;
+use crate::base::ids::LeaseId;
 use crate::base::token::Token;
 
 /// A lease that its client believes it holds.
@@ -25,7 +26,7 @@ impl Machine {
     }
 
     /// Returns a lease's view. A sub-lease shows its outer lease's token and expiry.
-    pub(crate) fn lease(&self, lease: u32) -> Option<Held> {
+    pub(crate) fn lease(&self, lease: LeaseId) -> Option<Held> {
         self.leases.observed(lease)
     }
 

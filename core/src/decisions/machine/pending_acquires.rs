@@ -13,6 +13,7 @@ use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, w
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::ids::{CallId, LeaseId, LingerId};
 use crate::base::log_record::LogRecord;
 use crate::base::options::LockOptions;
 use crate::base::unhashed::Unhashed;
@@ -49,10 +50,10 @@ pub(super) struct PendingAcquire {
     pub(super) wait_limit: WaitLimit,
     pub(super) since: Moment,
     pub(super) is_try: bool,
-    /// When acquiring a done marker, the lease of the finished job; otherwise 0.
-    job: u32,
+    /// When acquiring a done marker, the lease of the finished job; otherwise `NONE`.
+    job: LeaseId,
     /// The leases acquired so far, in acquisition order.
-    pub(super) taken: Vec<u32>,
+    pub(super) taken: Vec<LeaseId>,
     /// Set if the acquire is more than one attempt or one wait for each lock.
     pub(super) phases: Option<Box<Phases>>,
     pub(super) stage: AcquireStage,
@@ -73,20 +74,20 @@ pub(super) enum AcquireStage {
     Acquiring,
     /// The caller waits for a lingering lock. The fields are the lock's id and the waiter's id in
     /// its table.
-    WaitingLocally(u32, u64),
+    WaitingLocally(LingerId, u64),
     /// This lease is granted, and is waiting for replicas.
-    Replicating(u32),
+    Replicating(LeaseId),
     /// The acquire is retried after a delay.
     Delayed,
     /// This lease is granted, and its job's done marker is being looked up.
-    CheckingMarker(u32),
+    CheckingMarker(LeaseId),
     /// This lease is granted, and an earlier job's done marker is being removed.
-    RemovingMarker(u32),
+    RemovingMarker(LeaseId),
 }
 
 impl PendingAcquire {
-    pub(super) fn new(lock: Arc<Lock>, params: AcquireParams, job: u32) -> Self {
-        let tries_first = job == 0 && lock.options.tries_first();
+    pub(super) fn new(lock: Arc<Lock>, params: AcquireParams, job: LeaseId) -> Self {
+        let tries_first = job == LeaseId::NONE && lock.options.tries_first();
         Self {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             wait_limit: lock.wait_limit(params.wait_limit),
@@ -114,7 +115,7 @@ impl PendingAcquire {
     }
 
     /// The current lock's lease, if it is granted but not yet in `taken`.
-    fn lease(&self) -> Option<u32> {
+    fn lease(&self) -> Option<LeaseId> {
         match self.stage {
             AcquireStage::Replicating(lease)
             | AcquireStage::CheckingMarker(lease)
@@ -132,18 +133,21 @@ impl Machine {
     /// [`Event::Busy`] if `params.is_try` is set.
     pub(crate) fn acquire(
         &mut self,
-        call: u32,
+        call: CallId,
         lock: &Arc<Lock>,
         params: AcquireParams,
         now: Moment,
     ) {
         self.now = now;
-        self.start_acquire(Caller::Call(call), PendingAcquire::new(lock.clone(), params, 0));
+        self.start_acquire(
+            Caller::Call(call),
+            PendingAcquire::new(lock.clone(), params, LeaseId::NONE),
+        );
     }
 
     /// Marks a lease's job as done, so that no other client runs it again. The call ends with
     /// [`Event::Done`] or [`Event::Failed`].
-    pub(crate) fn mark_done(&mut self, lease: u32, call: u32, now: Moment) {
+    pub(crate) fn mark_done(&mut self, lease: LeaseId, call: CallId, now: Moment) {
         let held = self.check(lease, now);
         self.now = now;
         match held.and_then(|()| self.leases.done_marker(lease, now)) {
@@ -160,7 +164,7 @@ impl Machine {
     }
 
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
-    pub(crate) fn give_up(&mut self, call: u32, now: Moment) {
+    pub(crate) fn give_up(&mut self, call: CallId, now: Moment) {
         self.now = now;
         self.remove_watch(call);
         if let Some(acquire) = self.cancel_acquire(Caller::Call(call)) {
@@ -229,7 +233,7 @@ impl Machine {
     }
 
     /// Handles the outcome for the current lock: a lease, `None` if the lock is taken, or an error.
-    pub(super) fn handle_lock_outcome(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
+    pub(super) fn handle_lock_outcome(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
         if let Caller::Outer(lock) = caller {
             return self.handle_outer_outcome(lock, outcome);
         }
@@ -271,7 +275,7 @@ impl Machine {
         }
     }
 
-    fn request_replication(&mut self, caller: Caller, lease: u32) {
+    fn request_replication(&mut self, caller: Caller, lease: LeaseId) {
         let (Some(acquire), Some((claim, _))) =
             (self.pending_acquires.get(&caller), self.leases.claim_and_expiry(lease))
         else {
@@ -289,7 +293,7 @@ impl Machine {
     pub(super) fn handle_replicate_response(
         &mut self,
         caller: Caller,
-        lease: u32,
+        lease: LeaseId,
         response: Result<Response>,
     ) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
@@ -324,7 +328,7 @@ impl Machine {
     }
 
     /// Continues with a granted lease. For a `once` job, looks up the done marker first.
-    fn check_done_marker(&mut self, caller: Caller, lease: u32) {
+    fn check_done_marker(&mut self, caller: Caller, lease: LeaseId) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         // The fast path avoids the `Arc` clone in `current_lock`.
         if acquire.lock.count() == 1 && acquire.lock.options.once.is_none() {
@@ -344,7 +348,7 @@ impl Machine {
         self.send_marker_request(caller, lease, request);
     }
 
-    fn send_marker_request(&mut self, caller: Caller, lease: u32, request: Request) {
+    fn send_marker_request(&mut self, caller: Caller, lease: LeaseId, request: Request) {
         let deadline = self.now + self.response_timeout;
         self.send_request(ReplyTo::DoneMarker { caller, lease }, request, deadline);
     }
@@ -353,7 +357,7 @@ impl Machine {
     pub(super) fn handle_marker_response(
         &mut self,
         caller: Caller,
-        lease: u32,
+        lease: LeaseId,
         response: Result<Response>,
     ) {
         let now = self.now;
@@ -390,7 +394,7 @@ impl Machine {
     }
 
     /// Adds the current lock's lease to the acquire, and continues with the next lock.
-    fn add_lease(&mut self, caller: Caller, lease: u32) {
+    fn add_lease(&mut self, caller: Caller, lease: LeaseId) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
         acquire.marker_retries = None;
@@ -399,7 +403,7 @@ impl Machine {
         self.acquire_next(caller);
     }
 
-    fn release_and_fail(&mut self, caller: Caller, lease: u32, error: Error) {
+    fn release_and_fail(&mut self, caller: Caller, lease: LeaseId, error: Error) {
         self.release_and_forget(lease);
         self.finish_acquire(caller, Err(error));
     }
@@ -484,7 +488,7 @@ impl Machine {
     }
 
     /// Ends an acquire with a lease, with `None` if a lock is taken, or with an error.
-    pub(super) fn finish_acquire(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
+    pub(super) fn finish_acquire(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
         let Some(mut acquire) = self.pending_acquires.remove(&caller) else { return };
         self.release_offers(&mut acquire);
         if !matches!(outcome, Ok(Some(_))) {
@@ -499,7 +503,7 @@ impl Machine {
         &mut self,
         caller: Caller,
         acquire: &PendingAcquire,
-        outcome: Result<Option<u32>>,
+        outcome: Result<Option<LeaseId>>,
     ) {
         let call = match caller {
             Caller::Call(call) => call,

@@ -15,6 +15,7 @@ use super::{Machine, ONCE, ReplyTo, Request, Response, release_outcome};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::{ExpirySupport, OFFER, StoredToken};
+use crate::base::ids::LeaseId;
 use crate::base::options::{LockOptions, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -37,7 +38,7 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ResumedLock {
     /// The lease of an offer that is not claimed yet.
-    pub(super) offer: Option<u32>,
+    pub(super) offer: Option<LeaseId>,
     /// The place that the caller had in the queue; 0 for none.
     pub(super) ticket: u64,
 }
@@ -97,7 +98,7 @@ impl PendingAcquire {
     }
 
     /// Takes the leases of the offers that were not claimed.
-    fn take_offers(&mut self) -> Vec<u32> {
+    fn take_offers(&mut self) -> Vec<LeaseId> {
         let Some(phases) = &mut self.phases else { return Vec::new() };
         phases.resumed.iter_mut().filter_map(|resumed| resumed.offer.take()).collect()
     }
@@ -203,7 +204,7 @@ impl Machine {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
         let Some(phases) = &mut acquire.phases else { return false };
         let Some(resumed) = phases.resumed.get_mut(acquire.taken.len()) else { return false };
-        let is_claimed = |offer: &mut u32| {
+        let is_claimed = |offer: &mut LeaseId| {
             self.leases.claim_and_expiry(*offer).is_some_and(|(claim, _)| claim.token == token)
         };
         resumed.offer.take_if(is_claimed).is_some_and(|offer| self.leases.remove_offer(offer))

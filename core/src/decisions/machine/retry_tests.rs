@@ -7,6 +7,7 @@ use super::{AcquireParams, Action, Event, Lock, Machine, Request, Response, Toke
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus};
@@ -88,7 +89,12 @@ impl Stage {
     fn acquire(&mut self, name: &str, once: Option<Duration>) -> Event {
         let options = LockOptions { ttl: TTL, once, ..LockOptions::default() };
         let params = AcquireParams::new(WaitLimit::Forever, false, self.now);
-        self.machine.acquire(1, &Arc::new(Lock::single(name.into(), options)), params, self.now);
+        self.machine.acquire(
+            CallId(1),
+            &Arc::new(Lock::single(name.into(), options)),
+            params,
+            self.now,
+        );
         self.run()
     }
 
@@ -115,7 +121,7 @@ fn the_write_of_a_marker_is_retried_with_a_backoff_and_an_end() {
         panic!("the job was not acquired")
     };
     stage.fails = fails;
-    stage.machine.mark_done(lease, 2, stage.now);
+    stage.machine.mark_done(lease, CallId(2), stage.now);
     let event = stage.run();
     stage.assert_gave_up(&event);
 }
@@ -128,8 +134,8 @@ fn closing_goes_on_while_releases_are_confirmed_but_not_for_ever() {
             stage.acquire(&number.to_string(), None);
         }
         stage.latency = Duration::from_millis(latency_ms);
-        stage.machine.close(2, Duration::ZERO, stage.now);
-        assert!(matches!(stage.run(), Event::Done { call: 2 }));
+        stage.machine.close(CallId(2), Duration::ZERO, stage.now);
+        assert!(matches!(stage.run(), Event::Done { call: CallId(2) }));
         assert_eq!(stage.releases, releases);
     }
 }

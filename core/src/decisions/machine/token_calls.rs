@@ -9,6 +9,7 @@ use super::{Event, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport, MAX_EXPIRY_MS, TokenAction, needs_redis};
+use crate::base::ids::CallId;
 use crate::base::options::{DEFAULT_TTL, check_ttl, whole_ms};
 use crate::base::token::Token;
 use crate::decisions::release::Backoff;
@@ -211,7 +212,7 @@ impl Machine {
     /// `InvalidArgument`, `Unsupported` and `Closed`, without an event.
     pub(crate) fn act_on_token(
         &mut self,
-        call: u32,
+        call: CallId,
         request: TokenRequest<'_>,
         now: Moment,
     ) -> Result<()> {
@@ -297,7 +298,7 @@ impl Machine {
         Ok(Some(Request::Expire(Arc::new(request))))
     }
 
-    pub(super) fn send_token_request(&mut self, call: u32) {
+    pub(super) fn send_token_request(&mut self, call: CallId) {
         let Some(pending) = self.token_calls.get(&call) else { return };
         let last = pending.until.max(pending.since + self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
@@ -313,7 +314,7 @@ impl Machine {
         self.send_request(ReplyTo::Token { call }, request, deadline);
     }
 
-    pub(super) fn handle_token_response(&mut self, call: u32, response: Result<Response>) {
+    pub(super) fn handle_token_response(&mut self, call: CallId, response: Result<Response>) {
         let Some(pending) = self.token_calls.get_mut(&call) else { return };
         if response.as_ref().is_ok_and(|response| pending.may_hide_loss(response)) {
             self.log_records.extend(self.warnings.possibly_lost(&pending.name, self.now));

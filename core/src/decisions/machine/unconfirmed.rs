@@ -13,6 +13,7 @@ use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::{Machine, Servers};
 use crate::base::clock::Moment;
+use crate::base::ids::{JobId, LeaseId};
 use crate::base::planted_bug::{self, PlantedBug};
 
 /// How long an attempt waits at most for a release's response, which a blocked event loop may never
@@ -24,7 +25,7 @@ const MAX_HOLD_BACK: Duration = Duration::from_secs(1);
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq))]
 pub(super) struct Unconfirmed {
     /// The leases being released, by lock name.
-    leases: FxHashMap<Arc<str>, Vec<u32>>,
+    leases: FxHashMap<Arc<str>, Vec<LeaseId>>,
     /// The attempts that wait for one of these releases.
     held_back: Vec<HeldBack>,
 }
@@ -34,18 +35,18 @@ pub(super) struct Unconfirmed {
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct HeldBack {
     caller: Caller,
-    leases: Vec<u32>,
+    leases: Vec<LeaseId>,
     /// The background job that retries the attempt if no response arrives.
-    timeout_job: u32,
+    timeout_job: JobId,
 }
 
 impl Unconfirmed {
-    pub(super) fn add(&mut self, lock: &Arc<str>, lease: u32) {
+    pub(super) fn add(&mut self, lock: &Arc<str>, lease: LeaseId) {
         self.leases.entry(lock.clone()).or_default().push(lease);
     }
 
     /// Returns this lock's leases with an unconfirmed release, which a new attempt could overtake.
-    pub(super) fn leases_of(&self, lock: &str) -> &[u32] {
+    pub(super) fn leases_of(&self, lock: &str) -> &[LeaseId] {
         if self.leases.is_empty() || planted_bug::is_active(PlantedBug::ReleaseOvertaken) {
             return &[];
         }
@@ -53,7 +54,7 @@ impl Unconfirmed {
     }
 
     /// Removes a release. Returns whether it was present.
-    fn remove(&mut self, lock: &str, lease: u32) -> bool {
+    fn remove(&mut self, lock: &str, lease: LeaseId) -> bool {
         let Some(leases) = self.leases.get_mut(lock) else { return false };
         let Some(at) = leases.iter().position(|known| *known == lease) else { return false };
         leases.swap_remove(at);
@@ -71,7 +72,7 @@ impl Machine {
         &mut self,
         caller: Caller,
         lock: &str,
-        mut leases: Vec<u32>,
+        mut leases: Vec<LeaseId>,
         deadline: Moment,
     ) {
         leases.retain(|lease| self.unconfirmed.leases_of(lock).contains(lease));
@@ -93,7 +94,7 @@ impl Machine {
 
     /// Retries the attempts that waited for a release, once it is confirmed or its lease has
     /// expired.
-    pub(super) fn handle_release_confirmed(&mut self, lease: u32, lock: &str) {
+    pub(super) fn handle_release_confirmed(&mut self, lease: LeaseId, lock: &str) {
         if self.unconfirmed.leases.is_empty() || !self.unconfirmed.remove(lock, lease) {
             return;
         }
@@ -109,7 +110,7 @@ impl Machine {
 
     /// Logs the loss of a lease that its release found missing, if the holder did not wait for the
     /// result.
-    pub(super) fn warn_of_unconfirmed(&mut self, lease: u32, servers: &dyn Servers) {
+    pub(super) fn warn_of_unconfirmed(&mut self, lease: LeaseId, servers: &dyn Servers) {
         let Some(lock) = self.leases.name(lease) else { return };
         if self.unconfirmed.leases_of(&lock).contains(&lease) {
             let reason = self.loss_reason_of(lease, servers);

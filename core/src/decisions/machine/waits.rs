@@ -9,6 +9,7 @@ use super::numbered::{Names, Numbered};
 use super::{Machine, ReplyTo, Request, Response, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
+use crate::base::ids::{Id, JobId, ListenerId, WaitLoopId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -25,11 +26,11 @@ use crate::protocol::{Claim, Granted};
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Waits {
     pub(super) table: WaitTable<Caller>,
-    loops: Numbered<u32, WaitLoop>,
-    names: Names,
-    last_id: u32,
+    loops: Numbered<WaitLoopId, WaitLoop>,
+    names: Names<WaitLoopId>,
+    last_id: WaitLoopId,
     /// The ids of the wait loops to run at once, to decide their next request.
-    woken: VecDeque<u32>,
+    woken: VecDeque<WaitLoopId>,
     due: BTreeSet<(Moment, u64)>,
 }
 
@@ -43,7 +44,7 @@ struct WaitLoop {
 }
 
 impl Waits {
-    pub(super) fn pop_woken(&mut self) -> Option<u32> {
+    pub(super) fn pop_woken(&mut self) -> Option<WaitLoopId> {
         self.woken.pop_front()
     }
 
@@ -83,7 +84,7 @@ impl Machine {
     pub(super) fn wake_waits(&mut self) {
         while self.waits.next_deadline() <= self.now {
             let Some((_, id)) = self.waits.due.pop_first() else { return };
-            self.waits.woken.extend(u32::try_from(id).ok());
+            self.waits.woken.push_back(WaitLoopId::from_key(id));
         }
     }
 
@@ -108,7 +109,7 @@ impl Machine {
     }
 
     /// Moves the waiters that relied on a lost listener to the engine's connection.
-    pub(super) fn handle_listener_lost(&mut self, listener: u32) {
+    pub(super) fn handle_listener_lost(&mut self, listener: ListenerId) {
         let tokens = &mut self.tokens;
         let effects = self.waits.table.handle_listener_lost(listener, self.now, || tokens.next());
         self.apply_wait_effects(effects);
@@ -145,7 +146,7 @@ impl Machine {
                 }
                 WaitEffect::StartLoop(name) => {
                     let waits = &mut self.waits;
-                    waits.last_id = waits.last_id.wrapping_add(1);
+                    waits.last_id.advance();
                     waits.names.insert(name.clone(), waits.last_id);
                     let wait_loop = WaitLoop { name, is_busy: false, next: Moment::NEVER };
                     waits.loops.insert(waits.last_id, wait_loop);
@@ -168,10 +169,10 @@ impl Machine {
     }
 
     /// Runs one step of a lock's wait loop, which may send a join or a poll.
-    pub(super) fn run_wait_loop(&mut self, id: u32) {
+    pub(super) fn run_wait_loop(&mut self, id: WaitLoopId) {
         let Some(wait_loop) = self.waits.loops.get_mut(&id) else { return };
         let name = wait_loop.name.clone();
-        self.waits.due.remove(&(wait_loop.next, id.into()));
+        self.waits.due.remove(&(wait_loop.next, id.key()));
         wait_loop.next = Moment::NEVER;
         let Some(plan) = self.waits.table.plan(&name, self.now, !wait_loop.is_busy) else {
             self.waits.loops.remove(&id);
@@ -181,7 +182,7 @@ impl Machine {
         wait_loop.is_busy |= plan.task.is_some();
         wait_loop.next = plan.next;
         if plan.next != Moment::NEVER {
-            self.waits.due.insert((plan.next, id.into()));
+            self.waits.due.insert((plan.next, id.key()));
         }
         self.apply_wait_effects(plan.effects);
         let Some(task) = plan.task else { return };
@@ -237,7 +238,7 @@ impl Machine {
     }
 
     /// Sends the request of a [`BackgroundJob::CancelOnTimeout`].
-    pub(super) fn send_timeout_cancel(&mut self, job: u32) {
+    pub(super) fn send_timeout_cancel(&mut self, job: JobId) {
         let Some(BackgroundJob::CancelOnTimeout(waiter)) = self.background_jobs.get(job) else {
             return;
         };
@@ -256,7 +257,7 @@ impl Machine {
 
     /// Fails a timed-out acquire once its cancel has ended. `is_confirmed` is true if the server
     /// confirmed it.
-    pub(super) fn handle_cancel_response(&mut self, job: u32, is_confirmed: bool) {
+    pub(super) fn handle_cancel_response(&mut self, job: JobId, is_confirmed: bool) {
         let Some(BackgroundJob::CancelOnTimeout(mut waiter)) = self.background_jobs.remove(job)
         else {
             return;

@@ -8,6 +8,7 @@ use super::background_jobs::BackgroundJob;
 use super::{Event, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::{CallId, JobId};
 use crate::base::log_record::LogRecord;
 
 /// The pause between a response and the next inspection.
@@ -22,7 +23,7 @@ pub(super) struct Watch {
     /// The id of the holder that the caller knows; empty for a free lock.
     known: Option<Arc<str>>,
     /// The background job that sends the next inspection, unless one is in flight.
-    job: Option<u32>,
+    job: Option<JobId>,
     /// Whether the last inspection failed, so that the outage is already logged.
     is_failing: bool,
 }
@@ -32,7 +33,7 @@ impl Machine {
     /// lock. Without `known`, any state counts as a change. Retryable errors don't end the wait.
     ///
     /// The call ends with [`Event::Changed`] or [`Event::Failed`], or by [`give_up`](Self::give_up).
-    pub(crate) fn watch(&mut self, call: u32, name: &str, known: Option<&str>, now: Moment) {
+    pub(crate) fn watch(&mut self, call: CallId, name: &str, known: Option<&str>, now: Moment) {
         self.now = now;
         if let Err(error) = self.check_open() {
             return self.fail(call, error.at(name));
@@ -42,7 +43,7 @@ impl Machine {
         self.send_watch_request(call);
     }
 
-    pub(super) fn send_watch_request(&mut self, call: u32) {
+    pub(super) fn send_watch_request(&mut self, call: CallId) {
         let Some(watch) = self.watches.get_mut(&call) else { return };
         watch.job = None;
         let name = watch.name.clone();
@@ -55,7 +56,7 @@ impl Machine {
         self.send_request(ReplyTo::Watch { call }, request, self.now + self.response_timeout);
     }
 
-    pub(super) fn handle_watch_response(&mut self, call: u32, response: Result<Response>) {
+    pub(super) fn handle_watch_response(&mut self, call: CallId, response: Result<Response>) {
         let Some(watch) = self.watches.get_mut(&call) else { return };
         let was_failing = std::mem::replace(&mut watch.is_failing, response.is_err());
         let pause = match response {
@@ -85,7 +86,7 @@ impl Machine {
     }
 
     /// Ends a watch without an event, and returns its lock's name.
-    pub(super) fn remove_watch(&mut self, call: u32) -> Option<Arc<str>> {
+    pub(super) fn remove_watch(&mut self, call: CallId) -> Option<Arc<str>> {
         let Watch { name, job, .. } = self.watches.remove(&call)?;
         if let Some(job) = job {
             self.background_jobs.remove(job);

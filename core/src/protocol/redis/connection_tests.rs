@@ -1,5 +1,6 @@
 use super::*;
 use crate::base::error::ErrorKind;
+use crate::base::ids::ListenerId;
 use crate::base::token::Token;
 use crate::protocol::Claim;
 use crate::protocol::redis::protocol::CommandBuilder;
@@ -74,7 +75,7 @@ fn kinds(replies: &[(u32, Result<Reply>)]) -> Vec<(u32, ErrorKind)> {
 fn replies_match_requests_in_order_with_messages_in_between() {
     let mut state = new_connection();
     let [release, cancel] = calls();
-    state.subscribe(&commands().subscriptions(0), times(5));
+    state.subscribe(&commands().subscriptions(ListenerId(0)), times(5));
     state.call(release, times(5), 1);
     state.call(cancel, times(5), 2);
     let greeting = "%1\r\n$5\r\nproto\r\n:3\r\n";
@@ -245,7 +246,7 @@ fn a_sentinel_that_refuses_the_servers_password_is_known_as_one() {
 fn errors_reveal_a_resp2_server_or_a_replica() {
     let refused = |text: &str| {
         let mut state = new_connection();
-        state.subscribe(&commands().subscriptions(1), times(5));
+        state.subscribe(&commands().subscriptions(ListenerId(1)), times(5));
         state.call(calls().into_iter().next().unwrap(), times(5), 1);
         feed(&mut state, text);
         state.unusable_reason()
@@ -387,7 +388,7 @@ fn an_unexpected_subscription_reply_fails_all_requests() {
 fn silence_also_ends_a_connection_that_has_only_listened() {
     for idle in [0, 10] {
         let mut state = new_connection();
-        state.subscribe(&commands().subscriptions(0)[..1], times(5));
+        state.subscribe(&commands().subscriptions(ListenerId(0))[..1], times(5));
         let greeting = "%1\r\n$5\r\nproto\r\n:3\r\n";
         let subscribed = ">3\r\n$9\r\nsubscribe\r\n$6\r\nfl:c:a\r\n:1\r\n";
         assert_eq!(feed(&mut state, &[greeting, subscribed].concat()).len(), 1);

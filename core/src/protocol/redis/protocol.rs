@@ -11,6 +11,7 @@ use super::slots::tag_in_slot_of;
 use super::watermark::WatermarkScope;
 use crate::base::error::LossReason;
 use crate::base::expiry::Expiry;
+use crate::base::ids::ListenerId;
 use crate::base::options::{MIN_TTL, hash_tag, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -183,7 +184,7 @@ impl CommandBuilder {
 
     /// Returns the commands that subscribe to a listener's channel. The engine's listener also
     /// subscribes to forced releases.
-    pub(crate) fn subscriptions(&self, listener: u32) -> Vec<Command> {
+    pub(crate) fn subscriptions(&self, listener: ListenerId) -> Vec<Command> {
         let subscribe = |how: &str, channel: &str| {
             let mut command = Command::new(how);
             command.arg(channel);
@@ -199,10 +200,10 @@ impl CommandBuilder {
 
     /// The client id for a listener. To the server, each connection that listens is a client of its
     /// own, with its own channel and heartbeats.
-    pub(super) fn listener(&self, number: u32) -> Cow<'_, str> {
+    pub(super) fn listener(&self, number: ListenerId) -> Cow<'_, str> {
         match number {
             ENGINE => Cow::Borrowed(&self.client),
-            number => Cow::Owned(format!("{}.{number}", self.client)),
+            number => Cow::Owned(format!("{}.{}", self.client, number.0)),
         }
     }
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use super::executor::{Shared, current};
 use super::time::{Elapsed, timeout_at};
 use crate::base::error::{Error, Result};
+use crate::base::ids::Id;
 use crate::base::tls::handshake::silent_or_unreachable;
 use crate::protocol::{ConnectionId, Dial, Event, Failure, Handshake};
 
@@ -120,7 +121,7 @@ pub(crate) async fn connect(dial: Dial) -> Result<Stream> {
     let shared = current();
     let id = {
         let mut streams = shared.streams.lock();
-        streams.last = streams.last.wrapping_add(1);
+        streams.last.advance();
         let id = streams.last;
         streams.buffers.insert(id, Buffers::default());
         streams.events.push_back(Event::Connect(id, dial.clone()));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::ConnectionId;
 use crate::base::token::Token;
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Address, Claim, Dial, Failure, Scope, Signal};
@@ -90,7 +91,7 @@ impl TestDriver {
             if let Some(event) = self.tasks.poll_event(self.now) {
                 output.push(describe(event));
             } else if let Some(id) = self.tasks.poll_transmit(&mut bytes) {
-                output.push(format!("write {id} {}", String::from_utf8_lossy(&bytes)));
+                output.push(format!("write {} {}", id.0, String::from_utf8_lossy(&bytes)));
                 bytes.clear();
             } else {
                 return output;
@@ -101,8 +102,8 @@ impl TestDriver {
 
 fn describe(event: Event) -> String {
     match event {
-        Event::Connect(id, _) => format!("connect {id}"),
-        Event::Close(id) => format!("close {id}"),
+        Event::Connect(id, _) => format!("connect {}", id.0),
+        Event::Close(id) => format!("close {}", id.0),
         Event::Response { id, response: Ok(Response::Done), .. } => format!("{id} cancelled"),
         Event::Response { id, response: Ok(_), .. } => format!("{id} ok"),
         Event::Response { id, response: Err(error), .. } => format!("{id} {:?}", error.kind()),
@@ -283,7 +284,7 @@ fn last_bytes_are_sent_before_the_connection_and_the_protocol_close() {
         Box::pin(async { connect(dial()).await.unwrap().write(b"bye") })
     });
     assert_eq!(driver.handle(Input::Shutdown { until: at(0) }), ["connect 1"]);
-    assert_eq!(driver.accept(1), ["write 1 bye", "close 1", "Closed"]);
+    assert_eq!(driver.accept(ConnectionId(1)), ["write 1 bye", "close 1", "Closed"]);
 }
 
 #[test]
@@ -298,10 +299,10 @@ fn bytes_that_arrived_before_a_break_are_read_first() {
         })
     });
     driver.submit(1, Request::Names);
-    driver.accept(1);
-    driver.handle(Input::Received(1, b"last "));
-    driver.handle(Input::Received(1, b"words"));
-    driver.handle(Input::Broken(1, Failure::Broken("reset".to_owned())));
+    driver.accept(ConnectionId(1));
+    driver.handle(Input::Received(ConnectionId(1), b"last "));
+    driver.handle(Input::Received(ConnectionId(1), b"words"));
+    driver.handle(Input::Broken(ConnectionId(1), Failure::Broken("reset".to_owned())));
     assert_eq!(driver.advance_to(10), ["last words", "1 ok", "close 1"]);
 }
 
@@ -312,7 +313,7 @@ fn connection_that_does_not_open_in_time_is_closed() {
     });
     assert_eq!(driver.submit(1, Request::Names), ["connect 1"]);
     assert_eq!(driver.advance_to(100), ["Unavailable", "1 ok", "close 1"]);
-    assert_eq!(driver.accept(1), NOTHING);
+    assert_eq!(driver.accept(ConnectionId(1)), NOTHING);
 }
 
 #[test]
@@ -355,7 +356,7 @@ fn busy_run() -> Vec<String> {
         })
     });
     let mut output = [driver.submit(1, Request::Names), driver.submit(2, Request::Names)].concat();
-    output.extend((1..=40).rev().flat_map(|connection| driver.accept(connection)));
+    output.extend((1..=40).rev().flat_map(|connection| driver.accept(ConnectionId(connection))));
     output.extend((0..30).flat_map(|time| driver.advance_to(time)));
     output.extend(driver.handle(Input::Shutdown { until: at(30) }));
     output

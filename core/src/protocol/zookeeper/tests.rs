@@ -51,7 +51,7 @@ impl Simulation {
             client: Tasks::new(EnsembleClient::new(Arc::new(ensemble), &options)),
             now,
             last_request: 0,
-            connection: 0,
+            connection: ConnectionId::NONE,
             is_greeted: false,
             is_reachable: true,
             unserved: Vec::new(),
@@ -209,7 +209,7 @@ fn idle_session_keeps_its_connection_by_heartbeats() {
         assert!(!simulation.unserved.is_empty() && simulation.now.since(before) <= TIMEOUT / 4);
         simulation.serve();
     }
-    assert_eq!(simulation.connection, 1);
+    assert_eq!(simulation.connection.0, 1);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn connection_without_responses_is_replaced() {
     let mut simulation = Simulation::connected();
     simulation.fire_next_timer();
     let sent = simulation.now;
-    while simulation.connection == 1 {
+    while simulation.connection.0 == 1 {
         simulation.fire_next_timer();
         assert!(simulation.now <= sent + TIMEOUT / 3);
     }
@@ -238,7 +238,7 @@ fn connect_goes_on_to_another_server_if_its_own_stops() {
     simulation.flush();
     let hello = std::mem::take(&mut simulation.unserved);
     let welcome = simulation.respond(Reader(&hello[4..])).finish();
-    simulation.client.handle(Input::Received(1, &welcome), simulation.now);
+    simulation.client.handle(Input::Received(ConnectionId(1), &welcome), simulation.now);
     simulation.flush();
     simulation.break_connection();
     for _ in 0..5 {
@@ -271,7 +271,7 @@ fn a_deletion_waits_out_an_outage_without_hurrying_the_connections() {
     while simulation.now < end {
         simulation.fire_next_timer();
     }
-    assert!(simulation.connection < 150, "{} connections", simulation.connection);
+    assert!(simulation.connection.0 < 150, "{} connections", simulation.connection.0);
     simulation.is_reachable = true;
     simulation.fire_next_timer();
     simulation.fire_next_timer();
@@ -286,7 +286,7 @@ fn request_after_a_long_silence_is_not_sent_on_the_old_connection() {
         simulation.pass(silence);
         simulation.attempt();
         simulation.serve();
-        assert_eq!(simulation.connection, connection, "[broken promise] after {silence:?}");
+        assert_eq!(simulation.connection.0, connection, "[broken promise] after {silence:?}");
         assert_eq!(simulation.queue.is_empty(), connection == 2);
     }
 }
@@ -303,7 +303,7 @@ fn bytes_that_wait_for_the_driver_do_not_end_a_silence() {
         simulation.pass(TIMEOUT / 5);
         simulation.attempt();
         simulation.flush();
-        assert_eq!(simulation.connection, connection, "[broken promise]");
+        assert_eq!(simulation.connection.0, connection, "[broken promise]");
     }
 }
 
@@ -347,7 +347,9 @@ fn shutdown_without_a_deadline_ends_although_a_withdrawal_reaches_no_server() {
     simulation.is_reachable = false;
     let start = simulation.now;
     simulation.client.cancel(simulation.last_request, start);
-    simulation.client.handle(Input::Broken(1, Failure::Broken("reset".to_owned())), start);
+    simulation
+        .client
+        .handle(Input::Broken(ConnectionId(1), Failure::Broken("reset".to_owned())), start);
     simulation.client.handle(Input::Shutdown { until: Moment::NEVER }, start);
     while !matches!(simulation.events.last(), Some(Event::Closed)) {
         simulation.fire_next_timer();

@@ -6,6 +6,7 @@ use super::{
     ReleaseOutcome, Released, RenewCall, RenewalOutcome, ReplyTo, Request, Response, Result,
     Servers, Token, VecDeque, check_replicas, planted_bug, renewal_timeout,
 };
+use crate::base::ids::{CallId, Id, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::urgency::Urgency;
 
@@ -18,7 +19,7 @@ impl Machine {
         mut grant: Granted,
         until: Moment,
         maybe_in_flight: bool,
-    ) -> u32 {
+    ) -> LeaseId {
         if planted_bug::is_active(PlantedBug::FenceFromElsewhere) {
             grant.fence %= 1000;
         }
@@ -81,8 +82,10 @@ impl Machine {
             && at <= now
         {
             self.leases.deadlines.pop_first();
-            let halves = |id: u64| u32::try_from(id & u64::from(u32::MAX)).unwrap_or(0);
-            self.fail_overdue_call(halves(deadline_key >> 32), halves(deadline_key));
+            self.fail_overdue_call(
+                CallId::from_key(deadline_key >> 32),
+                LeaseId::from_key(deadline_key),
+            );
         }
         if self.leases.due > now {
             return;
@@ -101,12 +104,12 @@ impl Machine {
         // Batch by `min_replicas`, so that a wait for replicas delays no other renewal.
         let mut renewed: Vec<_> = due.renewals;
         while let Some(&first) = renewed.first() {
-            let wanted = |lease: &u32| {
+            let wanted = |lease: &LeaseId| {
                 self.leases.all.get(lease).map_or(0, |lease| lease.lock.options.min_replicas)
             };
             let count = wanted(&first);
             let (batch, rest) = renewed.into_iter().partition(|lease| wanted(lease) == count);
-            let batch: Vec<u32> = batch;
+            let batch: Vec<LeaseId> = batch;
             let claims = batch.iter().filter_map(|lease| self.leases.all.get(lease));
             let claims = claims.map(|lease| lease.renewal_claim(now)).collect();
             self.send_renewal(claims, count);
@@ -115,7 +118,7 @@ impl Machine {
     }
 
     /// Ends a lease that has left the schedule, although the server may still have it.
-    fn end_overdue_lease(&mut self, id: u32, reason: LossReason) {
+    fn end_overdue_lease(&mut self, id: LeaseId, reason: LossReason) {
         self.mark_lost(id, reason);
         let phase = self.leases.all.get(&id).map(|lease| lease.state.phase);
         if phase == Some(LeasePhase::Lost(LossReason::MaxHold)) {
@@ -126,7 +129,7 @@ impl Machine {
     }
 
     /// Fails a renew or release call whose deadline has passed.
-    fn fail_overdue_call(&mut self, call: u32, lease: u32) {
+    fn fail_overdue_call(&mut self, call: CallId, lease: LeaseId) {
         let mut error = Error::unavailable("the server did not answer in time").maybe_done();
         if let Some(lease) = self.leases.all.get_mut(&lease) {
             lease.renew_calls.retain(|waiting| waiting.call != call);
@@ -139,7 +142,7 @@ impl Machine {
         self.fail(call, error);
     }
 
-    pub(super) fn begin_renewal(&mut self, lease: u32) {
+    pub(super) fn begin_renewal(&mut self, lease: LeaseId) {
         let found = self.leases.all.get_mut(&lease);
         let Some(found) = found.filter(|found| !found.renew_calls.is_empty()) else { return };
         let (claim, wanted) = (found.claim.clone(), found.lock.options.min_replicas);
@@ -246,7 +249,7 @@ impl Machine {
     }
 
     /// Ends the calls that waited for this renewal, and starts another for calls that came later.
-    fn end_renewals(&mut self, id: u32, result: &Result<()>) {
+    fn end_renewals(&mut self, id: LeaseId, result: &Result<()>) {
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         if lease.renew_calls.is_empty() {
             return;
@@ -273,7 +276,7 @@ impl Machine {
     ) {
         let Leases { schedule, all, .. } = &mut self.leases;
         let is_affected =
-            |lease: &u32| all.get(lease).is_some_and(|lease| is_affected(&lease.claim.name));
+            |lease: &LeaseId| all.get(lease).is_some_and(|lease| is_affected(&lease.claim.name));
         schedule.confirm(self.now, is_affected);
         self.leases.due = self.now;
     }
@@ -302,7 +305,7 @@ impl Machine {
     /// The loss reason for a lease that the server no longer has.
     pub(in crate::decisions::machine) fn loss_reason_of(
         &self,
-        lease: u32,
+        lease: LeaseId,
         servers: &dyn Servers,
     ) -> LossReason {
         let Some(lease) = self.leases.all.get(&lease) else { return LossReason::Refused };
@@ -310,7 +313,7 @@ impl Machine {
     }
 
     /// Marks a held lease as lost, and notifies its holder.
-    pub(in crate::decisions::machine) fn mark_lost(&mut self, id: u32, reason: LossReason) {
+    pub(in crate::decisions::machine) fn mark_lost(&mut self, id: LeaseId, reason: LossReason) {
         let Some(lease) = self.leases.all.get(&id) else { return };
         // If the lease has also passed its deadline, that reason takes precedence.
         let reason =
@@ -346,14 +349,14 @@ impl Machine {
         self.remove_if_unused(id);
     }
 
-    fn count_loss(&mut self, id: u32, reason: LossReason) {
+    fn count_loss(&mut self, id: LeaseId, reason: LossReason) {
         if let Some(lease) = self.leases.all.get(&id) {
             self.meter.0.lost(&lease.lock, reason);
         }
     }
 
     /// Counts and logs the loss of a caller's lease.
-    pub(in crate::decisions::machine) fn report_loss(&mut self, id: u32, reason: LossReason) {
+    pub(in crate::decisions::machine) fn report_loss(&mut self, id: LeaseId, reason: LossReason) {
         let Some(name) = self.leases.name(id) else { return };
         self.count_loss(id, reason);
         let warning = self.warnings.lost(&name, reason, self.now);
@@ -361,13 +364,13 @@ impl Machine {
     }
 
     /// Logs that the retry of a release has found the lease gone.
-    pub(in crate::decisions::machine) fn warn_of_possible_loss(&mut self, id: u32) {
+    pub(in crate::decisions::machine) fn warn_of_possible_loss(&mut self, id: LeaseId) {
         let Some(name) = self.leases.name(id) else { return };
         let warning = self.warnings.possibly_lost(&name, self.now);
         self.log_lease_warning(id, warning);
     }
 
-    fn log_lease_warning(&mut self, id: u32, warning: Option<LogRecord>) {
+    fn log_lease_warning(&mut self, id: LeaseId, warning: Option<LogRecord>) {
         if let (Some(lease), Some(warning)) = (self.leases.all.get(&id), warning) {
             self.log_records.push_back(lease.describe(warning, self.now));
         }
@@ -375,7 +378,7 @@ impl Machine {
 
     /// Withdraws the token of an ended lease if a request with it may still be in flight. That
     /// request would take the lock with no caller to release it.
-    pub(super) fn withdraw_late_request(&mut self, id: u32) {
+    pub(super) fn withdraw_late_request(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         if std::mem::take(&mut lease.maybe_in_flight) {
             let claim = lease.claim.clone();
@@ -387,7 +390,7 @@ impl Machine {
     /// Handles the response to a release that the holder waits for.
     pub(in crate::decisions::machine) fn handle_release_response(
         &mut self,
-        id: u32,
+        id: LeaseId,
         response: Result<Released>,
         servers: &dyn Servers,
     ) {
@@ -433,7 +436,11 @@ impl Machine {
     }
 
     /// Ends the call, if there is one, that waits for the retries of this lease's release.
-    pub(in crate::decisions::machine) fn end_release_wait(&mut self, id: u32, result: Result<()>) {
+    pub(in crate::decisions::machine) fn end_release_wait(
+        &mut self,
+        id: LeaseId,
+        result: Result<()>,
+    ) {
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         let Some((call, until)) = lease.release_call.take() else { return };
         lease.has_handle &= result.is_err();
@@ -446,7 +453,7 @@ impl Machine {
     }
 
     /// Finishes a release, because the server has confirmed it or the lease has expired.
-    pub(in crate::decisions::machine) fn finish_release(&mut self, id: u32) {
+    pub(in crate::decisions::machine) fn finish_release(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         lease.state.step(LeaseEvent::Released);
         let claim = lease.claim.clone();
@@ -459,7 +466,7 @@ impl Machine {
     }
 
     /// Removes a lease that has ended, once the host has no handle to it.
-    pub(super) fn remove_if_unused(&mut self, id: u32) {
+    pub(super) fn remove_if_unused(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.all.get(&id) else { return };
         if !lease.has_handle
             && !matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Releasing)

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::base::detached::{Detached, Predecessor};
 use crate::base::error::ErrorKind;
+use crate::base::ids::{CallId, LeaseId};
 use crate::base::options::{MAX_TTL, MIN_TTL, whole_ms};
 use crate::protocol::why;
 use crate::protocol::withdrawal::Withdrawal;
@@ -32,7 +33,7 @@ pub(crate) enum Lapse {
 impl Machine {
     /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
     /// on it.
-    pub(crate) fn discard(&mut self, lease: u32, now: Moment) {
+    pub(crate) fn discard(&mut self, lease: LeaseId, now: Moment) {
         self.now = now;
         self.let_lapse(lease, None, Lapse::AtExpiry);
     }
@@ -40,7 +41,13 @@ impl Machine {
     /// Ends a held lease, and leaves its lock taken for `keep`. The call ends with `Done` or
     /// `Failed`.
     #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn let_lapse_for(&mut self, lease: u32, call: u32, keep: Duration, now: Moment) {
+    pub(crate) fn let_lapse_for(
+        &mut self,
+        lease: LeaseId,
+        call: CallId,
+        keep: Duration,
+        now: Moment,
+    ) {
         // Zero sends no renewal, which would undo a shorter expiry that the owner token has set.
         let lapse = if keep.is_zero() { Lapse::AtExpiry } else { Lapse::After(keep.min(MAX_TTL)) };
         match self.check(lease, now) {
@@ -59,8 +66,8 @@ impl Machine {
     /// `InvalidArgument` for `keep`, and `Unsupported` for a lease that can't be passed.
     pub(crate) fn detach(
         &mut self,
-        lease: u32,
-        call: u32,
+        lease: LeaseId,
+        call: CallId,
         keep: Option<Duration>,
         now: Moment,
     ) -> Result<String> {
@@ -85,8 +92,8 @@ impl Machine {
     /// Ends a lease, and leaves its lock taken. `call` waits for the response, if set.
     pub(in crate::decisions::machine) fn let_lapse(
         &mut self,
-        lease: u32,
-        call: Option<u32>,
+        lease: LeaseId,
+        call: Option<CallId>,
         lapse: Lapse,
     ) {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
@@ -110,7 +117,7 @@ impl Machine {
         self.remove_if_unused(lease);
     }
 
-    fn begin_lapse(&mut self, claim: Arc<Claim>, call: Option<u32>, lapse: Lapse) {
+    fn begin_lapse(&mut self, claim: Arc<Claim>, call: Option<CallId>, lapse: Lapse) {
         let deadline = self.deadline_for(claim.ttl());
         let (Lapse::After(keep) | Lapse::Detached(keep)) = lapse else {
             let reply_to = ReplyTo::LetLapse { call, failure: None, release: None };
@@ -127,7 +134,7 @@ impl Machine {
     /// Handles the response to the last renewal of a lease that is left to lapse.
     pub(in crate::decisions::machine) fn handle_keep_response(
         &mut self,
-        call: Option<u32>,
+        call: Option<CallId>,
         (claim, lapse): (Arc<Claim>, Lapse),
         deadline: Moment,
         response: Result<Response>,
@@ -154,7 +161,7 @@ impl Machine {
     /// Ends the call that leaves a lock taken. After a failure, `release` is withdrawn, if set.
     pub(in crate::decisions::machine) fn finish_lapse(
         &mut self,
-        call: Option<u32>,
+        call: Option<CallId>,
         release: Option<(Arc<Claim>, Duration)>,
         result: Result<()>,
     ) {

@@ -4,6 +4,7 @@
 
 use super::{Error, Lease, Leases, Machine, Moment, PlantedBug, planted_bug};
 use crate::base::expiry::Expiry;
+use crate::base::ids::{CallId, LeaseId};
 use crate::base::unhashed::Unhashed;
 use crate::decisions::machine::attempts::Caller;
 use crate::decisions::machine::meter::Wait;
@@ -40,7 +41,11 @@ impl Lease {
 
 impl Leases {
     /// Prepares a lease for the caller of this acquire.
-    pub(in crate::decisions::machine) fn deliver(&mut self, lease: u32, acquire: &PendingAcquire) {
+    pub(in crate::decisions::machine) fn deliver(
+        &mut self,
+        lease: LeaseId,
+        acquire: &PendingAcquire,
+    ) {
         let Some(lease) = self.all.get_mut(&lease) else { return };
         let PendingAcquire { wait_limit, since, is_try, .. } = *acquire;
         let is_last = acquire.phases.as_ref().is_some_and(|phases| phases.is_last);
@@ -50,14 +55,14 @@ impl Leases {
     }
 
     /// Records the queue ticket of a lease's caller, so that a resumed acquire keeps its place.
-    pub(in crate::decisions::machine) fn set_ticket(&mut self, lease: u32, ticket: u64) {
+    pub(in crate::decisions::machine) fn set_ticket(&mut self, lease: LeaseId, ticket: u64) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.ticket = ticket;
         }
     }
 
     /// Makes a new lease an offer. An offer is never confirmed, and its loss is not reported.
-    pub(in crate::decisions::machine) fn make_offer(&mut self, lease: u32) {
+    pub(in crate::decisions::machine) fn make_offer(&mut self, lease: LeaseId) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.is_offer = true;
             self.schedule.stop_renewing(&lease.claim.token);
@@ -66,7 +71,7 @@ impl Leases {
 
     /// Forgets an offer without a release. Returns whether one of its requests may still reach the
     /// server.
-    pub(in crate::decisions::machine) fn remove_offer(&mut self, lease: u32) -> bool {
+    pub(in crate::decisions::machine) fn remove_offer(&mut self, lease: LeaseId) -> bool {
         self.all.remove(&lease).is_some_and(|offer| {
             self.schedule.remove(&offer.claim.token);
             offer.maybe_in_flight
@@ -77,7 +82,7 @@ impl Leases {
 impl Machine {
     /// Whether the acquire may return this lease to its caller, who runs now. If not, call
     /// [`resume`](Self::resume).
-    pub(crate) fn accept(&mut self, lease: u32, now: Moment) -> bool {
+    pub(crate) fn accept(&mut self, lease: LeaseId, now: Moment) -> bool {
         let is_accepted = self.may_return(lease, now);
         if let Some(resume_state) =
             self.leases.all.get_mut(&lease).and_then(|found| found.resume_state.as_mut())
@@ -87,7 +92,7 @@ impl Machine {
         is_accepted
     }
 
-    fn may_return(&mut self, lease: u32, now: Moment) -> bool {
+    fn may_return(&mut self, lease: LeaseId, now: Moment) -> bool {
         let Some(found) = self.leases.all.get(&lease) else { return true };
         if found.resume_state.is_none() {
             return true;
@@ -105,7 +110,7 @@ impl Machine {
     }
 
     /// Notes that the lease's acquire has returned, and can't be resumed any more.
-    pub(crate) fn end_acquire(&mut self, lease: u32) {
+    pub(crate) fn end_acquire(&mut self, lease: LeaseId) {
         if let Some(found) = self.leases.all.get_mut(&lease) {
             found.resume_state = None;
         }
@@ -113,7 +118,7 @@ impl Machine {
 
     /// Continues the acquire whose lease was not accepted, as a new call that ends as an acquire
     /// does. The lease's number is void from here on.
-    pub(crate) fn resume(&mut self, lease: u32, call: u32, now: Moment) {
+    pub(crate) fn resume(&mut self, lease: LeaseId, call: CallId, now: Moment) {
         self.now = now;
         let Some(first) = self.leases.all.get_mut(&lease) else {
             return self.fail(call, released(""));
@@ -127,12 +132,12 @@ impl Machine {
             return self.fail(call, error);
         };
         let (lock, is_offer) = (first.lock.clone(), first.is_offer);
-        let leases: Vec<u32> = std::iter::once(lease).chain(first.others.drain(..)).collect();
+        let leases: Vec<LeaseId> = std::iter::once(lease).chain(first.others.drain(..)).collect();
         let in_order = (0..leases.len()).filter_map(|taken| leases.get(lock.index_after(taken)));
         let resumed = in_order.map(|&lease| self.take_back(lease)).collect();
 
         let mut acquire =
-            PendingAcquire::new(lock, AcquireParams::new(wait_limit, is_try, since), 0);
+            PendingAcquire::new(lock, AcquireParams::new(wait_limit, is_try, since), LeaseId::NONE);
         let has_time = acquire.has_time_left(now);
         let tries_first = acquire.lock.options.tries_first() || !has_time;
         let phase = if tries_first { Phase::Try } else { Phase::Wait };
@@ -147,7 +152,7 @@ impl Machine {
 
     /// Takes a lease back from the host. A held offer is kept to be claimed; any other lease is
     /// released.
-    fn take_back(&mut self, id: u32) -> ResumedLock {
+    fn take_back(&mut self, id: LeaseId) -> ResumedLock {
         let is_held = self.is_held(id, self.now);
         let Some(lease) = self.leases.all.get_mut(&id) else { return ResumedLock::default() };
         let ticket = lease.ticket;
@@ -170,7 +175,7 @@ impl Machine {
     }
 
     /// Stops tracking a lock with a fixed expiry, which only the server keeps from now on.
-    pub(super) fn leave_to_server(&mut self, id: u32) {
+    pub(super) fn leave_to_server(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         let Some(claim) = lease.claim.keeping_fence(lease.grant.fence) else { return };
         // Remove the token now. The schedule would keep it until the lease expires, which may be

@@ -1,6 +1,7 @@
 //! Deadlines of leases, in simulated time.
 
 use super::*;
+use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
 use crate::decisions::machine::{Action, Tokens};
 use crate::protocol::ServerStatus;
@@ -14,7 +15,7 @@ fn max_hold_frees_the_lock_when_a_late_renewal_precedes_the_timer() {
     let claim = Arc::new(Claim::new("a".into(), Token::generate().unwrap(), 600_000, "".into()));
     let until = start + claim.ttl();
     let lease = machine.create_lease(&lock, claim.clone(), Granted::alone(1), until, false);
-    machine.renew(lease, 1, start);
+    machine.renew(lease, CallId(1), start);
     machine.run_due(false);
     let Some(Action::Request { reply_to, .. }) = machine.poll_action() else {
         panic!("no renewal was sent")

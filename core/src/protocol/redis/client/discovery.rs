@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::config::Config;
+use crate::base::ids::ConnectionId;
 use crate::base::log::log;
 
 use crate::base::clock::Moment;
@@ -60,8 +61,8 @@ pub(super) enum QueryResult {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) enum DiscoveryEvent {
-    Connect(u32, Dial),
-    Close(u32),
+    Connect(ConnectionId, Dial),
+    Close(ConnectionId),
     Result { query: Query, host: Host, result: Result<QueryResult> },
 }
 
@@ -117,9 +118,9 @@ struct RunningQuery {
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Discovery {
     config: Arc<Config>,
-    all: Numbered<u32, RunningQuery>,
+    all: Numbered<ConnectionId, RunningQuery>,
     /// The last connection id. Discovery uses odd ids, and `Servers` uses even ones.
-    last: u32,
+    last: ConnectionId,
     pub(super) events: VecDeque<DiscoveryEvent>,
     /// The group to ask Sentinels for: the URL's, or else the one that the client has found.
     pub(super) group: Option<String>,
@@ -135,11 +136,17 @@ enum NextStep {
 impl Discovery {
     pub(super) fn new(config: Arc<Config>) -> Self {
         let group = config.sentinel_group().map(str::to_owned);
-        Self { config, all: Numbered::default(), last: u32::MAX, events: VecDeque::new(), group }
+        Self {
+            config,
+            all: Numbered::default(),
+            last: ConnectionId(u32::MAX),
+            events: VecDeque::new(),
+            group,
+        }
     }
 
-    pub(super) fn owns(connection: u32) -> bool {
-        connection % 2 == 1
+    pub(super) fn owns(connection: ConnectionId) -> bool {
+        connection.0 % 2 == 1
     }
 
     /// Starts a query. [`DiscoveryEvent::Result`] reports the result.
@@ -154,7 +161,7 @@ impl Discovery {
     }
 
     fn connect(&mut self, query: Query, host: Host, deadline: Moment, tls_mode: TlsMode) {
-        self.last = self.last.wrapping_add(2);
+        self.last = ConnectionId(self.last.0.wrapping_add(2));
         let tls = self.config.has_tls() && tls_mode != TlsMode::TryingPlain;
         let name = if query.is_for_sentinel() {
             sentinel::Name(&host).to_string()
@@ -178,7 +185,7 @@ impl Discovery {
         self.all.insert(self.last, running);
     }
 
-    pub(super) fn connected(&mut self, connection: u32) {
+    pub(super) fn connected(&mut self, connection: ConnectionId) {
         let Some(running) = self.all.get_mut(&connection) else { return };
         running.is_open = true;
         let first = if running.tls_mode == TlsMode::TryingPlain {
@@ -190,7 +197,7 @@ impl Discovery {
         self.advance(connection, first);
     }
 
-    pub(super) fn received(&mut self, connection: u32, mut bytes: &[u8]) {
+    pub(super) fn received(&mut self, connection: ConnectionId, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let Some(running) = self.all.get_mut(&connection) else { return };
             if running.decoder.receive(&mut bytes).is_err() {
@@ -211,7 +218,7 @@ impl Discovery {
         }
     }
 
-    fn advance(&mut self, connection: u32, next: Result<NextStep>) {
+    fn advance(&mut self, connection: ConnectionId, next: Result<NextStep>) {
         let Some(running) = self.all.get_mut(&connection) else { return };
         let result = match next {
             Ok(NextStep::Send(awaiting, command)) => {
@@ -236,7 +243,7 @@ impl Discovery {
     }
 
     /// Starts a query again on a new connection, which waits for new credentials.
-    fn repeat(&mut self, connection: u32) {
+    fn repeat(&mut self, connection: ConnectionId) {
         let Some(running) = self.all.remove(&connection) else { return };
         self.events.push_back(DiscoveryEvent::Close(connection));
         self.connect(running.query, running.host, running.deadline, running.tls_mode);
@@ -245,14 +252,14 @@ impl Discovery {
         }
     }
 
-    fn end(&mut self, connection: u32, result: Result<QueryResult>) {
+    fn end(&mut self, connection: ConnectionId, result: Result<QueryResult>) {
         let Some(RunningQuery { query, host, .. }) = self.all.remove(&connection) else { return };
         self.events.push_back(DiscoveryEvent::Close(connection));
         self.events.push_back(DiscoveryEvent::Result { query, host, result });
     }
 
     /// Handles a connection that broke, or could not be opened.
-    pub(super) fn broken(&mut self, connection: u32, failure: Failure, now: Moment) {
+    pub(super) fn broken(&mut self, connection: ConnectionId, failure: Failure, now: Moment) {
         let Some(running) = self.all.get(&connection) else { return };
         let error = failure.into_error(&Name(&running.host).to_string());
         if running.is_open && running.tls_mode != TlsMode::TryingPlain {
@@ -263,7 +270,7 @@ impl Discovery {
 
     /// Handles a failure before the first reply. For a Sentinel, switches between TLS and plain
     /// text.
-    fn handle_open_failure(&mut self, connection: u32, why: Error, now: Moment) {
+    fn handle_open_failure(&mut self, connection: ConnectionId, why: Error, now: Moment) {
         let Some(running) = self.all.get(&connection) else { return };
         let (query, host, deadline) = (running.query, running.host.clone(), running.deadline);
         let next = match running.tls_mode {
@@ -299,7 +306,7 @@ impl Discovery {
         self.all.values().map(RunningQuery::due).fold(Moment::NEVER, Moment::min)
     }
 
-    pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<u32> {
+    pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
         let (&connection, running) = self.all.iter_mut().find(|(_, of)| !of.unsent.is_empty())?;
         out.append(&mut running.unsent);
         Some(connection)

@@ -6,6 +6,7 @@ use super::{Operation, Phase, RedisProtocol, servers};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::ServerId;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::LaneSource;
 use crate::protocol::redis::connection::Times;
@@ -97,7 +98,8 @@ impl Protocol for RedisProtocol {
     }
 
     fn status(&self, lock: &str) -> ServerStatus {
-        let number = self.topology.cluster().map_or(0, |cluster| cluster.node_for_lock(lock));
+        let number =
+            self.topology.cluster().map_or(ServerId::ONLY, |cluster| cluster.node_for_lock(lock));
         let server = self.servers.all.get(&number);
         ServerStatus {
             number,
@@ -155,7 +157,7 @@ impl RedisProtocol {
         }
     }
 
-    fn message(&mut self, server: u32, payload: &[u8], now: Moment) {
+    fn message(&mut self, server: ServerId, payload: &[u8], now: Moment) {
         let commands = self.servers.commands(server);
         let Some(message) = commands.and_then(|(commands, _)| commands.read_message(payload))
         else {
@@ -193,7 +195,7 @@ impl RedisProtocol {
             let server = server.and_then(|server| self.servers.all.get(&server));
             let name = server.map_or("the server", |server| &server.name);
             let late = || self.servers.config.connect_timed_out(name);
-            self.handle_reply(number, 0, Err(before.unwrap_or_else(late)), now);
+            self.handle_reply(number, ConnectionId::NONE, Err(before.unwrap_or_else(late)), now);
         }
     }
 
@@ -208,7 +210,7 @@ impl RedisProtocol {
         self.topology = Topology::One;
         let delayed = std::mem::take(&mut self.delayed).into_iter().map(|(_, number)| number);
         for number in std::mem::take(&mut self.waiting).into_iter().chain(delayed) {
-            self.handle_reply(number, 0, Err(Error::closed()), now);
+            self.handle_reply(number, ConnectionId::NONE, Err(Error::closed()), now);
         }
     }
 }

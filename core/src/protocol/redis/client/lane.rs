@@ -8,7 +8,7 @@ use super::servers::{KnownScripts, is_same_server, moved, why_broken};
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::ids::ListenerId;
+use crate::base::ids::{ListenerId, ServerId};
 use crate::base::log::log;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::{
@@ -274,7 +274,7 @@ impl RedisProtocol {
             scripts: server.scripts.clone(),
             plain_name: (!config.has_tls()).then(|| server.name.clone()),
             connect_timeout: config.connect_timeout,
-            is_cluster_node: number != 0,
+            is_cluster_node: number != ServerId::ONLY,
             has_replicas: self.topology.has_replicas(),
             has_reported_unusable: false,
             events: VecDeque::new(),

@@ -8,6 +8,7 @@ use super::servers::Server;
 use super::{Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::ids::ServerId;
 use crate::base::url::{self, RedisUrl};
 use crate::protocol::redis::call::DIAGNOSE;
 use crate::protocol::redis::command::Command;
@@ -62,7 +63,7 @@ impl RedisProtocol {
     pub(super) fn handle_listing_reply(
         &mut self,
         id: RequestId,
-        server: u32,
+        server: ServerId,
         step: Step,
         reply: Result<Reply>,
         now: Moment,
@@ -93,10 +94,10 @@ impl RedisProtocol {
     fn next_steps(
         &mut self,
         id: RequestId,
-        server: u32,
+        server: ServerId,
         step: Step,
         reply: Result<Reply>,
-    ) -> Result<Vec<(u32, Step, Command)>> {
+    ) -> Result<Vec<(ServerId, Step, Command)>> {
         let needs_single_locks = self.needs_single_locks();
         let Some(listing) = self.listings.get_mut(&id) else { return Err(Error::closed()) };
         let mut next = Vec::new();
@@ -104,7 +105,10 @@ impl RedisProtocol {
             (Step::Connect, found) => {
                 reply?;
                 listing.batch_size = if needs_single_locks { 1 } else { EXISTS_BATCH };
-                for server in self.topology.cluster().map_or(vec![0], |map| map.servers().collect())
+                for server in self
+                    .topology
+                    .cluster()
+                    .map_or(vec![ServerId::ONLY], |map| map.servers().collect())
                 {
                     next.push(match found {
                         Response::Names(_) => (server, Step::Scan, scan(b"0")),
@@ -169,7 +173,7 @@ impl RedisProtocol {
 
     /// What `doctor` has to know besides `INFO`, in the same form: how to reach the server, and
     /// whether we may change its configuration. Some hosted servers give `CONFIG` an empty reply.
-    fn advice(&self, server: u32, config: &Result<Reply>) -> String {
+    fn advice(&self, server: ServerId, config: &Result<Reply>) -> String {
         let may = config.as_ref().is_ok_and(|reply| reply.list().is_none_or(|all| !all.is_empty()));
         let may = if may { "yes" } else { "no" };
         let server = self.servers.all.get(&server);
@@ -192,9 +196,9 @@ impl RedisProtocol {
 /// Begins a server's report with its reply to `INFO`, and returns the next command.
 fn step_after_info(
     topology: &Topology,
-    server: u32,
+    server: ServerId,
     reply: Result<Reply>,
-) -> Result<(u32, Step, Command)> {
+) -> Result<(ServerId, Step, Command)> {
     let mut report = match reply {
         Ok(reply) => reply.text().unwrap_or_default().to_owned(),
         // The settings of a fail-over don't come from `INFO`, which the manual's ACL user lacks.
@@ -222,7 +226,7 @@ fn setting_line(name: &str, value: Option<&str>) -> String {
 }
 
 /// The step that finds out whether the user may call `CONFIG`.
-fn check_config(server: u32, report: String) -> (u32, Step, Command) {
+fn check_config(server: ServerId, report: String) -> (ServerId, Step, Command) {
     (server, Step::Config(report), config_get("maxmemory-policy"))
 }
 
@@ -233,7 +237,7 @@ fn config_get(name: &str) -> Command {
 }
 
 /// The URL of a server, without a password.
-fn display_url(servers: &super::Servers, topology: &Topology, server: u32) -> String {
+fn display_url(servers: &super::Servers, topology: &Topology, server: ServerId) -> String {
     let config = &servers.config;
     match (topology.cluster(), servers.all.get(&server).map(|server| &server.address)) {
         (Some(_), Some(Address::Host(host))) => {
@@ -250,7 +254,7 @@ fn scan(cursor: &[u8]) -> Command {
     scan
 }
 
-fn exists(server: u32, locks: &[String]) -> (u32, Step, Command) {
+fn exists(server: ServerId, locks: &[String]) -> (ServerId, Step, Command) {
     let mut exists = Command::new("EXISTS");
     for lock in locks {
         exists.arg(lock);

@@ -46,6 +46,7 @@ use super::replies::{Exchange, read_extend, read_first_in_queue, read_release, s
 use super::resp::Reply;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ServerId;
 use crate::base::numbered::Numbered;
 use crate::protocol::release::Tries;
 use crate::protocol::{
@@ -67,7 +68,7 @@ enum Operation {
     /// Grants the lock to the next waiters that may share it.
     Admit { name: Arc<str> },
     /// A plain command for one server, which is never redirected.
-    Command { server: u32, command: Command },
+    Command { server: ServerId, command: Command },
 }
 
 impl Operation {
@@ -289,7 +290,7 @@ impl RedisProtocol {
         let Some(pending) = self.pending.get_mut(&number) else { return };
         pending.on = None;
         if self.phase != Phase::Open {
-            return self.handle_reply(number, 0, Err(Error::closed()), now);
+            return self.handle_reply(number, ConnectionId::NONE, Err(Error::closed()), now);
         }
         // Only a renewal keeps its original send time while it waits for a connection.
         if !matches!(
@@ -301,14 +302,14 @@ impl RedisProtocol {
         let server = match self.server_for(number, now) {
             Ok(Some(server)) => server,
             Ok(None) => return self.waiting.push_back(number),
-            Err(error) => return self.handle_reply(number, 0, Err(error), now),
+            Err(error) => return self.handle_reply(number, ConnectionId::NONE, Err(error), now),
         };
         let Some(pending) = self.pending.get_mut(&number) else { return };
         let (times, route) = (pending.times, &pending.route);
         pending.on = match &pending.operation {
             Operation::Request(Request::Replicate { claims, wanted }) => {
                 if let Err(error) = self.servers.check_replicas(server) {
-                    return self.handle_reply(number, 0, Err(error), now);
+                    return self.handle_reply(number, ConnectionId::NONE, Err(error), now);
                 }
                 let (claims, migration) = (claims.clone(), route.migration_flags());
                 return self
@@ -323,7 +324,7 @@ impl RedisProtocol {
                     return self.waiting.push_back(number);
                 };
                 let Some(mut call) = script_call(commands, mode, operation, route.is_split) else {
-                    return self.handle_reply(number, 0, Ok(Reply::Nil), now);
+                    return self.handle_reply(number, ConnectionId::NONE, Ok(Reply::Nil), now);
                 };
                 call.asking = route.target.is_some();
                 if let Operation::Request(
@@ -356,7 +357,7 @@ impl RedisProtocol {
         self.pending.remove(&number);
         self.waiting.retain(|&waiting| waiting != number);
         self.delayed.retain(|&(_, waiting)| waiting != number);
-        let commands = self.servers.commands(route.server.unwrap_or(0));
+        let commands = self.servers.commands(route.server.unwrap_or(ServerId::ONLY));
         let (Some(sent), Some((commands, _))) = (on, commands) else {
             return self.respond(id, on.map_or(Ok(Response::Done), |_| Err(not_withdrawn_error())));
         };
@@ -374,7 +375,7 @@ impl RedisProtocol {
         // the attempt, so the caller handles a failure.
         self.pending.insert(number, Pending { is_retried: true, on, route, ..withdrawal });
         if !self.servers.withdraw_attempt(sent, number, call, times) {
-            self.handle_reply(number, 0, Err(not_withdrawn_error()), now);
+            self.handle_reply(number, ConnectionId::NONE, Err(not_withdrawn_error()), now);
         }
     }
 
@@ -419,7 +420,13 @@ impl RedisProtocol {
         let Some(mut pending) = self.pending.remove(&number) else { return };
         match pending.reply_to.take() {
             Some(ReplyTo::Listing(id, step)) if HAS_LISTINGS => {
-                self.handle_listing_reply(id, pending.route.server.unwrap_or(0), step, reply, now);
+                self.handle_listing_reply(
+                    id,
+                    pending.route.server.unwrap_or(ServerId::ONLY),
+                    step,
+                    reply,
+                    now,
+                );
             }
             Some(ReplyTo::Caller(id)) => {
                 let response = self.read(id, &pending, connection, reply, now);
@@ -440,10 +447,10 @@ impl RedisProtocol {
         now: Moment,
     ) -> Result<Response> {
         self.jitter = self.jitter.wrapping_add(1);
-        let commands = self.servers.commands(pending.route.server.unwrap_or(0));
+        let commands = self.servers.commands(pending.route.server.unwrap_or(ServerId::ONLY));
         let mode = commands.map_or(PushMode::None, |(_, mode)| mode);
         let exchange = Exchange::new(pending.times.sent, now, mode, self.jitter.into());
-        let exchange = Exchange { connection: connection.into(), ..exchange };
+        let exchange = Exchange { connection: connection.0.into(), ..exchange };
         match &pending.operation {
             Operation::Request(Request::Release { claim } | Request::RetryRelease { claim }) => {
                 let released = pending.tries.read(reply.and_then(|reply| read_release(&reply)));

@@ -1,6 +1,7 @@
 //! Read-only views of the Redis client, for the model checker.
 
 use super::{Operation, RedisProtocol};
+use crate::base::ids::ServerId;
 use crate::base::token::Token;
 use crate::protocol::Request;
 use crate::protocol::redis::connection::ConnectionState;
@@ -8,7 +9,7 @@ use crate::protocol::redis::connection::ConnectionState;
 impl RedisProtocol {
     /// Whether the only server has a connection that is subscribed to grant messages.
     pub(crate) fn is_connected(&self) -> bool {
-        self.servers.all.get(&0).is_some_and(|server| server.link.is_some())
+        self.servers.all.get(&ServerId::ONLY).is_some_and(|server| server.link.is_some())
     }
 
     /// Whether a pending request uses this token, or withdraws it.

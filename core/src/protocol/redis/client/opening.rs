@@ -7,7 +7,9 @@ use super::servers::{
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::log::log;
+use crate::protocol::ENGINE;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{Times, broken};
 use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
@@ -23,9 +25,9 @@ const TEST_SCRIPT: &str = include_str!("../lua/hears.lua");
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Opening {
-    requests: u32,
+    requests: ConnectionId,
     /// The second connection, for messages, which RESP2 needs.
-    messages: Option<u32>,
+    messages: Option<ConnectionId>,
     resp2: bool,
     deadline: Moment,
     /// Whether the server was open before.
@@ -48,7 +50,7 @@ pub(super) struct Opening {
 
 impl Servers {
     /// Opens a server, unless it is open or being opened. `Opened` or `Failed` follows.
-    pub(super) fn open(&mut self, server: u32, now: Moment) {
+    pub(super) fn open(&mut self, server: ServerId, now: Moment) {
         let Some(found) = self.all.get(&server) else { return };
         if found.link.is_some() || found.opening.is_some() || found.pacing.is_paused() {
             return;
@@ -70,7 +72,7 @@ impl Servers {
         self.begin(server, deadline, is_second_try, now);
     }
 
-    fn begin(&mut self, server: u32, deadline: Moment, is_second_try: bool, now: Moment) {
+    fn begin(&mut self, server: ServerId, deadline: Moment, is_second_try: bool, now: Moment) {
         let requests = self.connect(server, deadline, now);
         let Some(server) = self.all.get_mut(&server) else { return };
         server.opening = Some(Opening {
@@ -90,7 +92,7 @@ impl Servers {
     }
 
     /// Continues with a connection whose login was accepted.
-    pub(super) fn handle_login(&mut self, number: u32, now: Moment) {
+    pub(super) fn handle_login(&mut self, number: ConnectionId, now: Moment) {
         if self.probe(number, now) {
             return;
         }
@@ -109,7 +111,7 @@ impl Servers {
         if server.commands.mode == PushMode::None {
             return self.opened(server_id, PushMode::None, now);
         }
-        let channels = server.commands.subscriptions(0);
+        let channels = server.commands.subscriptions(ENGINE);
         opening.left += 1;
         if opening.messages == Some(number) {
             state.subscribe_only(&channels, times);
@@ -137,13 +139,13 @@ impl Servers {
         }
     }
 
-    fn opening(&mut self, server: u32) -> Option<&mut Opening> {
+    fn opening(&mut self, server: ServerId) -> Option<&mut Opening> {
         self.all.get_mut(&server)?.opening.as_mut()
     }
 
     /// Tests whether messages arrive, which they don't behind some proxies. A user who may not
     /// publish or count subscribers gets an error here, which the scripts would ignore.
-    fn test_messages(&mut self, server: u32, now: Moment) {
+    fn test_messages(&mut self, server: ServerId, now: Moment) {
         let Some(server) = self.all.get_mut(&server) else { return };
         let identity_check = server.identity_check();
         let Server { commands, test_tags, is_standalone, opening: Some(opening), .. } = server
@@ -177,7 +179,12 @@ impl Servers {
     }
 
     /// Handles the reply to a subscription.
-    pub(super) fn handle_subscription(&mut self, number: u32, result: Result<()>, now: Moment) {
+    pub(super) fn handle_subscription(
+        &mut self,
+        number: ConnectionId,
+        result: Result<()>,
+        now: Moment,
+    ) {
         let Some(server) = self.connections.get(&number).map(|connection| connection.server) else {
             return;
         };
@@ -195,7 +202,7 @@ impl Servers {
     /// Handles the reply to a command that tests or examines the server.
     pub(super) fn handle_check_reply(
         &mut self,
-        number: u32,
+        number: ConnectionId,
         sent: Sent,
         result: Result<Reply>,
         now: Moment,
@@ -256,7 +263,7 @@ impl Servers {
         self.finish_opening_if_ready(server, now);
     }
 
-    fn finish_opening_if_ready(&mut self, server_id: u32, now: Moment) {
+    fn finish_opening_if_ready(&mut self, server_id: ServerId, now: Moment) {
         let Some(server) = self.all.get(&server_id) else { return };
         let Some(opening) = server.opening.as_ref().filter(|opening| opening.left == 0) else {
             return;
@@ -284,7 +291,7 @@ impl Servers {
         self.opened(server_id, mode, now);
     }
 
-    fn opened(&mut self, server_id: u32, mode: PushMode, now: Moment) {
+    fn opened(&mut self, server_id: ServerId, mode: PushMode, now: Moment) {
         let Some(server) = self.all.get_mut(&server_id) else { return };
         let Some(Opening { requests, messages, is_reconnect, proofs, is_recognizable, .. }) =
             server.opening.take()
@@ -298,7 +305,7 @@ impl Servers {
         if proofs == PROOF_TAGS {
             server.commands.watermark = WatermarkScope::Server;
         }
-        if server_id != 0 {
+        if server_id != ServerId::ONLY {
             self.watch_idleness(now);
         }
         self.close_retired_of(server_id);
@@ -308,7 +315,7 @@ impl Servers {
         }
     }
 
-    fn send_info(&mut self, number: u32, section: Option<&str>, sent: Sent, now: Moment) {
+    fn send_info(&mut self, number: ConnectionId, section: Option<&str>, sent: Sent, now: Moment) {
         let times = Times { sent: now, deadline: now + self.config.connect_timeout };
         let mut info = Command::new("INFO");
         if let Some(section) = section {
@@ -322,8 +329,8 @@ impl Servers {
     /// Handles the end of a connection that was being opened: retries, or reports `Failed`.
     pub(super) fn handle_opening_break(
         &mut self,
-        server_id: u32,
-        number: u32,
+        server_id: ServerId,
+        number: ConnectionId,
         why: &Error,
         now: Moment,
     ) {

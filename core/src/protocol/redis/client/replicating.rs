@@ -14,6 +14,7 @@ use super::route::MigrationFlags;
 use super::servers::{Connection, Sent, ServerEvent, Servers, is_same_server, moved};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::numbered::Numbered;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{ConnectionState, Times, broken};
@@ -46,7 +47,7 @@ pub(super) enum Step {
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct Job {
     request: u64,
-    server: u32,
+    server: ServerId,
     claims: Vec<Arc<Claim>>,
     wanted: u32,
     migration: MigrationFlags,
@@ -60,7 +61,7 @@ struct Job {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct Round {
-    server: u32,
+    server: ServerId,
     wanted: u32,
     jobs: Numbered<u64, Job>,
     /// The latest deadline of the jobs.
@@ -79,11 +80,11 @@ struct Round {
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Replicating {
     /// The rounds, by their connection.
-    rounds: Numbered<u32, Round>,
+    rounds: Numbered<ConnectionId, Round>,
     /// The jobs that wait for a round, in order.
     waiting: Vec<Job>,
     /// The connections that no round uses, and when to close each.
-    idle: Vec<(u32, Moment)>,
+    idle: Vec<(ConnectionId, Moment)>,
     /// Until when a lease with a long TTL needs a connection for its next renewal. A full server
     /// would refuse a new one.
     needed_until: Option<Moment>,
@@ -137,7 +138,7 @@ impl Servers {
     #[expect(clippy::too_many_arguments, reason = "each is a fact of its own")]
     pub(super) fn replicate(
         &mut self,
-        server: u32,
+        server: ServerId,
         request: u64,
         claims: Vec<Arc<Claim>>,
         wanted: u32,
@@ -174,7 +175,7 @@ impl Servers {
                 deadline = deadline.max(job.times.deadline);
                 jobs.insert(job.request, job);
             }
-            let is_usable = |(number, _): &(u32, Moment)| {
+            let is_usable = |(number, _): &(ConnectionId, Moment)| {
                 self.connections.get(number).is_some_and(|connection| {
                     let state = connection.state.as_ref();
                     connection.server == server && state.is_some_and(ConnectionState::is_usable)
@@ -204,14 +205,14 @@ impl Servers {
     }
 
     /// Whether this is a replication connection whose login checks the server's identity.
-    pub(super) fn checks_identity(&self, number: u32) -> bool {
+    pub(super) fn checks_identity(&self, number: ConnectionId) -> bool {
         self.replicating.rounds.get(&number).is_some_and(|round| round.checks_identity)
     }
 
     /// Handles the identity check that ends the login of a replication connection.
     pub(super) fn handle_replication_identity(
         &mut self,
-        number: u32,
+        number: ConnectionId,
         reply: Result<Reply>,
         now: Moment,
     ) {
@@ -228,7 +229,7 @@ impl Servers {
     }
 
     /// Reconnects to a round's server, unless the client has done so since the round began.
-    fn leave_server_of_round(&mut self, number: u32, now: Moment) {
+    fn leave_server_of_round(&mut self, number: ConnectionId, now: Moment) {
         if let Some(&Round { server, is_outdated: false, .. }) =
             self.replicating.rounds.get(&number)
         {
@@ -237,14 +238,14 @@ impl Servers {
     }
 
     /// Sends the first commands of the round on a connection that has logged in.
-    pub(super) fn start_round(&mut self, number: u32, now: Moment) {
+    pub(super) fn start_round(&mut self, number: ConnectionId, now: Moment) {
         self.renew_and_wait(number, Job::batch_ranges, now);
     }
 
     /// Sends the renewals for these ranges of each job's claims, followed by `WAIT`, in one pipeline.
     fn renew_and_wait(
         &mut self,
-        number: u32,
+        number: ConnectionId,
         ranges: fn(&mut Job) -> Vec<(usize, usize)>,
         now: Moment,
     ) {
@@ -275,7 +276,7 @@ impl Servers {
         self.wait_for_replicas(number, wanted, times.deadline.min(now + FIRST_WAIT), now);
     }
 
-    fn wait_for_replicas(&mut self, number: u32, wanted: u32, until: Moment, now: Moment) {
+    fn wait_for_replicas(&mut self, number: ConnectionId, wanted: u32, until: Moment, now: Moment) {
         let (wait, times) = (
             replication::wait(wanted, until.since(now)),
             Times { sent: now, deadline: until + WAIT_GRACE },
@@ -283,7 +284,7 @@ impl Servers {
         self.send_step(number, &wait, Step::Wait, times);
     }
 
-    fn send_step(&mut self, number: u32, command: &Command, step: Step, times: Times) {
+    fn send_step(&mut self, number: ConnectionId, command: &Command, step: Step, times: Times) {
         if let Some(Connection { state: Some(state), next_timeout, .. }) =
             self.connections.get_mut(&number)
         {
@@ -295,7 +296,7 @@ impl Servers {
     /// Handles a reply on the replication connection with this number.
     pub(super) fn handle_replication_reply(
         &mut self,
-        number: u32,
+        number: ConnectionId,
         step: Step,
         result: Result<Reply>,
         now: Moment,
@@ -358,7 +359,7 @@ impl Servers {
         }
     }
 
-    fn finish_round(&mut self, number: u32, count: &Result<u32>, now: Moment) {
+    fn finish_round(&mut self, number: ConnectionId, count: &Result<u32>, now: Moment) {
         let Some(mut round) = self.replicating.rounds.remove(&number) else { return };
         for request in round.jobs.keys().copied().collect::<Vec<_>>() {
             self.events.extend(round.jobs.remove(&request).map(|job| job.finish(count)));
@@ -376,7 +377,12 @@ impl Servers {
     }
 
     /// Fails the round of a connection that has ended, if it had one.
-    pub(super) fn handle_replication_break(&mut self, number: u32, why: &Error, now: Moment) {
+    pub(super) fn handle_replication_break(
+        &mut self,
+        number: ConnectionId,
+        why: &Error,
+        now: Moment,
+    ) {
         self.replicating.idle.retain(|&(idle, _)| idle != number);
         if let Some(round) = self.replicating.rounds.remove(&number) {
             self.close_idle_replication(round.server, now);
@@ -387,7 +393,7 @@ impl Servers {
 
     /// Gives up a server's replication connections, as its shared connection is lost. Rounds in
     /// progress may finish, and waiting jobs wait for the next shared connection.
-    pub(super) fn end_replication(&mut self, server: u32, now: Moment) {
+    pub(super) fn end_replication(&mut self, server: ServerId, now: Moment) {
         let unsent = self.replicating.waiting.extract_if(.., |job| job.server == server);
         self.events.extend(unsent.map(|job| ServerEvent::Unsent { request: job.request }));
         for round in self.replicating.rounds.values_mut() {
@@ -398,7 +404,7 @@ impl Servers {
 
     /// Closes a server's idle replication connections, as another connection has failed. An expired
     /// login or a firewall affects them all, and a lease would expire while it tries each in turn.
-    fn close_idle_replication(&mut self, server: u32, now: Moment) {
+    fn close_idle_replication(&mut self, server: ServerId, now: Moment) {
         for (number, _) in self.replicating.idle.clone() {
             if self.connections.get(&number).is_some_and(|idle| idle.server == server) {
                 self.close_connection(number, broken("another connection has failed"), now);

@@ -11,6 +11,7 @@ use super::slot_map::{Changes, Cluster, RefreshOutcome, Tags};
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Redirect, Result};
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::errors::{self, no_server, taken_over};
@@ -28,9 +29,9 @@ const MAX_QUICK_REDIRECTS: u32 = 4;
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Route {
     /// The server that the operation was sent to, or waits for.
-    pub(super) server: Option<u32>,
+    pub(super) server: Option<ServerId>,
     /// The node that an `ASK` redirect named. The call to it has to follow `ASKING`.
-    pub(super) target: Option<u32>,
+    pub(super) target: Option<ServerId>,
     /// Whether the lock's keys are on two servers, so that a call may use only one key.
     pub(super) is_split: bool,
     redirects: u32,
@@ -119,9 +120,9 @@ impl Topology {
     }
 
     /// Returns the server of a lock, or the only server, if that is known without a query.
-    pub(super) fn known_server(&self, lock: Option<&str>) -> Option<u32> {
+    pub(super) fn known_server(&self, lock: Option<&str>) -> Option<ServerId> {
         match self {
-            Self::One | Self::Sentinels(_) => Some(0),
+            Self::One | Self::Sentinels(_) => Some(ServerId::ONLY),
             Self::Unknown { .. } => None,
             Self::Cluster(cluster) => {
                 cluster.known_server(lock?).filter(|_| cluster.is_known(lock))
@@ -149,7 +150,7 @@ impl Topology {
 impl RedisProtocol {
     /// Returns the open server for an operation; `None` if it has to wait for discovery or a
     /// connection.
-    pub(super) fn server_for(&mut self, request: u64, now: Moment) -> Result<Option<u32>> {
+    pub(super) fn server_for(&mut self, request: u64, now: Moment) -> Result<Option<ServerId>> {
         let Some(pending) = self.pending.get(&request) else { return Ok(None) };
         let deadline = pending.times.deadline;
         let chosen = match pending.operation {
@@ -158,7 +159,7 @@ impl RedisProtocol {
         };
         let server = match (&mut self.topology, chosen, pending.operation.lock()) {
             (_, Some(target), _) => target,
-            (Topology::One | Topology::Sentinels(_), ..) => 0,
+            (Topology::One | Topology::Sentinels(_), ..) => ServerId::ONLY,
             (Topology::Unknown { .. }, ..) => {
                 self.detect_topology(deadline, now);
                 return Ok(None);
@@ -177,7 +178,7 @@ impl RedisProtocol {
             // Nothing is sent for this operation, and nodes are connected only when their locks are
             // used.
             (Topology::Cluster(_), _, None) if self.servers.config.url.db == 0 => {
-                return Ok(Some(0));
+                return Ok(Some(ServerId::ONLY));
             }
             // Connect to any node, to check that the cluster has the URL's database.
             (Topology::Cluster(cluster), _, None) => match cluster.any() {
@@ -193,15 +194,15 @@ impl RedisProtocol {
         Ok(None)
     }
 
-    fn set_server(&mut self, request: u64, server: Option<u32>) {
+    fn set_server(&mut self, request: u64, server: Option<ServerId>) {
         if let Some(pending) = self.pending.get_mut(&request) {
             pending.route.server = server;
         }
     }
 
     /// Opens a server. With Sentinels, first queries them if the primary is unknown or suspect.
-    pub(super) fn open(&mut self, server: u32, now: Moment) {
-        if let (0, Topology::Sentinels(sentinels)) = (server, &mut self.topology) {
+    pub(super) fn open(&mut self, server: ServerId, now: Moment) {
+        if let (ServerId::ONLY, Topology::Sentinels(sentinels)) = (server, &mut self.topology) {
             let Some(host) = sentinels.primary() else {
                 let deadline = now + self.servers.config.connect_timeout;
                 return sentinels.refresh(&mut self.discovery, deadline, now);
@@ -220,7 +221,7 @@ impl RedisProtocol {
     }
 
     /// Fails the operations that wait for this server or, with `None`, for discovery.
-    fn fail_waiting(&mut self, server: Option<u32>, error: &Error, now: Moment) {
+    fn fail_waiting(&mut self, server: Option<ServerId>, error: &Error, now: Moment) {
         let waits = |request: &u64| {
             self.pending.get(request).is_some_and(|pending| pending.route.server == server)
         };
@@ -228,12 +229,12 @@ impl RedisProtocol {
         self.waiting = rest;
         let failed: std::collections::VecDeque<u64> = failed;
         for request in failed {
-            self.handle_reply(request, 0, Err(error.clone().not_done()), now);
+            self.handle_reply(request, ConnectionId::NONE, Err(error.clone().not_done()), now);
         }
     }
 
     /// Handles a server that could not be opened, which may reveal Sentinels or a cluster.
-    pub(super) fn handle_open_failure(&mut self, server: u32, error: &Error, now: Moment) {
+    pub(super) fn handle_open_failure(&mut self, server: ServerId, error: &Error, now: Moment) {
         if self.servers.is_sentinel(server) && !matches!(self.topology, Topology::Sentinels(_)) {
             if self.servers.config.hosts().is_empty() {
                 return self.fail_waiting(Some(server), &errors::unsupported_socket(), now);
@@ -283,9 +284,9 @@ impl RedisProtocol {
             (Some(Redirect::InCluster), _) => drop(self.note_cluster()),
             (Some(redirect), _) => {
                 let cluster = self.note_cluster();
-                cluster.learn(redirect, server.unwrap_or(0), now);
+                cluster.learn(redirect, server.unwrap_or(ServerId::ONLY), now);
                 if let Redirect::Moving(to) = redirect {
-                    let (number, host) = cluster.target(to, server.unwrap_or(0));
+                    let (number, host) = cluster.target(to, server.unwrap_or(ServerId::ONLY));
                     target = Some(number);
                     if let Some(host) = host {
                         self.servers.add(number, host, Tags::default());
@@ -294,7 +295,7 @@ impl RedisProtocol {
             }
             (None, Some(server)) if error.is_retryable() => {
                 if let Some(cluster) = self.topology.cluster_mut()
-                    && server != 0
+                    && server != ServerId::ONLY
                 {
                     cluster.note_silence(server, now);
                 }
@@ -416,7 +417,7 @@ impl RedisProtocol {
                 self.fail_over(now);
                 self.send_waiting(now);
             }
-            SentinelOutcome::Failed(error) => self.fail_waiting(Some(0), &error, now),
+            SentinelOutcome::Failed(error) => self.fail_waiting(Some(ServerId::ONLY), &error, now),
         }
     }
 
@@ -424,8 +425,8 @@ impl RedisProtocol {
     /// serving for a while.
     fn fail_over(&mut self, now: Moment) {
         log!(info, "another server took over as the primary of {}", self.servers.config.url);
-        self.servers.note_replaced(0, &taken_over(), now);
-        self.events.push_back(Event::Signal(Signal::Suspect(Scope::Server(0))));
+        self.servers.note_replaced(ServerId::ONLY, &taken_over(), now);
+        self.events.push_back(Event::Signal(Signal::Suspect(Scope::Server(ServerId::ONLY))));
         self.check_stale_leases(now);
     }
 

@@ -24,6 +24,7 @@ use super::replicating::{Replicating, Step};
 use super::slot_map::Tags;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
@@ -45,32 +46,32 @@ use crate::protocol::{Address, Dial, Failure, Replicated};
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) enum ServerEvent {
     /// Open a connection.
-    Connect(u32, Dial),
-    Close(u32),
+    Connect(ConnectionId, Dial),
+    Close(ConnectionId),
     EndLanes(LaneGroup, LaneEnd),
     /// The server is ready for requests. `is_reconnect` is true after a reconnect: the server may
     /// have lost its data, or been replaced.
     Opened {
-        server: u32,
+        server: ServerId,
         is_reconnect: bool,
     },
     /// Open the server again, after looking up its address.
     Reopen {
-        server: u32,
+        server: ServerId,
     },
     /// The server could not be opened.
     Failed {
-        server: u32,
+        server: ServerId,
         error: Error,
     },
     /// The shared connection was lost. If it has ended, its requests have failed before this event.
     Lost {
-        server: u32,
+        server: ServerId,
     },
     /// The reply to a request.
     Reply {
         request: u64,
-        connection: u32,
+        connection: ConnectionId,
         reply: Result<Reply>,
     },
     /// The result of waiting for replicas, for each lease.
@@ -84,15 +85,15 @@ pub(super) enum ServerEvent {
     },
     /// A database of the server was emptied.
     Flushed {
-        server: u32,
+        server: ServerId,
     },
     /// One of the server's slots has moved to another node.
     SlotMoved {
-        server: u32,
+        server: ServerId,
     },
     /// A message has arrived on a subscribed channel.
     Message {
-        server: u32,
+        server: ServerId,
         payload: Vec<u8>,
     },
 }
@@ -183,9 +184,9 @@ pub(super) struct Server {
 /// The open shared connections to one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Link {
-    pub(super) requests: u32,
+    pub(super) requests: ConnectionId,
     /// The separate connection for messages, which RESP2 needs.
-    pub(super) messages: Option<u32>,
+    pub(super) messages: Option<ConnectionId>,
     /// How the client is notified of grants.
     pub(super) mode: PushMode,
     /// Whether the identity check works here, so that further connections can rely on it.
@@ -195,7 +196,7 @@ pub(super) struct Link {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Connection {
-    pub(super) server: u32,
+    pub(super) server: ServerId,
     /// `None` until the socket is connected.
     pub(super) state: Option<ConnectionState<Sent>>,
     /// Whether the connection is dedicated to waiting for replicas.
@@ -212,11 +213,11 @@ pub(super) struct Connection {
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Servers {
     pub(super) config: Arc<Config>,
-    pub(super) all: Numbered<u32, Server>,
-    pub(super) connections: Numbered<u32, Connection>,
+    pub(super) all: Numbered<ServerId, Server>,
+    pub(super) connections: Numbered<ConnectionId, Connection>,
     retired: Vec<Retired>,
     /// The last connection id. These ids are even, and `Discovery` uses the odd ones.
-    last: u32,
+    last: ConnectionId,
     last_group: LaneGroup,
     /// When to look for idle servers of a cluster next.
     idle_check_at: Moment,
@@ -272,14 +273,14 @@ impl Servers {
         let commands = CommandBuilder::new(config.client.clone(), config.prefix.clone());
         let named = Server::new(config.first_address(), config.url.to_string(), commands, &config);
         let mut all = Numbered::default();
-        all.insert(0, named);
+        all.insert(ServerId::ONLY, named);
         Self {
             config,
             all,
             connections: Numbered::default(),
             retired: Vec::new(),
-            last: 0,
-            last_group: 0,
+            last: ConnectionId::NONE,
+            last_group: LaneGroup::default(),
             idle_check_at: Moment::NEVER,
             replicating: Replicating::default(),
             has_sentinels: false,
@@ -288,7 +289,7 @@ impl Servers {
     }
 
     /// Adds a node of a cluster, without connecting.
-    pub(super) fn add(&mut self, number: u32, host: Host, tags: Tags) {
+    pub(super) fn add(&mut self, number: ServerId, host: Host, tags: Tags) {
         let (client, mode) = match tags.channel {
             Some(tag) => (format!("{}{{{tag}}}", self.config.client), PushMode::ShardChannel),
             None => (self.config.client.clone(), PushMode::None),
@@ -302,36 +303,36 @@ impl Servers {
         self.all.insert(number, Server { test_tags, ..server });
     }
 
-    pub(super) fn remove(&mut self, number: u32) {
+    pub(super) fn remove(&mut self, number: ServerId) {
         self.all.remove(&number);
     }
 
     /// Sets the address of the primary, as Sentinels have named it.
-    pub(super) fn set_address(&mut self, number: u32, address: Address, name: Option<String>) {
+    pub(super) fn set_address(&mut self, number: ServerId, address: Address, name: Option<String>) {
         if let Some(server) = self.all.get_mut(&number) {
             server.address = address;
             server.name = name.unwrap_or_default();
         }
     }
 
-    pub(super) fn is_sentinel(&self, number: u32) -> bool {
+    pub(super) fn is_sentinel(&self, number: ServerId) -> bool {
         self.all.get(&number).is_some_and(|server| server.is_sentinel)
     }
 
     /// Records that the server has just failed over.
-    pub(super) fn note_take_over(&mut self, number: u32, now: Moment) {
+    pub(super) fn note_take_over(&mut self, number: ServerId, now: Moment) {
         if let Some(server) = self.all.get_mut(&number) {
             server.failed_over_at = now;
         }
     }
 
     /// Whether the server's shared connection is open.
-    pub(super) fn is_open(&self, server: u32) -> bool {
+    pub(super) fn is_open(&self, server: ServerId) -> bool {
         self.all.get(&server).is_some_and(|server| server.link.is_some())
     }
 
     /// Returns the server's command builder, and how the client is notified of grants there.
-    pub(super) fn commands(&self, server: u32) -> Option<(&CommandBuilder, PushMode)> {
+    pub(super) fn commands(&self, server: ServerId) -> Option<(&CommandBuilder, PushMode)> {
         let server = self.all.get(&server)?;
         Some((&server.commands, server.mode))
     }
@@ -339,11 +340,11 @@ impl Servers {
     /// Sends a request on the open connection; `None` if there is none.
     pub(super) fn call(
         &mut self,
-        server: u32,
+        server: ServerId,
         request: u64,
         call: Call,
         times: Times,
-    ) -> Option<(u32, RequestId)> {
+    ) -> Option<(ConnectionId, RequestId)> {
         let server = self.all.get_mut(&server)?;
         let number = server.link?.requests;
         server.idle_checks = 0;
@@ -358,11 +359,11 @@ impl Servers {
     /// Sends a plain command on the open connection; `None` if there is none.
     pub(super) fn command(
         &mut self,
-        server: u32,
+        server: ServerId,
         command: &Command,
         times: Times,
         sent: Sent,
-    ) -> Option<(u32, RequestId)> {
+    ) -> Option<(ConnectionId, RequestId)> {
         let number = self.all.get(&server)?.link?.requests;
         let connection = self.connections.get_mut(&number)?;
         let state = connection.state.as_mut()?;
@@ -375,7 +376,7 @@ impl Servers {
     /// longer outstanding.
     pub(super) fn withdraw_attempt(
         &mut self,
-        (number, id): (u32, RequestId),
+        (number, id): (ConnectionId, RequestId),
         undone: u64,
         call: Call,
         times: Times,
@@ -394,13 +395,18 @@ impl Servers {
     }
 
     /// Returns an id that no connection has had.
-    pub(super) fn next_connection(&mut self) -> u32 {
-        self.last = self.last.wrapping_add(2);
+    pub(super) fn next_connection(&mut self) -> ConnectionId {
+        self.last = ConnectionId(self.last.0.wrapping_add(2));
         self.last
     }
 
     /// Starts to connect to a server, and returns the connection's id.
-    pub(super) fn connect(&mut self, server: u32, deadline: Moment, now: Moment) -> u32 {
+    pub(super) fn connect(
+        &mut self,
+        server: ServerId,
+        deadline: Moment,
+        now: Moment,
+    ) -> ConnectionId {
         let number = self.next_connection();
         let connection = Connection {
             server,
@@ -416,13 +422,18 @@ impl Servers {
         number
     }
 
-    pub(super) fn dial(&self, server: u32, deadline: Moment) -> Option<Dial> {
+    pub(super) fn dial(&self, server: ServerId, deadline: Moment) -> Option<Dial> {
         let Server { address, name, .. } = self.all.get(&server)?;
         Some(Dial { to: address.clone(), name: name.clone(), tls: self.config.has_tls(), deadline })
     }
 
     /// Logs in on a connection that the driver has opened.
-    pub(super) fn connected(&mut self, number: u32, local: Option<SocketAddr>, now: Moment) {
+    pub(super) fn connected(
+        &mut self,
+        number: ConnectionId,
+        local: Option<SocketAddr>,
+        now: Moment,
+    ) {
         let Some(connection) = self.connections.get(&number) else { return };
         let socket = Connected { round_trip: now.since(connection.dialed_at), local };
         let times = Times { sent: now, deadline: connection.deadline };
@@ -445,7 +456,7 @@ impl Servers {
     /// `checks_identity`.
     pub(super) fn log_in<T>(
         &self,
-        server: u32,
+        server: ServerId,
         socket: Connected,
         checks_identity: bool,
         times: Times,
@@ -455,7 +466,7 @@ impl Servers {
         if self.config.login_may_change() {
             state.expect_new_password();
         }
-        if server != 0 {
+        if server != ServerId::ONLY {
             state.expect_shard();
         } else if self.has_sentinels {
             state.expect_primary();
@@ -472,7 +483,7 @@ impl Servers {
         }
         // No bundles in a cluster, where a call must stay within one slot. None with RESP2 either:
         // such a proxy may close the connection at a command that it does not know.
-        if let (0, Some(local)) = (server, socket.local)
+        if let (ServerId::ONLY, Some(local)) = (server, socket.local)
             && self.all.get(&server).is_some_and(|server| !server.resp2)
         {
             state.begin_bundling(local);
@@ -482,10 +493,10 @@ impl Servers {
 
     /// Returns the login commands: AUTH, then HELLO or INFO if the server's kind is unknown, then
     /// SELECT.
-    fn login(&self, number: u32) -> Result<Vec<Command>> {
+    fn login(&self, number: ServerId) -> Result<Vec<Command>> {
         let server = self.all.get(&number);
         // With Sentinels, always send HELLO: its reply shows whether the server is a replica.
-        let has_sentinels = number == 0 && self.has_sentinels;
+        let has_sentinels = number == ServerId::ONLY && self.has_sentinels;
         let queries_kind = has_sentinels
             || server.is_none_or(|of| !of.is_known && of.hello_hang_up.allows_hello());
         let by_hello = has_sentinels || !server.is_some_and(|server| server.resp2);
@@ -493,7 +504,7 @@ impl Servers {
     }
 
     /// Handles bytes that a connection has received.
-    pub(super) fn received(&mut self, number: u32, mut bytes: &[u8], now: Moment) {
+    pub(super) fn received(&mut self, number: ConnectionId, mut bytes: &[u8], now: Moment) {
         while !bytes.is_empty() {
             let Some(connection) = self.connections.get_mut(&number) else { return };
             let Some(state) = &mut connection.state else { return };
@@ -505,10 +516,13 @@ impl Servers {
     }
 
     /// Handles a connection that broke, or could not be opened.
-    pub(super) fn broken(&mut self, number: u32, failure: Failure, now: Moment) {
+    pub(super) fn broken(&mut self, number: ConnectionId, failure: Failure, now: Moment) {
         self.retired.retain(|retired| retired.connection != number);
         if matches!(failure, Failure::Broken(_)) && self.note_hang_up(number) {
-            self.all.get_mut(&0).into_iter().for_each(|server| server.should_retry_opening = true);
+            self.all
+                .get_mut(&ServerId::ONLY)
+                .into_iter()
+                .for_each(|server| server.should_retry_opening = true);
         }
         // With TLS, a full server hangs up in the handshake, and can't say why.
         if let (Failure::Tls(_), Some(connection)) = (&failure, self.connections.get(&number))
@@ -530,7 +544,7 @@ impl Servers {
                 None => error,
             }
         } else {
-            let is_announced = self.has_sentinels || connection.server != 0;
+            let is_announced = self.has_sentinels || connection.server != ServerId::ONLY;
             let is_new = is_announced && server.is_some_and(|server| !server.was_open);
             let error = failure.into_error(name);
             if is_new { error.advise(ANNOUNCED_ADVICE) } else { error }
@@ -542,7 +556,7 @@ impl Servers {
     }
 
     /// Closes a connection, and fails its outstanding requests with `why`.
-    pub(super) fn close_connection(&mut self, number: u32, why: Error, now: Moment) {
+    pub(super) fn close_connection(&mut self, number: ConnectionId, why: Error, now: Moment) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         if let Some(state) = &mut connection.state {
             state.end(why);
@@ -556,7 +570,7 @@ impl Servers {
     }
 
     /// Dispatches a connection's events, and removes the connection if it has become unusable.
-    pub(super) fn dispatch_events(&mut self, number: u32, now: Moment) {
+    pub(super) fn dispatch_events(&mut self, number: ConnectionId, now: Moment) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let (server, Some(state)) = (connection.server, &mut connection.state) else { return };
         let events: Vec<_> = std::iter::from_fn(|| state.next_event()).collect();
@@ -636,7 +650,7 @@ impl Servers {
 
     /// Keeps a retired connection for the replies to requests that must run only once, as the server
     /// may just be stalled. Other requests fail with `why`. Returns whether the connection is kept.
-    pub(super) fn keep_for_once_only(&mut self, number: u32, why: &Error) -> bool {
+    pub(super) fn keep_for_once_only(&mut self, number: ConnectionId, why: &Error) -> bool {
         let state = self.connections.get_mut(&number).and_then(|kept| kept.state.as_mut());
         let state = state.filter(|state| {
             state.why_ended().is_none()
@@ -655,7 +669,7 @@ impl Servers {
     }
 
     /// Notes that a slot of this server has gone to another one, and may come back.
-    pub(super) fn note_moved_slot(&mut self, server: u32) {
+    pub(super) fn note_moved_slot(&mut self, server: ServerId) {
         if let Some(server) = self.all.get_mut(&server) {
             server.watched.clear();
         }
@@ -663,7 +677,7 @@ impl Servers {
     }
 
     /// Stops sending new requests on this connection. Returns the link that it was a part of.
-    fn unlink(&mut self, server: u32, number: u32, why: &Error) -> Option<Link> {
+    fn unlink(&mut self, server: ServerId, number: ConnectionId, why: &Error) -> Option<Link> {
         let server = self.all.get_mut(&server)?;
         let uses = |link: &Link| link.requests == number || link.messages == Some(number);
         let link = server.link.take_if(|link| uses(link))?;
@@ -685,7 +699,7 @@ impl Servers {
         self.end_pauses(now);
         self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
-        let due: Vec<u32> = due.map(|(&number, _)| number).collect();
+        let due: Vec<ConnectionId> = due.map(|(&number, _)| number).collect();
         for number in due {
             let Some(connection) = self.connections.get_mut(&number) else { continue };
             let Some(state) = &mut connection.state else {
@@ -728,7 +742,7 @@ impl Servers {
             .fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
     }
 
-    pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<u32> {
+    pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
         self.connections.iter_mut().find_map(|(&number, connection)| {
             let state = connection.state.as_mut().filter(|state| !state.to_write().is_empty())?;
             state.bundle();

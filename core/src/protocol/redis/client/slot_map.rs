@@ -8,6 +8,7 @@ use super::config::Config;
 use super::discovery::{Discovery, Query, QueryResult};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Redirect, Result};
+use crate::base::ids::{Id, ServerId};
 use crate::base::log::log;
 use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{self, PlantedBug};
@@ -32,9 +33,9 @@ const MAX_MAP_AGE: Duration = Duration::from_secs(1);
 pub(super) struct Cluster {
     config: Arc<Config>,
     /// The number of each slot's server; 0 for none. Empty until the map is known.
-    owners: Vec<u32>,
-    servers: Numbered<u32, Shard>,
-    last_number: u32,
+    owners: Vec<ServerId>,
+    servers: Numbered<ServerId, Shard>,
+    last_number: ServerId,
     /// When the map was last refreshed.
     refreshed_at: Option<Moment>,
     /// The number of refreshes so far, which rotates the nodes to query.
@@ -43,12 +44,12 @@ pub(super) struct Cluster {
     suspect_slots: BTreeSet<usize>,
     /// The unresponsive nodes, whose slots need a refresh before they are used again. Requests to
     /// other nodes don't wait for the refresh, which may take a second.
-    suspect_servers: Vec<u32>,
+    suspect_servers: Vec<ServerId>,
     /// The refresh that is scheduled or in progress.
     pending_refresh: Option<Refresh>,
     /// The unresponsive nodes, which may soon fail over: the time of the next refresh, and the
     /// pause.
-    silent: Numbered<u32, (Moment, Duration)>,
+    silent: Numbered<ServerId, (Moment, Duration)>,
 }
 
 /// A primary node of the cluster.
@@ -86,11 +87,11 @@ pub(super) struct Tags {
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The nodes to add, or to reopen with a new channel.
-    pub(super) opened: Vec<(u32, Host, Tags)>,
+    pub(super) opened: Vec<(ServerId, Host, Tags)>,
     /// The nodes that have no slots any more.
-    pub(super) left: Vec<u32>,
+    pub(super) left: Vec<ServerId>,
     /// The nodes that have taken over slots from removed nodes.
-    pub(super) successors: Vec<u32>,
+    pub(super) successors: Vec<ServerId>,
 }
 
 /// The outcome of one node's reply during a refresh.
@@ -106,7 +107,7 @@ impl Cluster {
             config,
             owners: Vec::new(),
             servers: Numbered::default(),
-            last_number: 0,
+            last_number: ServerId::ONLY,
             refreshed_at: None,
             refreshes: 0,
             suspect_slots: BTreeSet::new(),
@@ -124,19 +125,19 @@ impl Cluster {
     }
 
     /// Returns the number of the node that has a lock according to the map; 0 if there is none.
-    pub(super) fn node_for_lock(&self, lock: &str) -> u32 {
-        self.owners.get(self.slot(lock)).copied().unwrap_or(0)
+    pub(super) fn node_for_lock(&self, lock: &str) -> ServerId {
+        self.owners.get(self.slot(lock)).copied().unwrap_or(ServerId::ONLY)
     }
 
     /// Returns the node that has a lock; `None` if there is none.
-    pub(super) fn known_server(&self, lock: &str) -> Option<u32> {
-        Some(self.node_for_lock(lock)).filter(|&number| number != 0)
+    pub(super) fn known_server(&self, lock: &str) -> Option<ServerId> {
+        Some(self.node_for_lock(lock)).filter(|&number| number != ServerId::ONLY)
     }
 
     /// Whether the map can route a request for this lock, or for no lock, without a refresh.
     pub(super) fn is_known(&self, lock: Option<&str>) -> bool {
         let is_its_slot = |lock| self.suspect_slots.contains(&self.slot(lock));
-        let is_its_server = |server: &u32| {
+        let is_its_server = |server: &ServerId| {
             lock.is_some_and(|lock| self.node_for_lock(lock) == *server)
                 || planted_bug::is_active(PlantedBug::SilentNodeBlocksAll)
         };
@@ -146,24 +147,24 @@ impl Cluster {
     }
 
     /// Returns any node, preferably a responsive one.
-    pub(super) fn any(&self) -> Option<u32> {
-        let answers = |server: &&u32| !self.silent.contains_key(server);
+    pub(super) fn any(&self) -> Option<ServerId> {
+        let answers = |server: &&ServerId| !self.silent.contains_key(server);
         self.servers.keys().find(answers).or_else(|| self.servers.keys().next()).copied()
     }
 
-    pub(super) fn servers(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn servers(&self) -> impl Iterator<Item = ServerId> {
         self.servers.keys().copied()
     }
 
     /// Makes the requests to this node wait for a refresh.
-    pub(super) fn mark_suspect(&mut self, server: u32) {
+    pub(super) fn mark_suspect(&mut self, server: ServerId) {
         if !self.suspect_servers.contains(&server) {
             self.suspect_servers.push(server);
         }
     }
 
     /// Records that a node does not respond, and schedules refreshes to notice its fail-over.
-    pub(super) fn note_silence(&mut self, server: u32, now: Moment) {
+    pub(super) fn note_silence(&mut self, server: ServerId, now: Moment) {
         self.mark_suspect(server);
         if !self.silent.contains_key(&server) {
             self.silent.insert(server, (now + PAUSE, PAUSE));
@@ -171,17 +172,17 @@ impl Cluster {
     }
 
     /// Notes that a silent server has answered.
-    pub(super) fn note_response(&mut self, server: u32) {
+    pub(super) fn note_response(&mut self, server: ServerId) {
         self.silent.remove(&server);
     }
 
-    fn node_at_host(&self, host: &Host) -> Option<u32> {
+    fn node_at_host(&self, host: &Host) -> Option<ServerId> {
         self.servers.iter().find(|(_, known)| known.host == *host).map(|(&number, _)| number)
     }
 
     /// Updates the map after a redirect from the node `sender`. Only the requests that the redirect
     /// concerns wait for a refresh: it needs new connections, which may fail while open ones work.
-    pub(super) fn learn(&mut self, redirect: &Redirect, sender: u32, now: Moment) {
+    pub(super) fn learn(&mut self, redirect: &Redirect, sender: ServerId, now: Moment) {
         let (slot, to) = match redirect {
             Redirect::Moved { slot, to } => (*slot, to),
             // The slot is still migrating, so the map is still right.
@@ -199,18 +200,18 @@ impl Cluster {
     }
 
     /// Returns the number of the node that an `ASK` names, and its host if the node is new.
-    pub(super) fn target(&mut self, to: &Host, sender: u32) -> (u32, Option<Host>) {
+    pub(super) fn target(&mut self, to: &Host, sender: ServerId) -> (ServerId, Option<Host>) {
         let to = self.map_address(to, sender);
         if let Some(number) = self.node_at_host(&to) {
             return (number, None);
         }
-        self.last_number += 1;
+        self.last_number.advance();
         self.servers.insert(self.last_number, Shard { host: to.clone(), tag: None });
         (self.last_number, Some(to))
     }
 
     /// Resolves a redirect's address. An empty host means the host of the node that was asked.
-    fn map_address(&self, (host, port): &Host, sender: u32) -> Host {
+    fn map_address(&self, (host, port): &Host, sender: ServerId) -> Host {
         let own = || self.servers.get(&sender).map(|shard| shard.host.0.clone());
         let host = Some(host.clone()).filter(|host| !host.is_empty()).or_else(own);
         self.config.url.map_address((host.unwrap_or_default(), *port))
@@ -243,7 +244,7 @@ impl Cluster {
             *pause = pause.mul_f64(1.25);
             *at = now + *pause;
         }
-        let is_over = |(_, (_, pause)): &(&u32, &(Moment, Duration))| *pause >= MAX_PAUSE;
+        let is_over = |(_, (_, pause)): &(&ServerId, &(Moment, Duration))| *pause >= MAX_PAUSE;
         let over = self.silent.iter().filter(is_over).map(|(&server, _)| server);
         for server in over.collect::<Vec<_>>() {
             self.silent.remove(&server);
@@ -335,13 +336,13 @@ impl Cluster {
 
     /// Replaces the map, and returns the differences.
     fn apply_map(&mut self, ranges: SlotRanges, now: Moment) -> Changes {
-        let mut hosts = Vec::<(Host, u32)>::new();
-        let mut owners = vec![0; SLOTS];
+        let mut hosts = Vec::<(Host, ServerId)>::new();
+        let mut owners = vec![ServerId::ONLY; SLOTS];
         for (slots, host) in ranges {
             let known = hosts.iter().find(|(known, _)| *known == host).map(|(_, number)| *number);
             let number = known.unwrap_or_else(|| {
                 let number = self.node_at_host(&host).unwrap_or_else(|| {
-                    self.last_number += 1;
+                    self.last_number.advance();
                     self.last_number
                 });
                 hosts.push((host, number));

@@ -48,7 +48,7 @@ impl RecentReleases {
 
     /// Queues the locks of all recent releases for inspection.
     fn queue_inspections(&mut self, now: Moment) {
-        let (mut numbers, mut locks) = (Names::default(), Vec::<Vec<Arc<Claim>>>::new());
+        let (mut numbers, mut locks) = (Names::<u32>::default(), Vec::<Vec<Arc<Claim>>>::new());
         for (_, claim) in self.claims.iter().filter(|(then, _)| now.since(*then) <= REMEMBER_FOR) {
             let at = numbers.get(&claim.name).and_then(|at| locks.get_mut(at as usize));
             if let Some(claims) = at {

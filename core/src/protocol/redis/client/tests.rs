@@ -1,6 +1,7 @@
 //! Tests the client in simulated time, against a fake server.
 
 use super::*;
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::base::url::{self, Url};
@@ -160,7 +161,7 @@ fn a_silent_lane_has_the_shared_connection_replaced() {
     let end = LaneEnd { why: connection::timed_out(), how: Closing::KeepSubscription };
     driver.client.report(group, LaneReport::Unusable(end), driver.now);
     driver.settle();
-    let suspect = Signal::Suspect(Scope::Server(0));
+    let suspect = Signal::Suspect(Scope::Server(ServerId::ONLY));
     assert_eq!(driver.signals(), [suspect.clone(), Signal::Reconnected, suspect]);
     assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
     assert!(driver.client.group(None).is_some_and(|new| new != group));

@@ -3,17 +3,18 @@
 use super::Servers;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::protocol::lane::{Closing, LaneEnd};
 
 impl Servers {
     /// Closes every connection to a server that another one has replaced.
-    pub(crate) fn note_replaced(&mut self, number: u32, why: &Error, now: Moment) {
+    pub(crate) fn note_replaced(&mut self, number: ServerId, why: &Error, now: Moment) {
         self.note_take_over(number, now);
         self.disconnect(number, &LaneEnd { why: why.clone(), how: Closing::Abort }, now);
     }
 
     /// Ends every connection to a server.
-    pub(super) fn disconnect(&mut self, number: u32, end: &LaneEnd, now: Moment) {
+    pub(super) fn disconnect(&mut self, number: ServerId, end: &LaneEnd, now: Moment) {
         let why = end.why.clone();
         self.end_lanes(number, end);
         self.end_replication(number, now);
@@ -30,7 +31,7 @@ impl Servers {
 
     /// Closes every connection.
     pub(crate) fn close(&mut self, now: Moment) {
-        let numbers: Vec<u32> = self.connections.keys().copied().collect();
+        let numbers: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for server in self.all.values_mut() {
             server.opening = None;
         }

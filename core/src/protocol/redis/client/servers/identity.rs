@@ -7,6 +7,7 @@
 use super::{Command, PushMode, Reply, Server, Servers};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::base::ids::ServerId;
 use crate::base::log::log;
 use crate::protocol::lane::{Closing, LaneEnd};
 use crate::protocol::redis::protocol::channel;
@@ -42,7 +43,7 @@ pub(crate) fn moved() -> LaneEnd {
 
 impl Servers {
     /// Replaces all connections to a server, as one of them has reached another server.
-    pub(crate) fn follow_move(&mut self, server: u32, now: Moment) {
+    pub(crate) fn follow_move(&mut self, server: ServerId, now: Moment) {
         if self.is_open(server) {
             log!(info, "{} leads to another server now, so the client reconnects", self.config.url);
             self.distrust(server, moved(), now);

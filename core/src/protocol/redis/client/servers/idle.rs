@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{Moment, Server, Servers, broken};
+use crate::base::ids::ServerId;
 use crate::protocol::lane::{Closing, LaneEnd};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -22,8 +23,9 @@ impl Servers {
             return;
         }
         self.idle_check_at = Moment::NEVER;
-        let is_open = |(&number, server): (&u32, &Server)| {
-            (number != 0 && (server.link.is_some() || server.lanes.is_some())).then_some(number)
+        let is_open = |(&number, server): (&ServerId, &Server)| {
+            (number != ServerId::ONLY && (server.link.is_some() || server.lanes.is_some()))
+                .then_some(number)
         };
         for number in self.all.iter().filter_map(is_open).collect::<Vec<_>>() {
             let Some(server) = self.all.get_mut(&number) else { continue };

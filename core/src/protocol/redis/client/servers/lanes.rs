@@ -1,28 +1,29 @@
 //! Tracks each server's group of lanes, and ends it when the server becomes suspect.
 
 use super::{Connection, Moment, ServerEvent, Servers, UnusableReason};
+use crate::base::ids::{Id, ServerId};
 use crate::base::log::log;
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
 
 impl Servers {
     /// The group of a server's lanes. Lanes need an open shared connection whose server they can
     /// recognize.
-    pub(crate) fn lane_group(&mut self, number: u32) -> Option<LaneGroup> {
+    pub(crate) fn lane_group(&mut self, number: ServerId) -> Option<LaneGroup> {
         let server = self.all.get_mut(&number)?;
         server.idle_checks = 0;
         if server.lanes.is_none() && server.link.is_some_and(|link| link.is_recognizable) {
-            self.last_group += 1;
+            self.last_group.advance();
             server.lanes = Some(self.last_group);
         }
         server.lanes
     }
 
     /// Returns the server of a group; `None` if the group has ended.
-    pub(crate) fn server_of_group(&self, group: LaneGroup) -> Option<u32> {
+    pub(crate) fn server_of_group(&self, group: LaneGroup) -> Option<ServerId> {
         self.all.iter().find(|(_, server)| server.lanes == Some(group)).map(|(&number, _)| number)
     }
 
-    pub(crate) fn end_lanes(&mut self, number: u32, end: &LaneEnd) {
+    pub(crate) fn end_lanes(&mut self, number: ServerId, end: &LaneEnd) {
         let Some(server) = self.all.get_mut(&number) else { return };
         // A server often becomes suspect just before a fail-over, so abort its previous group too.
         let earlier = server.last_lanes.take_if(|_| end.how == Closing::Abort);
@@ -35,7 +36,7 @@ impl Servers {
 
     /// Gives up all connections to a server, because one of them is unusable. Each of the others
     /// would cost its caller a timeout, and the host name may resolve to another server by now.
-    pub(crate) fn distrust(&mut self, number: u32, end: LaneEnd, now: Moment) {
+    pub(crate) fn distrust(&mut self, number: ServerId, end: LaneEnd, now: Moment) {
         log!(debug, "connections to {} are opened again: {}", self.config.url, end.why);
         let reason = if end.how == Closing::KeepSubscription {
             UnusableReason::Silent

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{Event, Moment, Sent, ServerEvent, Servers};
+use crate::base::ids::ServerId;
 
 /// How many connections in a row may fail before the next one has to wait.
 const FREE_FAILURES: u8 = 3;
@@ -26,7 +27,7 @@ impl Servers {
     /// Counts the events of a server's connection. `has_ended` is true if its link has just ended.
     pub(super) fn pace(
         &mut self,
-        server: u32,
+        server: ServerId,
         events: &[Event<Sent>],
         has_ended: bool,
         now: Moment,

@@ -7,6 +7,7 @@
 
 use super::{Command, Connection, Moment, PushMode, Sent, Servers, Times};
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::log::log;
 use crate::base::url::RedisUrl;
 
@@ -56,13 +57,13 @@ pub(super) fn login_advice(url: &RedisUrl) -> Option<&'static str> {
 }
 
 impl Servers {
-    fn is_proxy(&self, server: u32) -> bool {
+    fn is_proxy(&self, server: ServerId) -> bool {
         self.all.get(&server).is_some_and(|server| server.hello_hang_up == HelloHangUp::Confirmed)
     }
 
     /// Names the proxy as the likely cause of an unanswered `SCAN` or `INFO`. The error stays
     /// retryable, as a server that restarted twice can be mistaken for a proxy.
-    pub(crate) fn explain_listing_error(&self, server: u32, error: Error) -> Error {
+    pub(crate) fn explain_listing_error(&self, server: ServerId, error: Error) -> Error {
         if !self.is_proxy(server) || error.kind() != ErrorKind::Unavailable {
             return error;
         }
@@ -74,7 +75,7 @@ impl Servers {
 
     /// Fails if the server is a proxy that closes the connection on unknown commands, as it would
     /// on `WAIT`.
-    pub(crate) fn check_replicas(&self, server: u32) -> Result<()> {
+    pub(crate) fn check_replicas(&self, server: ServerId) -> Result<()> {
         if !self.is_proxy(server) {
             return Ok(());
         }
@@ -86,12 +87,13 @@ impl Servers {
     }
 
     /// Notes that the server has closed a connection. Returns whether it is worth opening another.
-    pub(super) fn note_hang_up(&mut self, number: u32) -> bool {
-        let Some(Connection { server: 0, state: Some(state), .. }) = self.connections.get(&number)
+    pub(super) fn note_hang_up(&mut self, number: ConnectionId) -> bool {
+        let Some(Connection { server: ServerId::ONLY, state: Some(state), .. }) =
+            self.connections.get(&number)
         else {
             return false;
         };
-        let Some(server) = self.all.get_mut(&0).filter(|_| !self.has_sentinels) else {
+        let Some(server) = self.all.get_mut(&ServerId::ONLY).filter(|_| !self.has_sentinels) else {
             return false;
         };
         let is_at_hello = state.is_logging_in() && state.refusal().is_none() && !server.was_open;
@@ -116,7 +118,7 @@ impl Servers {
     }
 
     /// Sends the deciding `HELLO` if the server is suspected. Returns whether it was sent.
-    pub(crate) fn probe(&mut self, number: u32, now: Moment) -> bool {
+    pub(crate) fn probe(&mut self, number: ConnectionId, now: Moment) -> bool {
         let Some(Connection { server, state: Some(state), deadline, .. }) =
             self.connections.get_mut(&number)
         else {

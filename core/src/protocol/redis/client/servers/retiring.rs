@@ -2,32 +2,33 @@
 //! places ([`UnusableReason::keeps_subscription`]).
 
 use super::{Link, Moment, PushMode, ServerEvent, Servers, UnusableReason};
+use crate::base::ids::{ConnectionId, ServerId};
 
 /// A connection that the client no longer uses, but whose socket stays open for its subscription.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Retired {
-    pub(super) connection: u32,
-    pub(super) server: u32,
+    pub(super) connection: ConnectionId,
+    pub(super) server: ServerId,
     /// When to close the socket even without a replacement.
     pub(super) until: Moment,
 }
 
 impl Servers {
     /// Retires the connection on which a link receives messages.
-    pub(super) fn retire(&mut self, server: u32, link: Link, now: Moment) {
+    pub(super) fn retire(&mut self, server: ServerId, link: Link, now: Moment) {
         if link.mode != PushMode::None {
             let connection = link.messages.unwrap_or(link.requests);
             self.retired.push(Retired { connection, server, until: now + UnusableReason::RETIRED });
         }
     }
 
-    pub(super) fn is_retired(&self, connection: u32) -> bool {
+    pub(super) fn is_retired(&self, connection: ConnectionId) -> bool {
         self.retired.iter().any(|retired| retired.connection == connection)
     }
 
     /// Closes the retired connections to a server.
-    pub(crate) fn close_retired_of(&mut self, server: u32) {
+    pub(crate) fn close_retired_of(&mut self, server: ServerId) {
         self.close_retired(|retired| retired.server == server);
     }
 

@@ -1,6 +1,7 @@
 //! Notices when the slot of a lock with waiters moves to another cluster node.
 
 use super::{PushMode, Servers, Times, slot_channel};
+use crate::base::ids::ServerId;
 
 /// How many slots are watched at most. Waiters in another slot notice at their next heartbeat.
 const MAX_WATCHED_SLOTS: usize = 100;
@@ -8,7 +9,7 @@ const MAX_WATCHED_SLOTS: usize = 100;
 impl Servers {
     /// Subscribes to a channel in the lock's slot, so that the node reports when the slot moves.
     /// After a move, waiters would get no more messages from this node.
-    pub(crate) fn watch_slot(&mut self, number: u32, lock: &str, times: Times) {
+    pub(crate) fn watch_slot(&mut self, number: ServerId, lock: &str, times: Times) {
         let Some(server) = self.all.get_mut(&number) else { return };
         let Some(link) = server.link.filter(|link| link.mode == PushMode::ShardChannel) else {
             return;
