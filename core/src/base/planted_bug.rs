@@ -50,6 +50,9 @@ pub enum PlantedBug {
     UnsubscribedInStall,
     /// The records of released locks expire after two minutes, although no watermark is kept.
     WatermarkOmitted,
+    /// A grant message that overtakes an attempt's response gives a lease. Nobody waits for the
+    /// attempt then, so it is withdrawn, which frees the lock under its holder.
+    WithdrawnAttemptLeased,
 }
 
 #[cfg(feature = "model")]

@@ -271,7 +271,7 @@ impl<C> WaitTable<C> {
             return self.withdraw_if_orphaned(name, token, is_leased);
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
-        if !waiter.in_loop {
+        if !waiter.in_loop && !planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased) {
             waiter.early_grant = Some(grant);
             return None;
         }

@@ -33,6 +33,8 @@ pub(super) struct Callers {
     borrowed: Vec<(ConnectionId, Option<CallId>)>,
     /// The lanes of event loops, with their loops.
     loops: Vec<(ConnectionId, LoopId)>,
+    /// What the lanes of blocked loops have received; `None` while the loops run.
+    unread: Option<Vec<(ConnectionId, Vec<u8>)>>,
     /// Whether requests are buffered instead of written.
     is_corked: bool,
     /// Whether this is the model checker's client, which keeps all its lanes open.
@@ -63,9 +65,24 @@ impl Client {
         self.client.is_lane(ConnectionId(connection))
     }
 
-    /// The event loop that reads this connection, if it is a loop's lane.
-    pub fn loop_of(&self, connection: u32) -> Option<u32> {
-        self.callers.loops.iter().find(|(lane, _)| lane.0 == connection).map(|(_, of)| of.0)
+    /// Blocks the event loops, or lets them run again. While they are blocked, their lanes are read
+    /// only when the client asks for that.
+    pub fn block_loops(&mut self, are_blocked: bool, now: Moment) {
+        if are_blocked {
+            self.callers.unread.get_or_insert_default();
+            return;
+        }
+        for (lane, bytes) in self.callers.unread.take().into_iter().flatten() {
+            self.with_client(now, |client| client.lane_received(lane, &bytes, now));
+        }
+    }
+
+    /// Reads a lane in the place of its blocked loop.
+    fn read_blocked(&mut self, lane: ConnectionId, now: Moment) {
+        let unread = self.callers.unread.iter_mut();
+        for (_, bytes) in unread.flat_map(|all| all.extract_if(.., |(of, _)| *of == lane)) {
+            self.client.lane_received(lane, &bytes, now);
+        }
     }
 
     /// Ends an event loop, and so its lanes.
@@ -124,7 +141,10 @@ impl Client {
                 self.callers.borrowed.push((lane, self.callers.call.filter(|_| for_call)));
             }
             LaneOutput::Write | LaneOutput::WriteLater => {}
-            LaneOutput::Read => self.client.check_lane(lane, self.now),
+            LaneOutput::Read => {
+                self.read_blocked(lane, self.now);
+                self.client.check_lane(lane, self.now);
+            }
             LaneOutput::Close => {
                 self.callers.loops.retain(|(known, _)| *known != lane);
                 self.handle_connection_event(ConnectionEvent::Close(lane));
@@ -144,9 +164,14 @@ impl Client {
                 self.with_client(now, |client| client.lane_connected(connection, socket, now));
             }
             Input::Received(lane, bytes) if self.client.is_lane(lane) => {
-                self.with_client(now, |client| client.lane_received(lane, bytes, now));
+                let has_loop = self.callers.loops.iter().any(|(of, _)| *of == lane);
+                match self.callers.unread.as_mut().filter(|_| has_loop) {
+                    Some(unread) => unread.push((lane, bytes.to_vec())),
+                    None => self.with_client(now, |client| client.lane_received(lane, bytes, now)),
+                }
             }
             Input::Broken(lane, failure) if self.client.is_lane(lane) => {
+                self.read_blocked(lane, now);
                 self.with_client(now, |client| client.lane_broken(lane, failure, now));
                 // The host has closed the connection.
                 self.events

@@ -36,7 +36,7 @@ pub(super) struct Attempt {
     waiter: Option<u64>,
     /// The request in flight; `None` once the wait loop has taken over, or while the attempt is
     /// held back.
-    request_id: Option<u64>,
+    pub(super) request_id: Option<u64>,
     /// When the last request was sent. If that request joins the queue, the wait begins then.
     sent: Unhashed<Moment>,
     /// The listener that the request named for its grant message.

@@ -124,6 +124,12 @@ impl Machine {
                 WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight } => {
                     let Some(attempt) = self.attempts.remove(&waiter.caller) else { continue };
                     let (ticket, claim) = (waiter.ticket(), waiter.claim);
+                    if planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased)
+                        && let Some(request_id) = attempt.request_id
+                    {
+                        let reply_to = ReplyTo::Cancel { claim: claim.clone() };
+                        self.actions.push_back(super::Action::Cancel { request_id, reply_to });
+                    }
                     let lease = self.create_lease(
                         &attempt.lock,
                         claim,
