@@ -188,11 +188,14 @@ fn the_default_ttl_depends_on_the_backend(stage: &Stage) {
     assert_eq!(ttl_of("election"), default);
     leading.release().unwrap();
 
-    let job = party.acquire("job").default_ttl().once("1");
-    job.await_start();
-    assert_eq!(ttl_of("job@1"), default);
-    job.finish();
-    assert!(job.ran().unwrap());
+    // ZooKeeper has no `once`.
+    if stage.zookeeper().is_none() {
+        let job = party.acquire("job").default_ttl().once("1");
+        job.await_start();
+        assert_eq!(ttl_of("job@1"), default);
+        job.finish();
+        assert!(job.ran().unwrap());
+    }
 
     let lease = party.acquire("given").ttl(10_000).lease();
     assert_eq!(

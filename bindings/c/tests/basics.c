@@ -125,7 +125,6 @@ static void options_go_by_name(fencelock_client *client) {
   fencelock_options *options = NULL;
   fencelock_lease *lease = NULL;
   fencelock_inspection *seen = NULL;
-  fencelock_error *error = NULL;
   const char *label = NULL;
   size_t label_len = 0;
   uint64_t ttl_ms = 0;
