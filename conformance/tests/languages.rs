@@ -43,7 +43,7 @@ fn every_language_has_every_option_of_a_lock() {
         let (pascal, camel) = (pascal(&name), camel(&name));
         for (file, wanted) in [
             ("core/src/api/lock.rs", format!("pub fn {name}(")),
-            ("core/src/api/blocking/mod.rs", format!("pub fn {name}(")),
+            ("core/src/api/blocking/lock.rs", format!("pub fn {name}(")),
             ("python/python/fencelock/client.py", format!("{name}:")),
             ("python/python/fencelock/aio/client.py", format!("{name}:")),
             ("node/lib/api/options.ts", format!("{camel}?:")),

@@ -1,13 +1,9 @@
 //! Takes over a lease that another process has detached.
 
-use std::time::Duration;
-
 use crate::base::detached::detached_name;
 use crate::base::error::Result;
 use crate::base::options::LockSettings;
-use crate::completion::Operation;
-use crate::process::interrupt::Interrupt;
-use crate::{Client, Lease, Lock, blocking};
+use crate::{Client, Lease, Lock};
 
 impl Client {
     /// Takes over the lease that [`Lease::detach`] has turned into this text, with default options.
@@ -58,71 +54,8 @@ impl Lock {
         self.adopting(text).acquire().await
     }
 
-    fn adopting(&self, text: &str) -> Self {
+    pub(super) fn adopting(&self, text: &str) -> Self {
         let adopt = Some(text.as_bytes().into());
         self.clone().settings(&LockSettings { adopt, ..LockSettings::default() })
-    }
-}
-
-impl blocking::Client {
-    /// As [`Client::adopt`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Client::adopt`].
-    pub fn adopt(&self, text: &str) -> Result<blocking::Lease> {
-        self.lock(detached_name(text)?).adopt(text)
-    }
-}
-
-impl blocking::Lock {
-    /// As [`Lock::adopt`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Lock::adopt`].
-    pub fn adopt(&self, text: &str) -> Result<blocking::Lease> {
-        Self(self.0.adopting(text)).acquire()
-    }
-}
-
-impl blocking::Lease {
-    /// As [`Lease::detach`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Lease::detach`].
-    pub fn detach(&self, keep: Option<Duration>) -> Result<String> {
-        self.detach_with(keep, None)
-    }
-
-    /// As [`detach`](Self::detach), for callers that can be interrupted.
-    ///
-    /// # Errors
-    ///
-    /// As [`Lease::detach`], and `Cancelled` if `interrupt` returned true.
-    #[doc(hidden)]
-    pub fn detach_with(
-        &self,
-        keep: Option<Duration>,
-        interrupt: Option<Interrupt<'_>>,
-    ) -> Result<String> {
-        let (call, text) = self.0.begin_detach(keep)?;
-        call.block(interrupt).map(|_| text)
-    }
-
-    /// As [`detach`](Self::detach), for an event loop. If this succeeds, the lease is over.
-    ///
-    /// # Errors
-    ///
-    /// Without calling back, those of [`Lease::detach`] that need no request.
-    #[doc(hidden)]
-    pub fn begin_detach(
-        &self,
-        keep: Option<Duration>,
-        done: impl FnOnce(Result<String>) + Send + 'static,
-    ) -> Result<Operation> {
-        let (call, text) = self.0.begin_detach(keep)?;
-        Ok(call.on_end(|outcome| done(outcome.map(|_| text))).into())
     }
 }

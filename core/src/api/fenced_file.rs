@@ -8,10 +8,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::Lease;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::token::client_id;
 use crate::protocol::redis::fenced::check_fence;
-use crate::{Lease, blocking};
 
 /// How many symbolic links are followed, as on Linux.
 const MAX_LINKS: usize = 40;
@@ -56,17 +56,6 @@ impl Lease {
     pub fn fenced_file(&self, path: impl AsRef<Path>) -> Result<FencedFile> {
         self.check()?;
         FencedFile::open(path.as_ref(), self.fence(), Some(self.name()))
-    }
-}
-
-impl blocking::Lease {
-    /// As [`Lease::fenced_file`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Lease::fenced_file`].
-    pub fn fenced_file(&self, path: impl AsRef<Path>) -> Result<FencedFile> {
-        self.0.fenced_file(path)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Ties fenced commands to a lease, or to a name and a fencing token.
 
 use super::{ScriptCall, check_status, script_call};
+use crate::Lease;
 use crate::base::error::Result;
-use crate::{Lease, blocking};
 
 /// Makes Redis run commands only under one fencing token; see the [module](super).
 #[derive(Clone, Debug)]
@@ -59,28 +59,5 @@ impl Lease {
     /// Makes Redis run commands only while this lease holds; see [`fenced`](crate::fenced).
     pub fn fenced(&self) -> Fenced<'_> {
         Fenced { lease: Some(self), ..Fenced::with_fence(self.name(), self.fence()) }
-    }
-}
-
-impl blocking::Lease {
-    /// As [`Lease::fenced`].
-    pub fn fenced(&self) -> Fenced<'_> {
-        self.0.fenced()
-    }
-
-    /// Checks the lease for a fenced call, and returns the name for [`script_call`].
-    ///
-    /// # Errors
-    ///
-    /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
-    #[doc(hidden)]
-    pub fn fenced_name(&self, has_mark: bool) -> Result<String> {
-        self.0.handle.fenced_name(has_mark)
-    }
-
-    /// Has the server confirm the lease soon. Call it when a fenced call returns the status 0.
-    #[doc(hidden)]
-    pub fn confirm(&self) {
-        self.0.confirm();
     }
 }
