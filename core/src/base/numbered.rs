@@ -67,10 +67,14 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
         let at = self.find(key).ok()?;
+        // Values can be large, so each move of one counts.
+        if self.gaps == 0 && at + 1 == self.entries.len() {
+            return self.entries.pop()?.1;
+        }
         let removed = self.entries[at].1.take()?;
         self.gaps += 1;
         while self.entries.last().is_some_and(|(_, value)| value.is_none()) {
-            self.entries.pop();
+            self.entries.truncate(self.entries.len() - 1);
             self.gaps -= 1;
         }
         if self.gaps >= MIN_GAPS_TO_COMPACT && self.gaps > self.entries.len() / 2 {

@@ -178,8 +178,11 @@ impl Client {
     /// Returns false if that call's caller has no request of its own.
     pub(super) fn dispatch(&mut self, route: Route, mut call: Option<CallId>) -> bool {
         loop {
-            self.machine.run_due(!self.requests.is_empty());
-            let Some(action) = self.machine.poll_action() else { return call.is_none() };
+            let action = self.machine.poll_action().or_else(|| {
+                self.machine.run_due(!self.requests.is_empty());
+                self.machine.poll_action()
+            });
+            let Some(action) = action else { return call.is_none() };
             match action {
                 Action::Request { request_id, reply_to, request, deadline } => {
                     let sender = route.sender(call, &reply_to, &request);

@@ -246,6 +246,9 @@ impl Client {
     fn settle_lane(&mut self, connection: ConnectionId) {
         let Some(open) = self.lanes.open.get_mut(&connection) else { return };
         let is_lent = open.user == LaneUser::Thread && open.loan != Loan::None;
+        if is_lent && !open.is_ready {
+            return;
+        }
         let is_ready = !is_lent && open.takes_requests();
         if is_ready && !open.is_ready {
             self.lanes.ready.push((open.group, open.user, connection));
@@ -253,8 +256,8 @@ impl Client {
             self.lanes.ready.retain(|(.., ready)| *ready != connection);
         }
         open.is_ready = is_ready;
-        let is_over = matches!(open.stage, Stage::Closing { .. }) || !open.lane.is_usable();
-        if !is_ready && !is_lent && is_over && open.in_flight == 0 {
+        let is_over = || matches!(open.stage, Stage::Closing { .. }) || !open.lane.is_usable();
+        if !is_ready && !is_lent && open.in_flight == 0 && is_over() {
             return self.close_lane(connection);
         }
         let check_at = open.plan_check(&self.lanes.limits.0, self.machine.is_closing(), self.now);

@@ -51,6 +51,22 @@ impl Command {
         self.packed.extend_from_slice(b"\r\n");
     }
 
+    /// Adds an argument for each of the `letters`: the parts, with that letter as their last byte.
+    pub(super) fn args_ending_in(&mut self, parts: &[&str], letters: &[u8]) {
+        let (start, mut first) = (self.packed.len(), None);
+        for &letter in letters {
+            if let Some(end) = first {
+                self.count += 1;
+                self.packed.extend_from_within(start..end);
+            } else {
+                self.joined_arg(parts);
+                first = Some(self.packed.len());
+            }
+            let last = self.packed.len() - "?\r\n".len();
+            self.packed[last] = letter;
+        }
+    }
+
     /// Adds a number as an argument.
     pub(crate) fn number(&mut self, number: u64) -> &mut Self {
         self.arg(itoa::Buffer::new().format(number))
@@ -104,6 +120,7 @@ impl<'a> Iterator for PackedArgs<'a> {
 }
 
 /// Writes a length header. Almost all lengths are below 100, so those have a fast path.
+#[inline]
 fn put_line(bytes: &mut Vec<u8>, kind: u8, number: usize) {
     let digit = |number: usize| b"0123456789"[number % 10];
     match number {

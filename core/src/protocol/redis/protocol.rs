@@ -89,27 +89,16 @@ const ALL_KEYS: &str = "fqwhi";
 /// whose braces form no tag, such as `job:{}`, is prefixed with a tag in its slot.
 pub(super) fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
     command.arg(lock);
-    // Put together by hand: formatting would cost more than the rest of the command.
-    let mut side = String::with_capacity(lock.len() + ":flt:q{}".len());
-    if hash_tag(lock).is_some() {
-        side.push_str(lock);
-        side.push_str(":flt:");
+    let tag;
+    let parts: &[&str] = if hash_tag(lock).is_some() {
+        &[lock, ":flt:?"]
     } else if lock.contains('}') {
-        side.push('{');
-        side.push_str(&tag_in_slot_of(lock));
-        side.push('}');
-        side.push_str(lock);
-        side.push_str(":fl:");
+        tag = tag_in_slot_of(lock);
+        &["{", &tag, "}", lock, ":fl:?"]
     } else {
-        side.push('{');
-        side.push_str(lock);
-        side.push_str("}:fl:");
-    }
-    for letter in suffixes.chars() {
-        side.push(letter);
-        command.arg(&side);
-        side.pop();
-    }
+        &["{", lock, "}:fl:?"]
+    };
+    command.args_ending_in(parts, suffixes.as_bytes());
 }
 
 impl CommandBuilder {
@@ -231,8 +220,9 @@ impl CommandBuilder {
             // Pack four values into one argument, and omit empty trailing ones: each argument costs
             // the server time, however short it is.
             let (client, window) = (self.listener(claim.listener), whole_ms(window(claim.ttl())));
-            let (mode, ticket) = (mode.letter(), claim.ticket);
-            call.command.arg(format!("{client} {mode} {window} {ticket}"));
+            let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());
+            let (window, ticket) = (digits.0.format(window), digits.1.format(claim.ticket));
+            call.command.joined_arg(&[&client, " ", mode.letter(), " ", window, " ", ticket]);
         } else if !claim.label.is_empty() {
             call.command.arg("");
         }

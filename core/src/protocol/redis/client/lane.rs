@@ -126,6 +126,7 @@ impl RedisLane {
 
     /// Returns a report that the lane is unusable, if one is due, and otherwise `then`. The report
     /// precedes the response that caused it, so that a retry uses another connection.
+    #[inline]
     fn report_unusable(&mut self, then: Option<LaneEvent>) -> Option<LaneEvent> {
         let Some(reason) =
             self.connection.unusable_reason().filter(|_| !self.has_reported_unusable)
