@@ -86,8 +86,8 @@ pub unsafe extern "C" fn fencelock_connect(
 }
 
 /// Ends every wait of a client with `FENCELOCK_CLOSED`, releases every lease and closes the
-/// connections. Blocks for about 1 s at most. The client still has to be freed. Closing again does
-/// nothing. Any thread.
+/// connections. Gives up once the server has confirmed no release for about 1 s. The client still
+/// has to be freed. Closing again does nothing. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_WOULD_DEADLOCK` from a callback.
 #[unsafe(no_mangle)]

@@ -203,7 +203,7 @@ impl Client {
     /// leases are renewed, and holders may release them. After it, all leases are released.
     ///
     /// From the call on, an acquire fails with `Closed`, and so do running waits. The call returns
-    /// when no lease is held any more, about 1 s after the grace time at the latest. Another call,
+    /// when no lease is held any more. After the grace time, it ends as `close` does. Another call,
     /// such as `close`, can shorten the grace time.
     ///
     /// ```no_run

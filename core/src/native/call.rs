@@ -21,8 +21,9 @@ use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
 /// How long a caller blocks [briefly](Call::block_briefly). This exceeds a round trip to the other
 /// side of the earth.
 const BRIEF_BLOCK_LIMIT: Duration = Duration::from_millis(300);
-/// The engine counts as stalled if it takes no turn during this many checks of a late call: 1 s.
-const STALLED_CHECKS: u32 = 20;
+/// The engine counts as stalled if it takes no turn during this many checks of a late call. With
+/// the first check, that is just under 1 s.
+const STALLED_CHECKS: u32 = 18;
 
 pub(crate) type Outcome = crate::client::Outcome<LeaseHandle>;
 pub(super) type CallSlot = Slot<Result<Outcome>>;

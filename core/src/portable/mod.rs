@@ -361,8 +361,8 @@ impl Client {
     }
 
     /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for `grace`. Then
-    /// it releases the remaining leases and closes the connections, within 1 s. A further call can
-    /// shorten the grace period.
+    /// it releases the remaining leases and closes the connections, within 1 s of the last
+    /// confirmed release. A further call can shorten the grace period.
     pub fn close(&mut self, call: u32, grace: Duration, now: Moment) {
         self.start(call, Command::Close(grace), now);
     }

@@ -27,7 +27,7 @@ const MAX_DIRECT_READS: usize = 4;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One event loop. When it is dropped, its connections are closed, and the engine withdraws the
-/// claims of attempts that were in flight on them.
+/// claims of attempts that were in flight on them. Those acquires fail with `Unavailable`.
 #[derive(Debug)]
 pub struct EventLoop {
     descriptor: RawFd,

@@ -15,12 +15,12 @@ use crate::base::sync::Mutex;
 use crate::process::fork::{self, ProcessLocal};
 use crate::process::{engine, system};
 
-/// The longest delay of process exit. Closing a client takes up to 1 s.
+/// The longest delay of process exit. A client gives up on a silent server after 1 s.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The operations that the process performs on each of its clients.
 pub(crate) trait ProcessClient: Send + Sync {
-    /// Closes the client, and so releases its leases. That takes about 1 s at most.
+    /// Closes the client, and so releases its leases.
     fn close(self: Arc<Self>) -> Boxed<'static, ()>;
 
     /// Sends a release for every lease, and does not wait for the responses.

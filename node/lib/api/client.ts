@@ -384,7 +384,7 @@ export class Client implements AsyncDisposable {
 
     /**
      * Ends every wait, releases every lease and closes the connections. Waits end with `ClosedError`, and leases are lost with the
-     * reason `closed`. The call takes at most about 1 s longer than the grace period.
+     * reason `closed`. After the grace period, the call gives up once the server has confirmed no release for about 1 s.
      *
      * During the grace period, running work may finish: no new lock is acquired, and leases are renewed until they are released or
      * the period ends. A second call can only shorten the period.

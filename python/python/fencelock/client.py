@@ -494,8 +494,9 @@ class Client(ClientBase):
     def close(self, grace: Duration = 0) -> None:
         """Ends every wait, releases every lease and closes the connections.
 
-        Waits end with `ClosedError`, and leases are lost with the reason `closed`. The call takes
-        up to about 1 s more than the grace. A second call can only shorten the grace.
+        Waits end with `ClosedError`, and leases are lost with the reason `closed`. After the
+        grace, the call gives up once the server has confirmed no release for about 1 s. A second
+        call can only shorten the grace.
 
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases

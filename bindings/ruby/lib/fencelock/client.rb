@@ -188,7 +188,8 @@ module Fencelock
       results.done.read_int32 != 0
     end
 
-    # Fails every waiting call with {ClosedError}, releases every lease and closes the connections, in 1 s at most.
+    # Fails every waiting call with {ClosedError}, releases every lease and closes the connections.
+    # It gives up once the server has confirmed no release for about 1 s.
     #
     # `grace` is how many seconds running work may take to finish before that. Meanwhile, no new lock is acquired, and
     # leases are renewed until their holders release them. Default 0.

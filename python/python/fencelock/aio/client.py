@@ -404,9 +404,9 @@ class Client(ClientBase):
     async def close(self, grace: Duration = 0) -> None:
         """Ends every wait, releases every lease and closes the connections.
 
-        Waits end with `ClosedError`, and leases are lost with the reason `closed`. The call takes
-        up to about 1 s more than the grace. A cancelled call still closes the client. A second
-        call can only shorten the grace.
+        Waits end with `ClosedError`, and leases are lost with the reason `closed`. After the
+        grace, the call gives up once the server has confirmed no release for about 1 s. A cancelled
+        call still closes the client. A second call can only shorten the grace.
 
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases
@@ -428,8 +428,8 @@ class Client(ClientBase):
         if limit and self._is_used_by_caller():
             self._begin_close(limit)
             return
-        # Without a grace period, closing takes at most 1 s, so it can defer a cancellation. With
-        # one it may take longer, so the wait must be cancellable.
+        # Without a grace period, closing only releases, so it can defer a cancellation. With
+        # one it may take long, so the wait must be cancellable.
         await (run_operation if limit else run_uncancellable)(self._native.begin_close, limit)
 
     async def aclose(self) -> None:

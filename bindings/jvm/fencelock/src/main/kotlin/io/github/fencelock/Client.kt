@@ -280,8 +280,8 @@ public open class Client internal constructor(internal val handle: Long, interna
     public fun isClosable(): Boolean = this !is SharedClient
 
     /**
-     * Fails every waiting call with [ClosedException], releases every lease and closes the connections. It blocks for
-     * 1 s at most, even if the thread is interrupted. A second call does nothing.
+     * Fails every waiting call with [ClosedException], releases every lease and closes the connections. It gives up
+     * once the server has confirmed no release for about 1 s, and not at an interrupt. A second call does nothing.
      */
     override fun close(): Unit = close(Duration.ZERO)
 
