@@ -211,6 +211,10 @@ impl<H> LeaseSchedule<H> {
         if let Some(entry) = self.entries.get_mut(token) {
             self.due.remove(&(entry.due, *token));
             change(entry);
+            if entry.is_releasing {
+                // The response to an earlier renewal must not start the renewals again.
+                entry.renew_at = Moment::NEVER;
+            }
             entry.due = entry.next_due();
             self.due.insert((entry.due, *token));
         }
@@ -445,5 +449,17 @@ mod tests {
         schedule.take_due(now);
         schedule.handle_renewal_response(&token, Err(Error::unavailable("down")), now);
         assert_eq!(schedule.take_due(now).next, now + TTL / 20);
+    }
+
+    #[test]
+    fn a_renewal_that_fails_after_the_release_is_not_retried() {
+        let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
+        let (mut schedule, token) = (LeaseSchedule::default(), Token::from_bits(1));
+        let (ttl, since, until, ends_at) = (Duration::from_secs(9), at(1), at(10), Moment::NEVER);
+        schedule.add(token, 1, LeaseTimes { ttl, renew: true, since, until, ends_at });
+        assert_eq!(schedule.take_due(at(4)).renewals, [1]);
+        schedule.stop_renewing(&token);
+        schedule.handle_renewal_response(&token, Err(Error::unavailable("down")), at(5));
+        assert!(schedule.take_due(at(9)).renewals.is_empty());
     }
 }
