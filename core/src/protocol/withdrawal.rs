@@ -96,9 +96,13 @@ impl Withdrawal {
         let closed = response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Closed);
         let again = response.as_ref().is_err_and(is_worth_retrying);
         // A server that returns an error has not stalled. If each refusal were followed by ten
-        // minutes of cancels, a busy client would flood the server.
-        let is_refused =
-            response.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable);
+        // minutes of cancels, a busy client would flood the server. But a login that is refused
+        // only for now, as during a rotation, is part of an outage.
+        let is_refused = response.as_ref().is_err_and(|error| match error.kind() {
+            ErrorKind::Unavailable => false,
+            ErrorKind::Denied => !error.is_retryable(),
+            _ => true,
+        });
         let is_in_time = |until: Moment, allows_stall: bool| {
             if is_refused && allows_stall { now + MAX_STALL < until } else { now < until }
         };
@@ -213,6 +217,14 @@ mod tests {
             assert_eq!(withdrawal.next(), Some(after(second + 1)));
         }
         assert!(withdrawal.answered(&denied, after(10)), "left to lapse");
+    }
+
+    #[test]
+    fn a_login_that_is_refused_for_now_does_not_end_a_waiters_withdrawal() {
+        let refused = Err(Error::new(ErrorKind::Denied, "WRONGPASS", "wait").retryable());
+        let mut withdrawal = Withdrawal::of_waiter(TTL, false, START);
+        assert!(!withdrawal.answered(&refused, after(20)));
+        assert_eq!(withdrawal.next(), Some(after(21)));
     }
 
     #[test]
