@@ -557,12 +557,7 @@ impl Machine {
             }
         } else if let Err(error) = held {
             let is_recorded = self.leases.all.get(&lease).is_some_and(|one| one.job.is_recorded());
-            let was_lost =
-                self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some());
-            if was_lost {
-                // The server may still have the lease.
-                self.release_unawaited(lease);
-            }
+            self.release_if_lost(lease);
             match ReleaseOutcome::result_after_end(error, is_recorded) {
                 Ok(()) => {
                     self.release_and_forget(lease);
@@ -653,6 +648,22 @@ impl Machine {
         }
         if let Some(found) = found.filter(|found| found.is_held() && found.sublease.is_none()) {
             self.unconfirmed.add(&found.claim.name, lease);
+        }
+        self.release_and_forget(lease);
+    }
+
+    /// Releases a lost lease in the background. The server may still have it, as after a late
+    /// renewal.
+    fn release_if_lost(&mut self, lease: u32) {
+        if self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some()) {
+            self.release_unawaited(lease);
+        }
+    }
+
+    /// Releases a lease that its acquire will not return, even if it was lost meanwhile.
+    pub(super) fn release_unreturned(&mut self, lease: u32) {
+        if self.leases.all.get(&lease).is_some_and(|lease| lease.sublease.is_none()) {
+            self.release_if_lost(lease);
         }
         self.release_and_forget(lease);
     }

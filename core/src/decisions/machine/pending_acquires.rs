@@ -221,7 +221,7 @@ impl Machine {
                 (acquire.wait_limit, acquire.since) =
                     limit_after_restart(acquire.wait_limit, acquire.since, self.now);
                 for lease in std::mem::take(&mut acquire.taken) {
-                    self.release_and_forget(lease);
+                    self.release_unreturned(lease);
                 }
                 self.acquire_next(caller);
             }
@@ -320,7 +320,7 @@ impl Machine {
         let retry_at =
             acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
         acquire.stage = AcquireStage::Delayed;
-        self.release_and_forget(lease);
+        self.release_unreturned(lease);
         match retry_at {
             Some(at) => drop(self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at)),
             None => self.handle_lock_failure(caller, error),
@@ -447,7 +447,7 @@ impl Machine {
             && (is_late || !self.is_held(job_lease, self.now))
         {
             if let Some(lease) = lease {
-                self.release_and_forget(lease);
+                self.release_unreturned(lease);
             }
             return self.finish_acquire(caller, Err(error));
         }
@@ -564,7 +564,7 @@ impl Machine {
         }
         self.release_offers(&mut acquire);
         for lease in acquire.lease().into_iter().chain(acquire.taken.iter().copied()) {
-            self.release_and_forget(lease);
+            self.release_unreturned(lease);
         }
         Some(acquire)
     }
