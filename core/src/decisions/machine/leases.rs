@@ -654,14 +654,14 @@ impl Machine {
 
     /// Releases a lost lease in the background. The server may still have it, as after a late
     /// renewal.
-    fn release_if_lost(&mut self, lease: u32) {
+    fn release_if_lost(&mut self, lease: LeaseId) {
         if self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some()) {
             self.release_unawaited(lease);
         }
     }
 
     /// Releases a lease that its acquire will not return, even if it was lost meanwhile.
-    pub(super) fn release_unreturned(&mut self, lease: u32) {
+    pub(super) fn release_unreturned(&mut self, lease: LeaseId) {
         if self.leases.all.get(&lease).is_some_and(|lease| lease.sublease.is_none()) {
             self.release_if_lost(lease);
         }
