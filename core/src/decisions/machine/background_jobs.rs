@@ -138,6 +138,13 @@ impl BackgroundJobs {
         self.all.is_empty()
     }
 
+    /// Whether a withdrawal of this claim is still to be sent or repeated.
+    pub(super) fn withdraws(&self, withdrawn: &Claim) -> bool {
+        self.all.values().any(|job| {
+            matches!(job, BackgroundJob::Withdraw { claim, .. } if claim.token == withdrawn.token)
+        })
+    }
+
     /// Whether any job has a request that the server has not confirmed yet.
     pub(super) fn is_busy(&self) -> bool {
         let waits = |job: &BackgroundJob| {

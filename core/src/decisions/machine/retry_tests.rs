@@ -139,3 +139,39 @@ fn closing_goes_on_while_releases_are_confirmed_but_not_for_ever() {
         assert_eq!(stage.releases, releases);
     }
 }
+
+#[test]
+fn a_join_that_succeeds_after_its_withdrawal_is_withdrawn_again_at_once() {
+    let Stage { mut machine, mut now, .. } = Stage::new(|_| false);
+    let servers = |_: &str| ServerStatus::default();
+    let lock = Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() });
+    let params = AcquireParams::new(WaitLimit::For(Duration::from_secs(1)), false, now);
+    machine.acquire(CallId(1), &Arc::new(lock), params, now);
+
+    // The first attempt fails. The next stays in flight until the wait and two cancels are over.
+    let (mut attempts, mut join) = (0, None);
+    while now < START + Duration::from_secs(4) {
+        now = now + Duration::from_millis(10);
+        machine.handle_timeout(now);
+        machine.run_due(true);
+        while let Some(Action::Request { reply_to, request, .. }) = machine.poll_action() {
+            attempts += u32::from(matches!(request, Request::Attempt { .. }));
+            let response = match request {
+                Request::Attempt { .. } if attempts == 1 => Err(Error::unavailable("no leader")),
+                Request::Attempt { .. } => {
+                    join = Some(reply_to);
+                    continue;
+                }
+                _ => Ok(Response::Done),
+            };
+            machine.handle_response(reply_to, response, &servers, now);
+        }
+    }
+    assert!(matches!(machine.poll_event(), Some(Event::Failed { .. })));
+
+    let granted = Answer::Granted { grant: Granted::alone(1), valid_until: now + TTL };
+    machine.handle_response(join.unwrap(), Ok(Response::Attempt(granted)), &servers, now);
+    machine.run_due(false);
+    let next = machine.poll_action();
+    assert!(matches!(next, Some(Action::Request { request: Request::Withdraw { .. }, .. })));
+}

@@ -19,7 +19,7 @@ use crate::decisions::wait_table::{WaitEffect, WaitTable, WaitTask};
 use crate::decisions::waiter::WaitStage;
 use crate::decisions::waiter::{ENDLESS, LONG_WAIT, Waiter};
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Claim, Granted};
+use crate::protocol::{Answer, Claim, Granted};
 
 /// The waiters of one client, and a wait loop for each lock that is waited for.
 #[derive(Debug, Default)]
@@ -212,11 +212,18 @@ impl Machine {
             Ok(Response::Poll(responses)) => Ok(responses),
             response => Err(why(response)),
         };
+        let is_join = matches!(task, WaitTask::Join { .. });
         let responses = task.split_response(responses);
-        for (waiter, _, response) in &responses {
+        for (waiter, claim, response) in &responses {
             if let Some(&caller) = self.waits.table.caller(*waiter) {
                 self.note_queued(caller, response, self.now);
                 self.replace_if_queued(caller, response);
+            } else if is_join
+                && matches!(response, Ok(Answer::Granted { .. } | Answer::Queued { .. }))
+                && self.background_jobs.withdraws(claim)
+            {
+                // The withdrawal may have overtaken the join, and its next repeat may be a TTL away.
+                self.withdraw(claim.clone(), false, self.now);
             }
         }
         let tokens = &mut self.tokens;
