@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::base::url::Host;
+use crate::base::host::Host;
 
 /// The maximum length of an error's description, in bytes. Only quoted user input can exceed it.
 const MAX_TEXT_BYTES: usize = 1024;

@@ -5,6 +5,7 @@ pub(crate) mod credentials;
 pub(crate) mod detached;
 pub(crate) mod error;
 pub(crate) mod expiry;
+pub(crate) mod host;
 pub(crate) mod ids;
 pub mod json;
 pub(crate) mod label;

@@ -25,6 +25,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::base::error::{Error, ErrorKind, Result};
+pub(crate) use crate::base::host::Host;
 use crate::base::options::DEFAULT_TTL;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
@@ -178,9 +179,6 @@ const SYNTAX_ADVICE: &str = "write redis://user:password@host:6379/0, with / ? #
 /// The most hosts that a URL may name. More are a mistake, as a few Sentinels or a few servers of a
 /// cluster are enough.
 const MAX_HOSTS: usize = 100;
-
-/// A name or an address, and a port.
-pub(crate) type Host = (String, u16);
 
 /// Writes hosts in URL syntax.
 fn write_hosts(f: &mut fmt::Formatter<'_>, hosts: &[Host]) -> fmt::Result {
