@@ -3,18 +3,52 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
 
 import fencelock
 import fencelock.aio
-from conftest import HANG_LIMIT, SHORT_TTL, Program, Run, eventually, wait_for_renewal
+from conftest import HANG_LIMIT, SHORT_TTL, Program, Run, Server, eventually, wait_for_renewal
 
 
 def has_waiter(client: fencelock.Client, name: str) -> Callable[[], bool]:
     return lambda: client.inspect(name).waiters == 1
+
+
+@pytest.mark.unix
+def test_close_in_a_signal_handler_withdraws_the_interrupted_acquire(own_server: Server) -> None:
+    closing = fencelock.connect(own_server.url)
+    admin = redis.Redis.from_url(own_server.url)
+
+    def uses_own_connection() -> bool:
+        closing.lock("warm").acquire().release()
+        return sum(seen["cmd"].startswith("eval") for seen in admin.client_list()) > 1
+
+    def interrupt() -> None:
+        eventually(lambda: admin.info("clients")["blocked_clients"] > 0, "the acquire")
+        signal.raise_signal(signal.SIGUSR1)
+
+    def stop(*_: object) -> None:
+        admin.client_unpause()
+        eventually(lambda: admin.exists("job"), "the grant")
+        closing.close()
+
+    eventually(uses_own_connection, "the thread's own connection")
+    closing.lock("warm").acquire().release()
+    admin.client_pause(600_000, all=False)
+    before = signal.signal(signal.SIGUSR1, stop)
+    with admin, ThreadPoolExecutor() as pool:
+        pool.submit(interrupt)
+        try:
+            with pytest.raises(fencelock.FencelockError):
+                closing.lock("job", ttl=600).acquire().check()
+        finally:
+            signal.signal(signal.SIGUSR1, before)
+        eventually(lambda: not admin.exists("job"), "the withdrawal")
 
 
 def test_grace_lets_running_work_finish(url: str, client: fencelock.Client, name: str) -> None:

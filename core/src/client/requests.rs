@@ -147,6 +147,13 @@ impl Requests {
         self.in_flight.values()
     }
 
+    /// The request that this call waits for, if it is on a lane.
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn on_lane_for(&self, call: CallId) -> Option<(RequestId, ConnectionId)> {
+        let (id, request) = self.in_flight.iter().find(|(_, of)| of.sender.call() == Some(call))?;
+        Some((*id, request.lane?.connection))
+    }
+
     fn insert(&mut self, id: RequestId, request: InFlight) {
         self.last_id = self.last_id.max(id);
         self.in_flight.insert(id, request);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::deferred::Errand;
 use super::lease::LeaseHandle;
-use super::session::{Caller, Session};
+use super::session::{Caller, Session, State};
 use super::slot::Slot;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -76,7 +76,8 @@ impl Call {
     /// Blocks until the call ends. If `interrupt` returns true first, the call is dropped, and the
     /// error is `Cancelled`.
     pub(crate) fn block(mut self, interrupt: Option<Interrupt<'_>>) -> Result<Outcome> {
-        let mut limit = Limit { interrupt, late_at: self.expected_end, turn: 0, idle_checks: 0 };
+        let (runs_handlers, late_at) = (interrupt.is_some(), self.expected_end);
+        let mut limit = Limit { interrupt, runs_handlers, late_at, turn: 0, idle_checks: 0 };
         if let Some(outcome) = self.run_errands(&mut limit)? {
             return outcome;
         }
@@ -93,7 +94,13 @@ impl Call {
     pub(crate) fn block_briefly(&mut self) -> Option<Result<Outcome>> {
         let end = Moment::now() + BRIEF_BLOCK_LIMIT;
         let interrupt: Option<Interrupt<'_>> = Some(&mut || Moment::now() >= end);
-        let mut limit = Limit { interrupt, late_at: Moment::NEVER, turn: 0, idle_checks: 0 };
+        let mut limit = Limit {
+            interrupt,
+            runs_handlers: false,
+            late_at: Moment::NEVER,
+            turn: 0,
+            idle_checks: 0,
+        };
         let outcome = self.run_errands(&mut limit).ok().flatten();
         self.end_errand();
         outcome.or_else(|| self.take(|slot| slot.wait(Some(end.since(Moment::now())))))
@@ -152,12 +159,27 @@ impl Call {
                         self.errand = lane.report(session, progress).map(Errand::Lane);
                     }
                     if is_quiet && self.errand.is_some() {
-                        limit.check(&self.session)?;
+                        self.check_during_loan(limit)?;
                     }
                 }
             }
         }
         Ok(None)
+    }
+
+    /// Checks the limit. An interrupt may run a signal handler that closes the client, which has to
+    /// withdraw this call's attempt on its lane. So the lane is given back meanwhile.
+    fn check_during_loan(&mut self, limit: &mut Limit<'_>) -> Result<()> {
+        let awaits = matches!(&self.errand, Some(Errand::Lane(lane)) if lane.awaits_response());
+        if !(awaits && limit.runs_handlers) {
+            return limit.check(&self.session);
+        }
+        self.end_errand();
+        limit.check(&self.session)?;
+        let session = self.session.get().ok_or_else(Error::closed)?;
+        let resume = |state: &mut State, _, now| state.client.resume_waiting(self.id, now);
+        self.errand = session.update_for(Caller::Thread { stays: true }, resume).1;
+        Ok(())
     }
 
     /// Leaves the rest of the call's I/O to the engine.
@@ -198,6 +220,8 @@ impl Drop for Call {
 /// timeout holds even while a callback blocks the engine's thread.
 struct Limit<'a> {
     interrupt: Option<Interrupt<'a>>,
+    /// Whether the interrupt is the program's, and may use the client.
+    runs_handlers: bool,
     /// When to check the engine next.
     late_at: Moment,
     /// The engine's last known turn, and the number of checks since it.

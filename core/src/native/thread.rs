@@ -66,6 +66,10 @@ impl ThreadLane {
         self.duty == Duty::Listen
     }
 
+    pub(super) fn awaits_response(&self) -> bool {
+        self.duty == Duty::Read
+    }
+
     /// Returns the waker that ends the duty from another thread, if it needs one.
     pub(super) fn waker(&mut self) -> Option<Waker> {
         if !self.is_listening() {

@@ -88,6 +88,18 @@ impl Client {
         }
     }
 
+    /// Lends a lane to a call's thread again, if its response is still due there and no other
+    /// thread has borrowed the lane. Otherwise the call goes on in the background.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn resume_waiting(&mut self, call: crate::base::ids::CallId, now: Moment) {
+        self.now = now;
+        if let Some((id, connection)) = self.requests.on_lane_for(call)
+            && self.lanes.open.get(&connection).is_some_and(|open| open.loan == Loan::None)
+        {
+            self.lend(connection, Loan::Response { id, stays: true });
+        }
+    }
+
     /// Appends the bytes of an event loop's lane to `out`.
     pub(crate) fn transmit_lane(&mut self, connection: ConnectionId, out: &mut Vec<u8>) {
         if let Some(open) = self.lanes.open.get_mut(&connection) {

@@ -241,7 +241,8 @@ impl Client {
         if waits_here && open.subscription == Subscription::None {
             open.subscription = Subscription::Wanted;
         }
-        let is_listener_lost = open.subscription != Subscription::Confirmed;
+        // If the call's thread has left the lane, nobody would read its grant.
+        let is_listener_lost = open.subscription != Subscription::Confirmed || is_queued && !is_own;
         if let Some(call) = call.filter(|_| at.listener != ENGINE) {
             self.machine.set_listener(call, at.listener);
         }

@@ -304,6 +304,28 @@ fn an_attempt_is_withdrawn_on_its_lane_after_its_thread_has_left() {
 }
 
 #[test]
+fn a_thread_that_has_left_its_lane_returns_to_it_or_waits_on_the_shared_connection() {
+    let mut test = Test::new(LaneUser::Thread);
+    let first = test.acquire(THREAD);
+    test.client.stop_waiting_on(LANE);
+    while test.duty().is_some() {}
+    test.client.resume_waiting(first, test.now);
+    assert_eq!(test.duty(), Some(Duty::Read));
+    test.respond_queued();
+    assert_eq!(test.duty(), Some(Duty::Listen));
+    test.client.stop_waiting_on(LANE);
+    while test.duty().is_some() {}
+
+    let second = test.acquire(THREAD);
+    test.client.stop_waiting_on(LANE);
+    while test.duty().is_some() {}
+    assert_eq!(listener_of(&test.respond_queued()), Some(LANE.into()));
+    test.client.resume_waiting(second, test.now);
+    assert_eq!(test.duty(), None);
+    assert!(test.shared().iter().any(|request| listener_of(request) == Some(ENGINE)));
+}
+
+#[test]
 fn no_attempt_takes_a_lane_while_it_could_overtake_a_release() {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let lease = test.lease(LOOP);
