@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use fencelock::ClientOptions;
-use fencelock::portable::{Address, CallerKind, Client, Event, HostFunctions, Moment, Platform};
+use fencelock::portable::{Address, Client, Event, HostFunctions, Moment, Platform};
 
 use crate::caller::Caller;
+use crate::caller_kinds::CallerKinds;
 use crate::deployment::Handover;
 use crate::disturbance::Disturbance;
 use crate::history::CallerId;
@@ -25,8 +26,10 @@ use crate::world::Context;
 
 /// The number of callers in a burst. Bundles of acquires need 16 different hash tags.
 const BURST_SIZE: usize = 18;
-/// How long closing a client may take after its grace period.
+/// How long closing a client may take after its grace period, or after the server's last response.
 const CLOSE_TIME: Duration = ms(1_500);
+/// How long responses can prolong a close.
+const MAX_RELEASE_TIME: Duration = ms(20_000);
 
 thread_local! {
     /// The randomness and the time of day for the clients, which take plain functions for both.
@@ -83,6 +86,7 @@ pub(crate) struct Host {
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) client: Client,
+    kinds: CallerKinds,
     /// How many ns the client's clock advances in a true ms.
     rate: u64,
     sockets: BTreeMap<u32, SocketId>,
@@ -196,6 +200,7 @@ impl Host {
             close_at.filter(|at| plan.has(Feature::Close) && *at + ms(5_000) < WORK_TIME);
         let mut process = Process {
             client,
+            kinds: CallerKinds::hosted(),
             rate,
             sockets: BTreeMap::new(),
             last_call: 0,
@@ -208,11 +213,7 @@ impl Host {
         };
         if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
             process.client.open_lanes_eagerly();
-            process.client.set_caller(self.rng.pick(&[
-                CallerKind::Thread,
-                CallerKind::BriefThread,
-                CallerKind::Loop(1),
-            ]));
+            process.kinds = CallerKinds::native(Rng::new(self.rng.bits(), 0));
         }
         if !(plan.has(Feature::Lazy) && self.rng.one_in(2)) {
             let (call, moment) = (process.next_call(), process.moment(now));
@@ -298,11 +299,19 @@ impl Host {
         let found = process.sockets.iter().find(|(_, known)| **known == socket);
         let Some((&connection, _)) = found else { return };
         let moment = process.moment(cx.io.now);
+        process.client.block_loops(cx.io.now < self.blocked_until, moment);
         match payload {
             Payload::Open => {
                 process.client.connected_from(connection, client_address(socket), moment);
             }
-            Payload::Data(bytes) => process.client.received(connection, bytes, moment),
+            Payload::Data(bytes) => {
+                // Any response may confirm a release, which prolongs a close.
+                if let Some((_, deadline)) = &mut process.closing {
+                    let confirmed = cx.io.now.min(process.grace_end + MAX_RELEASE_TIME);
+                    *deadline = (*deadline).max(confirmed + CLOSE_TIME);
+                }
+                process.client.received(connection, bytes, moment);
+            }
             Payload::Close => {
                 cx.io.note_on(socket, || "the client sees the connection end".to_owned());
                 process.sockets.remove(&connection);
@@ -323,6 +332,7 @@ impl Host {
         }
         let Some(mut process) = self.process.take() else { return };
         let moment = process.moment(now);
+        process.client.block_loops(now < self.blocked_until, moment);
         for Answer { call, result, .. } in process.answers.extract_if(.., |it| it.at <= now) {
             process.client.credentials(call, result, moment);
         }
@@ -343,7 +353,7 @@ impl Host {
             let message = format!("client {} has not closed its connections in time", self.number);
             cx.io.fail(Rule::Deadline, None, message);
         }
-        self.next = self.next_turn(&process).min(close_deadline).max(now);
+        self.next = self.next_turn(&process, now).min(close_deadline).max(now);
         self.process = Some(process);
         if is_closed {
             cx.io.note(|| format!("client {} is closed", self.number));
@@ -352,7 +362,7 @@ impl Host {
         }
     }
 
-    fn next_turn(&self, process: &Process) -> Duration {
+    fn next_turn(&self, process: &Process, now: Duration) -> Duration {
         let callers = self.callers.iter().map(|caller| match &caller.call {
             Some(call) if call.result.is_some() => self.blocked_until,
             Some(call) => call.deadline.min(caller.next.max(self.blocked_until)),
@@ -364,6 +374,7 @@ impl Host {
         callers
             .chain(answers)
             .chain([probe, timer, process.close_at])
+            .chain((self.blocked_until > now).then_some(self.blocked_until))
             .min()
             .unwrap_or(Duration::MAX)
     }
@@ -397,10 +408,17 @@ impl Host {
     /// Runs each caller that is due. Their requests are written together, as an event loop does.
     fn run_callers(&mut self, process: &mut Process, cx: &mut Context<'_>) -> bool {
         process.client.set_corked(true);
-        let ran = self.callers.iter_mut().map(|caller| caller.run(process, cx));
-        let count = ran.filter(|has_run| *has_run).count();
+        let mut ran = Vec::new();
+        for (index, caller) in self.callers.iter_mut().enumerate() {
+            process.client.set_caller(process.kinds.of(index));
+            ran.extend(caller.run(process, cx).then_some((index, caller.call.is_none())));
+        }
         process.client.set_corked(false);
-        count > 0
+        let moment = process.moment(cx.io.now);
+        for (index, _) in ran.iter().filter(|(_, has_no_call)| *has_no_call) {
+            process.kinds.between_calls(*index, &mut process.client, moment);
+        }
+        !ran.is_empty()
     }
 
     /// Carries out the client's events. Returns whether its close has ended.

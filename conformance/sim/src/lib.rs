@@ -6,6 +6,7 @@
 #![expect(clippy::panic, reason = "a fake server stops at a request that it doesn't implement")]
 
 mod caller;
+mod caller_kinds;
 mod defect;
 pub mod deployment;
 mod direct;

@@ -21,13 +21,14 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const BUGS: [PlantedBug; 6] = [
+const BUGS: [PlantedBug; 7] = [
     PlantedBug::OpenedDespiteLoading,
     PlantedBug::UnsubscribedInStall,
     PlantedBug::SilentNodeBlocksAll,
     PlantedBug::EndedLeaseAccepted,
     PlantedBug::AttemptAfterWithdrawal,
     PlantedBug::WatermarkOmitted,
+    PlantedBug::WithdrawnAttemptLeased,
 ];
 
 #[derive(Default)]
