@@ -668,6 +668,16 @@ impl Machine {
         self.release_and_forget(lease);
     }
 
+    /// As [`release_unreturned`](Self::release_unreturned), and later single attempts of this client
+    /// wait for the release.
+    pub(super) fn drop_unreturned(&mut self, lease: u32) {
+        let is_own = |lease: &Lease| lease.sublease.is_none() && !lease.is_unsafe_to_undo();
+        if self.leases.all.get(&lease).is_some_and(is_own) {
+            self.release_if_lost(lease);
+        }
+        self.drop_lease(lease, self.now);
+    }
+
     /// Drops the handle to a lease, and releases the lease in the background if it is held.
     pub(super) fn release_and_forget(&mut self, lease: LeaseId) {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };

@@ -482,7 +482,7 @@ impl Machine {
         let acquire = self.pending_acquires.get(&caller).filter(|acquire| acquire.phases.is_none());
         let taken = acquire.map(|acquire| acquire.taken.clone()).unwrap_or_default();
         for &lease in &taken {
-            self.drop_lease(lease, self.now);
+            self.drop_unreturned(lease);
         }
         !taken.is_empty()
     }
@@ -494,7 +494,7 @@ impl Machine {
         if !matches!(outcome, Ok(Some(_))) {
             // Track these releases, so that the caller's next single attempt is not blocked by
             // them.
-            acquire.taken.iter().for_each(|&lease| self.drop_lease(lease, self.now));
+            acquire.taken.iter().for_each(|&lease| self.drop_unreturned(lease));
         }
         self.report_outcome(caller, &acquire, outcome);
     }
