@@ -201,7 +201,9 @@ impl Caller {
             locks.iter().any(|lock| cx.history.lingering.contains(&(client, lock.clone())));
         let (caller, acquire) = ((self.role, self.id), (&*task, locks.clone()));
         task.settings.label = Some(cx.history.acquires.begin(caller, acquire, lingers, cx.io.now));
-        locks.iter().for_each(|lock| rules::look_at(lock, cx));
+        for lock in &locks {
+            rules::look_at(lock, cx);
+        }
     }
 
     /// Adds a wait of at least `time` to the history, if it has a place that others must respect.

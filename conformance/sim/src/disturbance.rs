@@ -33,6 +33,12 @@ pub struct Disturbance {
     /// Whether a connection goes silent, and noticing that takes most of a lease's spare time. That
     /// costs no lease, unless a second fault delays the next connection.
     pub is_noticed_late: bool,
+    /// Whether calls can be slow for as long as the fault lasts, although renewals get through.
+    pub delays_calls: bool,
+    /// Whether connections drop their packets for good, without a sign.
+    pub leaves_dead_connections: bool,
+    /// Whether a request may arrive after its client has given it up, and has cancelled it.
+    pub delays_requests: bool,
     /// Whether a waiter that is already in the queue may be passed over.
     pub reorders: bool,
     /// Whether the servers may forget grants and finished jobs.
@@ -121,7 +127,7 @@ impl Disturbances {
     ) -> Duration {
         let mut start = from;
         for one in self.affecting(subject, from, Duration::MAX) {
-            let end = if one.blocks_connections || one.is_noticed_late {
+            let end = if one.blocks_connections || one.is_noticed_late || one.delays_calls {
                 one.until
             } else if one.outage.is_zero() {
                 continue;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::disturbance::Disturbance;
 use crate::ms;
-use crate::network::{Direction, Hold, HoldKind, NodeId, Socket, SocketId};
+use crate::network::{Aim, Direction, Effect, Hit, Hold, HoldKind, NodeId, Socket, SocketId};
 use crate::plan::Fault;
 use crate::rng::Rng;
 use crate::workload::EXCLUSIVE_LOCKS;
@@ -24,6 +24,13 @@ pub(crate) const NAMES: &[&str] = &[
     "force-release",
 ];
 
+/// The faults that hit single packets; see [`Effect`].
+pub(crate) const LOSSY_LINKS: &str = "lossy-links";
+pub(crate) const STRANDED_REQUESTS: &str = "stranded-requests";
+pub(crate) const CUT_AFTER_REQUEST: &str = "cut-after-request";
+/// How long that cut waits for a request.
+pub(crate) const AIMING_TIME: Duration = ms(3_000);
+
 /// How long a client takes to replace a connection that has ended.
 const RECONNECT_TIME: Duration = ms(300);
 /// How long a client takes to notice a silent connection, and to replace it.
@@ -34,7 +41,7 @@ const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
 
 impl World<'_> {
     pub(crate) fn inject(&mut self, fault: &Fault) {
-        if self.inject_extra(fault) {
+        if self.inject_extra(fault) || self.aim(fault) {
             return;
         }
         if !NAMES.contains(&fault.name) {
@@ -95,6 +102,44 @@ impl World<'_> {
         self.io.disturb(disturbance);
     }
 
+    /// Starts a fault that hits single packets of all clients. Returns false for any other fault.
+    fn aim(&mut self, &Fault { name, length, .. }: &Fault) -> bool {
+        let (effect, time) = match name {
+            LOSSY_LINKS => (Effect::Delay, length),
+            STRANDED_REQUESTS => (Effect::Strand, length),
+            CUT_AFTER_REQUEST => (Effect::Cut(length), AIMING_TIME),
+            _ => return false,
+        };
+        self.io.note(|| format!("FAULT {name} for {length:.0?}"));
+        let (from, until) = (self.io.now, self.io.now + time);
+        let aims = (0..self.hosts.len()).map(|client| Aim { client, effect, from, until });
+        self.io.network.aims.extend(aims);
+        true
+    }
+
+    /// Records what the latest hits may cost.
+    pub(crate) fn record_hits(&mut self) {
+        while let Some(Hit { socket, effect, length }) = self.io.network.hits.pop() {
+            self.io.note_on(socket, || format!("FAULT {effect:.0?} of a packet, for {length:.0?}"));
+            let client = Some(self.io.network.socket(socket).client);
+            let hit = Disturbance {
+                client,
+                delays_requests: true,
+                ..Disturbance::outage(self.io.now, length)
+            };
+            self.io.disturb(match effect {
+                Effect::Delay => {
+                    let is_noticed_late = self.profile.notices_silence_late;
+                    Disturbance { outage: length + RECONNECT_TIME, is_noticed_late, ..hit }
+                }
+                Effect::Strand => Disturbance { outage: RECONNECT_TIME, ..hit },
+                Effect::Cut(_) => {
+                    Disturbance { outage: length + ms(1_000), delays_requests: false, ..hit }
+                }
+            });
+        }
+    }
+
     fn open_sockets(&self, is_meant: impl Fn(&Socket) -> bool) -> Vec<SocketId> {
         let sockets = (0..).zip(&self.io.network.sockets);
         let meant = sockets.filter(|(_, socket)| socket.is_open_at_node && is_meant(socket));
@@ -130,6 +175,7 @@ impl World<'_> {
         let client = Some(self.io.network.socket(socket).client);
         // A connection that only listens is not replaced until then, so grants may get lost.
         let lasting = Disturbance::outage(self.io.now, KEEPALIVE_TIME);
+        let lasting = Disturbance { leaves_dead_connections: true, ..lasting };
         self.io.disturb(Disturbance { client, outage: Duration::ZERO, ..lasting });
     }
 

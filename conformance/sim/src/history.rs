@@ -21,6 +21,9 @@ const LINGER_AGE: Duration = ms(15_000);
 /// How many renewals of one lease can be in flight: the engine's, and its caller's.
 const RENEWALS_IN_FLIGHT: u8 = 2;
 
+/// The index in place of a caller that has dropped its lease, or was killed.
+const NO_CALLER: usize = usize::MAX;
+
 /// Identifies a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallerId {
@@ -75,6 +78,11 @@ pub(crate) struct Holding {
 impl Holding {
     pub(crate) fn subject(&self) -> Subject<'_> {
         Subject { client: self.caller.client, lock: &self.lock, shard: self.shard }
+    }
+
+    /// Separates the lease from its caller, who can no longer be notified.
+    fn abandon(&mut self) {
+        (self.caller.index, self.backing.is_notified) = (NO_CALLER, false);
     }
 
     /// The earliest moment at which the server may have granted the lease.
@@ -183,7 +191,7 @@ impl History {
     /// Records that a caller has dropped a lease, whose work may go on until the lease ends.
     pub(crate) fn abandoned(&mut self, caller: CallerId, lock: &str) {
         if let Some(mut holding) = self.ended(caller, lock) {
-            (holding.caller.index, holding.backing.is_notified) = (usize::MAX, false);
+            holding.abandon();
             self.holdings.push(holding);
         }
     }
@@ -192,11 +200,15 @@ impl History {
     /// leases.
     pub(crate) fn closing(&mut self, client: usize) {
         self.waiters.retain(|caller, _| caller.client != client);
-        self.holdings.retain(|holding| holding.caller != CallerId { client, index: usize::MAX });
+        self.holdings.retain(|holding| holding.caller != CallerId { client, index: NO_CALLER });
     }
 
+    /// Records the end of a client's process. Its last writes may still be on their way, so its
+    /// leases count until they end.
     pub(crate) fn forget_client(&mut self, client: usize) {
-        self.holdings.retain(|holding| holding.caller.client != client);
+        for holding in self.holdings.iter_mut().filter(|holding| holding.caller.client == client) {
+            holding.abandon();
+        }
         self.waiters.retain(|caller, _| caller.client != client);
     }
 

@@ -342,7 +342,9 @@ impl Host {
         self.run_program(&mut process, cx);
         let mut is_closed = self.handle_events(&mut process, cx);
         while now >= self.blocked_until && self.run_callers(&mut process, cx) {
+            cx.io.network.has_calls = true;
             is_closed |= self.handle_events(&mut process, cx);
+            cx.io.network.has_calls = false;
         }
         if process.client.wake_at() > moment {
             self.callers.iter_mut().for_each(|caller| caller.check(&process, cx));

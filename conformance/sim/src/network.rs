@@ -1,11 +1,14 @@
 //! TCP connections between clients and nodes. A connection delivers its packets in order, but may
 //! delay them, split them, hold them back or drop them all.
 
+mod aimed;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+pub(crate) use self::aimed::{Aim, Effect, Hit};
 use crate::rng::Rng;
 
 /// Identifies a server that clients connect to.
@@ -69,6 +72,8 @@ pub(crate) enum HoldKind {
     NodeStalled,
     ClientPaused,
     NoNewConnections,
+    /// New connections fail at once.
+    Refused,
     /// Each packet takes up to this much longer.
     Slow(Duration),
     /// Data arrives in small pieces.
@@ -92,9 +97,11 @@ impl Hold {
             HoldKind::NodeStalled => is_to_node && !is_open,
             HoldKind::ClientPaused => !is_to_node,
             // The end of a connection must not overtake its start.
-            HoldKind::NoNewConnections | HoldKind::Slow(_) | HoldKind::Split | HoldKind::Flaky => {
-                false
-            }
+            HoldKind::NoNewConnections
+            | HoldKind::Refused
+            | HoldKind::Slow(_)
+            | HoldKind::Split
+            | HoldKind::Flaky => false,
         }
     }
 }
@@ -106,6 +113,11 @@ pub(crate) struct Network {
     latency: Duration,
     pub(crate) sockets: Vec<Socket>,
     pub(crate) holds: Vec<Hold>,
+    pub(crate) aims: Vec<Aim>,
+    /// The hits that are not recorded as disturbances yet.
+    pub(crate) hits: Vec<Hit>,
+    /// Whether the data that is sent now comes from calls, and not from background work.
+    pub(crate) has_calls: bool,
     packets: BinaryHeap<Reverse<Packet>>,
     sent: u64,
 }
@@ -119,7 +131,8 @@ impl Network {
     pub(crate) fn new(mut rng: Rng) -> Self {
         let latency = Duration::from_micros(rng.pick(&[200, 1_000, 5_000]));
         let (sockets, holds, packets) = (Vec::new(), Vec::new(), BinaryHeap::new());
-        Self { rng, latency, sockets, holds, packets, sent: 0 }
+        let (aims, hits) = (Vec::new(), Vec::new());
+        Self { rng, latency, sockets, holds, aims, hits, has_calls: false, packets, sent: 0 }
     }
 
     pub(crate) fn socket(&mut self, id: SocketId) -> &mut Socket {
@@ -147,8 +160,16 @@ impl Network {
                 socket.last_arrival[0] = socket.last_arrival[0].max(opens_at);
             }
         }
+        let refuses = |hold: &Hold| {
+            hold.kind == HoldKind::Refused && now < hold.until && hold.applies_to(&socket)
+        };
+        let is_refused = self.holds.iter().any(refuses);
         self.sockets.push(socket);
-        self.send(id, Direction::ToNode, Payload::Open, now);
+        if is_refused {
+            self.send(id, Direction::ToClient, Payload::Close, now);
+        } else {
+            self.send(id, Direction::ToNode, Payload::Open, now);
+        }
         id
     }
 
@@ -168,6 +189,9 @@ impl Network {
         // What is written at one moment arrives together, as a server's replies to a pipeline do.
         let was_sent = std::mem::replace(&mut self.socket(id).last_sent[to as usize], now);
         let arrival = if was_sent == now { now } else { arrival };
+        let hit = matches!(payload, Payload::Data(_)).then(|| self.find_hit(id, to, now)).flatten();
+        let delay = hit.filter(|hit| !matches!(hit.effect, Effect::Cut(_))).map(|hit| hit.length);
+        let arrival = arrival + delay.unwrap_or_default();
         match payload {
             Payload::Data(bytes) if splits => {
                 let (mut rest, mut arrival) = (&bytes[..], arrival);
@@ -179,7 +203,9 @@ impl Network {
             }
             payload => self.enqueue(id, to, payload, arrival),
         }
-        if breaks {
+        if let Some(hit) = hit {
+            self.break_after(hit, now);
+        } else if breaks {
             // The node may or may not get the request. The client never gets the response.
             if self.rng.one_in(3) {
                 self.reset(id, &[Direction::ToNode], now);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::defect::Defect;
 use crate::deployment::Deployment;
+use crate::faults::{AIMING_TIME, CUT_AFTER_REQUEST, LOSSY_LINKS, STRANDED_REQUESTS};
 use crate::kubernetes::Kubernetes;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
@@ -201,6 +202,8 @@ impl Plan {
             defect: None,
         }
         .with_long_fault()
+        .with_lagging_replicas(profile.faults)
+        .with_aimed_faults(profile.ttls)
         .with_extras(deployment.extras())
     }
 
@@ -213,6 +216,39 @@ impl Plan {
         if let Some(fault) = long.filter(|_| rng.one_in(3)) {
             fault.length = rng.millis(20_000..45_000);
             fault.at = fault.at.min(WORK_TIME.saturating_sub(fault.length));
+        }
+        self.faults.sort_by_key(|fault| fault.at);
+        self
+    }
+
+    /// Lets a replica fall behind before half of the fail-overs, so that these lose many writes.
+    fn with_lagging_replicas(mut self, names: &[&str]) -> Self {
+        let (name, mut rng) = ("cut-replica", Rng::new(self.seed, 8));
+        let fail_overs = self.faults.iter().filter(|fault| fault.name.starts_with("fail-over"));
+        // A fault with the same seed has the same victim.
+        let lag_before = |fault: &Fault| {
+            let length = rng.millis(500..3_000).min(fault.at);
+            let at = fault.at.saturating_sub(length);
+            rng.one_in(2).then_some(Fault { name, at, length, seed: fault.seed })
+        };
+        let lags: Vec<_> = fail_overs.filter_map(lag_before).collect();
+        self.faults.extend(lags.into_iter().filter(|_| names.contains(&name)));
+        self.faults.sort_by_key(|fault| fault.at);
+        self
+    }
+
+    /// Adds one kind of the faults that hit single packets to half of the plans.
+    fn with_aimed_faults(mut self, ttls: &[u64]) -> Self {
+        let mut rng = Rng::new(self.seed, 7);
+        let name = rng.pick(&[LOSSY_LINKS, STRANDED_REQUESTS, CUT_AFTER_REQUEST]);
+        let count = if name == CUT_AFTER_REQUEST { 3 } else { 1 };
+        for _ in 0..count * rng.index(2) {
+            // The most can go wrong if an outage ends at about the same time as a lease.
+            let ttl = rng.pick(ttls).max(rng.pick(ttls));
+            let lengths = if name == CUT_AFTER_REQUEST { ttl / 2..ttl } else { 20_000..50_000 };
+            let length = rng.millis(lengths);
+            let at = rng.millis(0..60_000).min(WORK_TIME.saturating_sub(length + AIMING_TIME));
+            self.faults.push(Fault { name, at, length, seed: 0 });
         }
         self.faults.sort_by_key(|fault| fault.at);
         self

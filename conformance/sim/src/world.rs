@@ -207,6 +207,7 @@ impl<'a> World<'a> {
                     self.next_look = if goes_on { at + LOOK_INTERVAL } else { Duration::MAX };
                 }
             }
+            self.record_hits();
         }
     }
 

@@ -109,14 +109,14 @@ fn a_rotation_costs_no_lease() {
 fn finds_a_client_that_keeps_its_first_password() {
     for backend in ["redis", "postgres"] {
         let plans = plans(backend, LOGINS, &[(ROTATION, 1)]);
-        assert_finds(Defect::PasswordKept, plans, Rule::LeaseIsKept, "without a cause");
+        assert_finds(Defect::PasswordKept, plans, Rule::LeaseIsKept, "has not renewed");
     }
 }
 
 #[test]
 fn finds_a_client_that_never_gets_credentials() {
     let plans = plans("redis", LOGINS, &[]);
-    assert_finds(Defect::CredentialsNotPassed, plans, Rule::ErrorHasCause, "credentials function");
+    assert_finds(Defect::CredentialsNotPassed, plans, Rule::Progress, "has not got");
 }
 
 #[test]

@@ -55,6 +55,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 108, "a waiter that had watched a dead holder for longer passed an earlier one"),
     ("pooler", 844_078_565, "a waiter that got no turn did not give up in a long outage"),
     ("zookeeper", 807_931_555, "a waiter that got no turn did not give up in a long outage"),
+    ("zookeeper", 3_000_413, "an acquire of several locks left one taken whose lease had expired"),
 ];
 
 #[test]
@@ -154,17 +155,18 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_
 
 #[test]
 fn finds_a_client_that_is_dead_after_loading() {
-    find(PlantedBug::OpenedDespiteLoading, "redis", 4, &[Rule::Recovery, Rule::ErrorHasCause]);
+    let rules = [Rule::Recovery, Rule::ErrorHasCause, Rule::NothingLeft, Rule::Progress];
+    find(PlantedBug::OpenedDespiteLoading, "redis", 40, &rules);
 }
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 19, &[Rule::Order]);
+    find(PlantedBug::UnsubscribedInStall, "redis", 126, &[Rule::Order]);
 }
 
 #[test]
 fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
-    find(PlantedBug::SilentNodeBlocksAll, "cluster", 70, &[Rule::LeaseIsKept]);
+    find(PlantedBug::SilentNodeBlocksAll, "cluster", 114, &[Rule::LeaseIsKept]);
 }
 
 #[test]
@@ -174,12 +176,12 @@ fn finds_an_attempt_that_follows_its_own_withdrawal() {
 
 #[test]
 fn finds_records_that_expire_without_a_watermark() {
-    find(PlantedBug::WatermarkOmitted, "redis", 3, &[Rule::Fencing]);
+    find(PlantedBug::WatermarkOmitted, "redis", 64, &[Rule::Fencing]);
 }
 
 #[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
-    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 167, &[Rule::LeaseIsHeld]);
+    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 236, &[Rule::LeaseIsHeld]);
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
     for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {

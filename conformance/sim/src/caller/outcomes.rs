@@ -6,6 +6,7 @@ use fencelock::portable::Event;
 use fencelock::{Error, ErrorKind, LossReason};
 
 use super::{Caller, Handle, Lease, Step};
+use crate::deployment::Handover;
 use crate::disturbance::Subject;
 use crate::history::Holding;
 use crate::host::Process;
@@ -95,9 +96,15 @@ impl Caller {
             _ if task.tick.is_some() && error.kind() != ErrorKind::AcquireTimeout => false,
             Wait::Try => false,
             Wait::For(time) => now + spare < began + at_least(time),
+            // These 30 s count from the first grant that the replicas have not confirmed.
+            Wait::Forever if cx.profile.waits_for_replicas => {
+                let from = (now + spare).saturating_sub(at_least(MAX_OUTAGE));
+                from < began || cx.io.disturbances.affecting(subject, began, from).count() == 0
+            }
             Wait::Forever => {
                 let from = now.saturating_sub(at_least(MAX_OUTAGE));
-                from < began || cx.io.disturbances.affecting(subject, from, from).count() == 0
+                let is_calm = |at| cx.io.disturbances.affecting(subject, at, at).count() == 0;
+                from < began || (0..30).any(|second| is_calm(from + ms(second * 1_000)))
             }
         };
         if is_early {
@@ -130,7 +137,14 @@ impl Caller {
             Step::Acquire if self.role == Role::Adopter => true,
             Step::Acquire => is_disturbed && cx.profile.waits_for_replicas,
             // Without a holding, the loss was reported, and `handle_loss` has checked it.
-            Step::Release => self.released.as_ref().is_none_or(|it| it.may_have_ended(cx.io)),
+            Step::Release => {
+                self.released.as_ref().zip(self.task.as_ref()).is_none_or(|(held, (task, _))| {
+                    // An outage can end the session while the release waits for it.
+                    held.may_have_ended(cx.io)
+                        || cx.profile.handover == Handover::Session
+                            && is_loss_explained(held, (task, LossReason::Session), cx)
+                })
+            }
             _ => self.leases.iter().any(|lease| lease.is_lost),
         }
     }
@@ -214,6 +228,10 @@ impl Caller {
         if std::mem::replace(&mut lease.is_lost, true) {
             let message = format!("{} was told twice that it has lost {lock}", self.id);
             cx.io.fail(Rule::LossIsReported, Some(&lock), message);
+        }
+        // Some holders stop their work when they are notified.
+        if self.step == Step::Release && self.call.is_none() && self.rng.one_in(2) {
+            self.next = now;
         }
         let Some(mut holding) = cx.history.ended(self.id, &lock) else { return };
         holding.shard = cx.deployment.shard_of_lock(&lock);

@@ -246,7 +246,7 @@ impl Postgres {
         server.database.lock_row(lock);
         io.disturb(Disturbance { lock: Some(lock.to_owned()), ..lasting.clone() });
         // Calls for other locks wait behind those for this one, but renewals must get through.
-        io.disturb(Disturbance { outage: ms(500), ..lasting });
+        io.disturb(Disturbance { outage: ms(500), delays_calls: true, ..lasting });
     }
 
     pub(super) fn fire(&mut self, io: &mut Io, timer: Timer) {

@@ -40,6 +40,8 @@ const NAMES: [&str; 19] = [
 const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
 /// How long a client may take to go on after an error: its longest pause between retries.
 const BACKOFF: Duration = ms(1_200);
+/// How long after a take-over all Sentinels have announced it.
+const ANNOUNCEMENT_TIME: Duration = ms(300);
 /// A step of the clock after which the records of all locks have expired, unless they are kept for days.
 const RECORD_LIFE: Duration = ms(240_000);
 
@@ -111,14 +113,7 @@ impl Redis {
             "move-slot" => return self.move_slot(io, length, &mut rng),
             _ => {
                 self.fail_over(io, shard, fault);
-                Disturbance {
-                    loses_data: true,
-                    breaks_exclusion: !self.settings.has_min_replicas,
-                    is_announced: self.topology == Topology::Sentinel,
-                    undoes_writes: true,
-                    repeats_releases: self.topology == Topology::Sentinel,
-                    ..lasting
-                }
+                self.cost_of_fail_over(lasting)
             }
         };
         self.has_lost_data |= disturbance.loses_data;
@@ -126,6 +121,23 @@ impl Redis {
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Adds what a fail-over may cost to the outage that it is.
+    fn cost_of_fail_over(&self, lasting: Disturbance) -> Disturbance {
+        let has_sentinels = self.topology == Topology::Sentinel;
+        // Sentinels announce the new primary, which has no replica until the end of the fault.
+        let serves_at_once = has_sentinels && !self.settings.has_min_replicas;
+        let take_over = lasting.until.saturating_sub(lasting.from) / 2 + ANNOUNCEMENT_TIME;
+        Disturbance {
+            outage: if serves_at_once { take_over } else { lasting.outage },
+            loses_data: true,
+            breaks_exclusion: !self.settings.has_min_replicas,
+            is_announced: has_sentinels,
+            undoes_writes: true,
+            repeats_releases: has_sentinels,
+            ..lasting
+        }
     }
 
     /// Empties a running server, as `FLUSHALL` does.

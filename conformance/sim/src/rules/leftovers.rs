@@ -6,15 +6,20 @@ use std::time::Duration;
 use super::acquires::{Acquire, End};
 use super::bounds::MAX_LINGER;
 use super::{LOOK_INTERVAL, PROMPT};
+use crate::caller::RESPONSE_TIMEOUT;
 use crate::deployment::{Entry, Handover, LockState};
 use crate::disturbance::RETRY_TIME;
 use crate::history::Access;
 use crate::ms;
+use crate::plan::Feature;
 use crate::violation::Rule;
 use crate::world::Context;
 
 /// `ZooKeeper` raises a shorter TTL to this.
 const MIN_SESSION_TIMEOUT: Duration = ms(4_000);
+
+/// The time between the first two cancels of a request that may still be in flight.
+const CANCEL_PAUSE: Duration = ms(1_000);
 
 /// The entries of a lock that no caller needs.
 #[derive(Debug, Default)]
@@ -102,7 +107,12 @@ fn deadline(
     let (subject, faults) = (owner.subject(lock), &cx.io.disturbances);
     let mut recent = faults.affecting(subject, owner.began, cx.io.now);
     let is_disturbed = recent.clone().next().is_some();
+    let may_be_late = recent.clone().any(|one| one.delays_requests);
     let was_released = entry.is_holder && matches!(owner.end, Some((_, End::Released | End::Left)));
+    // A fail-over can bring the lease back, which must then be released again.
+    let fail_overs = recent.clone().filter(|one| one.repeats_releases && was_released);
+    let repeated_at = fail_overs.map(|one| one.from).max();
+    let has_dead_connections = recent.clone().any(|one| one.leaves_dead_connections);
     // A closed client retries nothing, and no client retries beyond the end of a lease.
     if owner.exit.is_some() && (is_disturbed || frozen_at.is_some_and(|at| owner.began <= at))
         || entry.is_holder && recent.clone().any(|one| one.steps_clock_back)
@@ -112,10 +122,25 @@ fn deadline(
     }
     let is_freed_at_once = was_released && owner.access == Access::Exclusive && !owner.is_fixed;
     let thawed = frozen_at.filter(|_| !is_freed_at_once).map(|at| at + RETRY_TIME);
-    let since = since.max(thawed.unwrap_or_default());
-    // A delayed request can overtake its cancel, which is repeated a second and a TTL later.
-    if is_disturbed && seen > since + LOOK_INTERVAL {
-        return faults.deadline(subject, seen, ms(1_000) + owner.ttl + PROMPT);
+    let since = since.max(thawed.max(repeated_at).unwrap_or_default());
+    // A release that is sent on a dead connection is retried after the response timeout.
+    let bound = if has_dead_connections { PROMPT + RESPONSE_TIMEOUT } else { PROMPT };
+    // A delayed request can arrive after its cancel, which is repeated a second and a TTL later.
+    // A place that is taken after that is cancelled at its turn.
+    if may_be_late || is_disturbed && repeated_at.is_none() && seen > since + LOOK_INTERVAL {
+        // On PostgreSQL, a cancel would also free the lock that a fixed expiry keeps, so none is sent.
+        let is_never_cancelled = owner.is_fixed
+            && was_released
+            && cx.profile.unsupported.contains(&Feature::ChosenToken);
+        let further = match entry.is_holder {
+            _ if is_never_cancelled => owner.ttl,
+            _ if seen < owner.began + CANCEL_PAUSE * 98 / 100 => Duration::ZERO,
+            false if may_be_late && cx.profile.handover != Handover::Session => {
+                return Duration::MAX;
+            }
+            _ => owner.ttl,
+        };
+        return faults.deadline(subject, seen.max(since), CANCEL_PAUSE + further + bound);
     }
-    faults.deadline(subject, since, PROMPT)
+    faults.deadline(subject, since, bound)
 }

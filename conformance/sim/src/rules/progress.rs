@@ -189,9 +189,9 @@ fn way(number: usize, lock: &str, state: &LockState, cx: &Context<'_>) -> Way {
     let (now, acquires) = (cx.io.now, &cx.history.acquires);
     let own = &acquires.all[number];
     let is_own = |entry: &Entry| acquires.owner(lock, entry) == Some(number);
-    // A fail-over can bring an earlier place back, which then blocks as a dead waiter does.
+    // A fail-over or a late request can bring an earlier place back, which then is in the way.
     let mut faults = cx.io.disturbances.affecting(own.subject(lock), own.began, now);
-    let place = if faults.any(|one| one.undoes_writes) {
+    let place = if faults.any(|one| one.undoes_writes || one.delays_requests) {
         state.entries.iter().rposition(is_own)
     } else {
         state.entries.iter().position(is_own)
