@@ -447,6 +447,10 @@ impl Caller {
                     return process.client.release(lease, call, None, moment);
                 }
                 Handle::Token(token) => {
+                    if process.is_closing() {
+                        // A client that is being closed refuses calls by a token.
+                        cx.history.acquires.end(self.id, End::Kept, now);
+                    }
                     let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
                     let (key, action) = ((&*lock, token.as_bytes()), Ok(TokenAction::Release));
                     return process.client.token_action(call, key, action, None, moment);
