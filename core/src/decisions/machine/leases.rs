@@ -670,7 +670,7 @@ impl Machine {
 
     /// As [`release_unreturned`](Self::release_unreturned), and later single attempts of this client
     /// wait for the release.
-    pub(super) fn drop_unreturned(&mut self, lease: u32) {
+    pub(super) fn drop_unreturned(&mut self, lease: LeaseId) {
         let is_own = |lease: &Lease| lease.sublease.is_none() && !lease.is_unsafe_to_undo();
         if self.leases.all.get(&lease).is_some_and(is_own) {
             self.release_if_lost(lease);
