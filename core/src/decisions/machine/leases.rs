@@ -668,6 +668,15 @@ impl Machine {
         self.release_and_forget(lease);
     }
 
+    /// As [`release_unreturned`](Self::release_unreturned), for an acquire that starts again. Its
+    /// next attempt may reach the server first, and must not take this lease for another holder.
+    pub(super) fn release_before_retry(&mut self, id: LeaseId) {
+        if let Some(lease) = self.leases.all.get(&id).filter(|lease| lease.sublease.is_none()) {
+            self.unconfirmed.add(&lease.claim.name, id);
+        }
+        self.release_unreturned(id);
+    }
+
     /// As [`release_unreturned`](Self::release_unreturned), and later single attempts of this client
     /// wait for the release.
     pub(super) fn drop_unreturned(&mut self, lease: LeaseId) {

@@ -221,7 +221,7 @@ impl Machine {
                 (acquire.wait_limit, acquire.since) =
                     limit_after_restart(acquire.wait_limit, acquire.since, self.now);
                 for lease in std::mem::take(&mut acquire.taken) {
-                    self.release_unreturned(lease);
+                    self.release_before_retry(lease);
                 }
                 self.acquire_next(caller);
             }
