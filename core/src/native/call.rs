@@ -13,7 +13,10 @@ use super::slot::Slot;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::CallId;
+use crate::base::log_record::LogRecord;
+use crate::base::sync::Mutex;
 use crate::client::{Command, Tokens};
+use crate::process::background::log_panic;
 use crate::process::engine;
 use crate::process::fork::ProcessLocal;
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
@@ -26,7 +29,14 @@ const BRIEF_BLOCK_LIMIT: Duration = Duration::from_millis(300);
 const STALLED_CHECKS: u32 = 18;
 
 pub(crate) type Outcome = crate::client::Outcome<LeaseHandle>;
-pub(super) type CallSlot = Slot<Result<Outcome>>;
+
+/// What a session hands to a call's caller.
+pub(super) struct CallSlot {
+    pub(super) outcome: Slot<Result<Outcome>>,
+    /// The log records of a call that a thread blocks on. That thread writes them, as the program
+    /// may exit before another thread has passed them on.
+    pub(super) logs: Option<Mutex<Vec<LogRecord>>>,
+}
 
 /// A call in progress. Dropping it cancels an acquire or a watch, and releases a lease that has not
 /// reached the caller. Any other call continues.
@@ -58,7 +68,8 @@ impl Call {
         session.start_task()?;
         // Drawing a token is a system call, which should not run under the mutex.
         let tokens = matches!(command, Command::Acquire(..)).then(Tokens::draw);
-        let slot = Arc::new(CallSlot::default());
+        let logs = matches!(caller, Caller::Thread { stays: true }).then(Mutex::default);
+        let slot = Arc::new(CallSlot { outcome: Slot::default(), logs });
         let (started, errand) = session.update_for(caller, |state, route, now| {
             if let Some(tokens) = tokens {
                 state.client.set_tokens(tokens);
@@ -113,7 +124,7 @@ impl Call {
 
     /// Runs `done` with the outcome: on the thread that ends the call, or at once if it has ended.
     pub(crate) fn on_end(self, done: impl FnOnce(Result<Outcome>) + Send + 'static) -> Self {
-        self.slot.on_end(Box::new(done));
+        self.slot.outcome.on_end(Box::new(done));
         self
     }
 
@@ -124,9 +135,9 @@ impl Call {
 
     fn take(
         &mut self,
-        how: impl FnOnce(&CallSlot) -> Option<Result<Outcome>>,
+        how: impl FnOnce(&Slot<Result<Outcome>>) -> Option<Result<Outcome>>,
     ) -> Option<Result<Outcome>> {
-        let outcome = how(&self.slot);
+        let outcome = how(&self.slot.outcome);
         self.is_over = outcome.is_some();
         outcome
     }
@@ -144,7 +155,7 @@ impl Call {
                 Errand::Lane(lane) => {
                     if let Some(waker) = lane.waker()
                         && let Poll::Ready(outcome) =
-                            self.slot.poll(&mut Context::from_waker(&waker))
+                            self.slot.outcome.poll(&mut Context::from_waker(&waker))
                     {
                         self.is_over = true;
                         return Ok(Some(outcome));
@@ -152,7 +163,7 @@ impl Call {
                     let progress = lane.perform(&session.dialer, || limit.next_check());
                     if lane.is_listening() {
                         // What has come may end the call, and this thread is already awake.
-                        self.slot.clear_waker();
+                        self.slot.outcome.clear_waker();
                     }
                     let is_quiet = lane.needs_check(&progress);
                     if let Some(Errand::Lane(lane)) = self.errand.take() {
@@ -196,7 +207,7 @@ impl Future for Call {
     type Output = Result<Outcome>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let polled = self.slot.poll(cx);
+        let polled = self.slot.outcome.poll(cx);
         self.is_over = polled.is_ready();
         polled
     }
@@ -206,13 +217,17 @@ impl Drop for Call {
     fn drop(&mut self) {
         // In a forked child, the mutexes may be locked for ever.
         let Some(session) = self.session.get() else { return };
-        if !self.is_over && !self.slot.give_up() {
+        if !self.is_over && !self.slot.outcome.give_up() {
             session.update(Caller::Leaving(None), |state, route, now| {
                 state.slots.remove(&self.id);
                 state.client.cancel(self.id, route, now);
             });
         }
         self.end_errand();
+        if let Some(logs) = &self.slot.logs {
+            let records = std::mem::take(&mut *logs.lock());
+            records.into_iter().for_each(|record| log_panic(|| record.log()));
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use super::thread::ThreadLane;
 use crate::base::error::{LossReason, Result};
 use crate::base::log_record::LogRecord;
 use crate::base::measurement::Measurement;
+use crate::base::sync::Mutex;
 use crate::process::background::log_panic;
 use crate::process::event_loop::SharedLoop;
 use crate::process::measuring;
@@ -69,6 +70,20 @@ impl Deferred {
         }
     }
 
+    /// Moves the log records at the end of the work, which precede a call's end, to `logs`.
+    pub(super) fn move_last_logs(&mut self, logs: &Mutex<Vec<LogRecord>>) {
+        let is_log = |work: &mut Work| matches!(work, Work::Log(_));
+        loop {
+            let last = if self.others.is_empty() {
+                self.first.take_if(is_log)
+            } else {
+                self.others.pop_if(is_log)
+            };
+            let Some(Work::Log(record)) = last else { return };
+            logs.lock().insert(0, record);
+        }
+    }
+
     /// Runs the work in order, and returns the errand. No mutex may be held, as a callback or a
     /// logger may use fencelock.
     #[inline]
@@ -88,10 +103,10 @@ impl Deferred {
 impl Work {
     fn run(self, session: &Arc<Session>) {
         match self {
-            Self::End(Some(slot), outcome) => slot.fill(outcome),
+            Self::End(Some(slot), outcome) => slot.outcome.fill(outcome),
             Self::End(None, outcome) => drop(outcome),
-            Self::Spin(slot) => slot.wake_to_spin(),
-            Self::Unblock(slot) => slot.unblock(),
+            Self::Spin(slot) => slot.outcome.wake_to_spin(),
+            Self::Unblock(slot) => slot.outcome.unblock(),
             Self::Notify(callbacks, reason) => {
                 callbacks.into_iter().for_each(|(_, callback)| callback(reason));
             }

@@ -286,7 +286,11 @@ impl Session {
         match output {
             Output::Ended(call, outcome) => {
                 let outcome = outcome.and_then(|outcome| self.with_handle(outcome, &state.client));
-                deferred.push(Work::End(state.slots.remove(&call), outcome));
+                let slot = state.slots.remove(&call);
+                if let Some(logs) = slot.as_ref().and_then(|slot| slot.logs.as_ref()) {
+                    deferred.move_last_logs(logs);
+                }
+                deferred.push(Work::End(slot, outcome));
             }
             Output::Soon(call) => deferred.extend(state.slots.get(&call).cloned().map(Work::Spin)),
             Output::Continues(call) => {
