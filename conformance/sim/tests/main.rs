@@ -180,8 +180,13 @@ fn finds_records_that_expire_without_a_watermark() {
 }
 
 #[test]
+fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
+    find(PlantedBug::WithdrawnAttemptLeased, "redis", 220, &[Rule::LeaseIsBacked, Rule::Exclusion]);
+}
+
+#[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
-    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 236, &[Rule::LeaseIsHeld]);
+    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 68, &[Rule::LeaseIsHeld]);
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
     for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {

@@ -26,6 +26,10 @@ pub(super) const NAMES: &[&str] = &[
 const START_TIME: Duration = ms(500);
 /// How long a client may take to go on after an outage: `Retry-After`, and its own backoff.
 const BACKOFF: Duration = ms(1_500);
+/// The longest time between two starts of a watch that keeps ending.
+const MAX_WATCH_BACKOFF: Duration = ms(8_000);
+/// How often a client reads a Lease while it has no watch.
+const READ_PERIOD: Duration = ms(2_000);
 
 /// Until when each lasting fault goes on, and which others have happened.
 #[derive(Debug, Default)]
@@ -37,6 +41,7 @@ pub(super) struct Troubles {
     lagging_until: Duration,
     has_stepped_back: bool,
     has_deleted: bool,
+    watches_ended_at: Option<Duration>,
 }
 
 impl Troubles {
@@ -96,8 +101,16 @@ impl Kubernetes {
                 extend(&mut troubles.lagging_until, until);
                 Disturbance { until, ..instant }
             }
-            // This must cost nothing, not even a place in a queue.
-            "end-watches" => return self.end_watches(io),
+            "end-watches" => {
+                let last_end = troubles.watches_ended_at.replace(now);
+                self.end_watches(io);
+                // This must cost nothing, not even a place in a queue, unless it repeats. Then the
+                // watches back off, and the clients read the Leases meanwhile.
+                if last_end.is_none_or(|at| at + MAX_WATCH_BACKOFF < now) {
+                    return;
+                }
+                Disturbance::outage(now, READ_PERIOD)
+            }
             "delete-lease" => self.delete_lease(io, fault.rng().pick(&EXCLUSIVE_LOCKS)),
             "clock-back" => {
                 self.epoch -= fault.length;

@@ -84,7 +84,10 @@ fn unneeded_since(owner: &Acquire, lock: &str, cx: &Context<'_>) -> Option<Durat
         (Some((at, End::Abandoned)), _) if cx.profile.handover == Handover::Session => {
             at + owner.ttl.max(MIN_SESSION_TIMEOUT) * 102 / 100
         }
-        (Some((at, End::Abandoned)), _) => at + owner.ttl * 102 / 100,
+        // The TTL counts from the arrival of the last renewal, which a fault may have delayed.
+        (Some((at, End::Abandoned)), _) => {
+            cx.io.disturbances.deadline(owner.subject(lock), at, ms(0)) + owner.ttl * 102 / 100
+        }
         _ => owner.ended_at()?,
     };
     if !owner.lingers {
@@ -110,13 +113,14 @@ fn deadline(
     let may_be_late = recent.clone().any(|one| one.delays_requests);
     let was_released = entry.is_holder && matches!(owner.end, Some((_, End::Released | End::Left)));
     // A fail-over can bring the lease back, which must then be released again.
-    let fail_overs = recent.clone().filter(|one| one.repeats_releases && was_released);
+    let is_repeated = was_released && !owner.is_fixed;
+    let fail_overs = recent.clone().filter(|one| one.repeats_releases && is_repeated);
     let repeated_at = fail_overs.map(|one| one.from).max();
     let has_dead_connections = recent.clone().any(|one| one.leaves_dead_connections);
     // A closed client retries nothing, and no client retries beyond the end of a lease.
     if owner.exit.is_some() && (is_disturbed || frozen_at.is_some_and(|at| owner.began <= at))
         || entry.is_holder && recent.clone().any(|one| one.steps_clock_back)
-        || recent.any(|one| one.undoes_writes && !(one.repeats_releases && was_released))
+        || recent.any(|one| one.undoes_writes && !(one.repeats_releases && is_repeated))
     {
         return Duration::MAX;
     }
