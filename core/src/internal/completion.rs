@@ -287,7 +287,7 @@ impl Lock {
         done: impl FnOnce(Result<Option<Lease>>) + Send + 'static,
     ) -> Result<Operation> {
         begin_acquire(event_loop, self, single_attempt(within), |outcome| {
-            done(try_outcome(outcome))
+            done(try_outcome(outcome));
         })
     }
 }

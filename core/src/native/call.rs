@@ -226,7 +226,9 @@ impl Drop for Call {
         self.end_errand();
         if let Some(logs) = &self.slot.logs {
             let records = std::mem::take(&mut *logs.lock());
-            records.into_iter().for_each(|record| log_panic(|| record.log()));
+            for record in records {
+                log_panic(|| record.log());
+            }
         }
     }
 }

@@ -108,7 +108,9 @@ impl Work {
             Self::Spin(slot) => slot.outcome.wake_to_spin(),
             Self::Unblock(slot) => slot.outcome.unblock(),
             Self::Notify(callbacks, reason) => {
-                callbacks.into_iter().for_each(|(_, callback)| callback(reason));
+                for (_, callback) in callbacks {
+                    callback(reason);
+                }
             }
             Self::Log(record) => record.log(),
             Self::Report(measurements) => measuring::report(measurements),

@@ -140,7 +140,7 @@ impl LoopLane {
             session.step(deferred, |state, now| {
                 match &read {
                     Ok(count) => {
-                        state.client.lane_received(self.connection, &io.input[..*count], now)
+                        state.client.lane_received(self.connection, &io.input[..*count], now);
                     }
                     Err(error) => {
                         let failure = session.dialer.diagnose(error);

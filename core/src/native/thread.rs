@@ -149,7 +149,7 @@ impl ThreadLane {
                     state.client.lane_received(self.connection, &self.input[..count], now);
                 }
                 Progress::Broken(failure) => {
-                    state.client.lane_broken(self.connection, failure, now)
+                    state.client.lane_broken(self.connection, failure, now);
                 }
                 Progress::Written | Progress::Quiet => {}
             }

@@ -25,28 +25,28 @@ impl Client {
     /// When another thread has to [take the client over](Self::take_over), unless its own thread runs it before;
     /// [`Moment::NEVER`] without renewed leases and waiters. It takes constant time, and may be too early.
     pub fn estimate_takeover(&self) -> Moment {
-        self.client.urgency().takeover_at(self.wake_at())
+        self.inner.urgency().takeover_at(self.wake_at())
     }
 
     /// The exact value of [`estimate_takeover`](Self::estimate_takeover), by a scan of all leases and waiters. Later
     /// estimates begin from it.
     pub fn takeover_at(&mut self) -> Moment {
-        self.client.refresh_urgency();
+        self.inner.refresh_urgency();
         self.estimate_takeover()
     }
 
     /// Another thread runs the client from now on. Report the old connections as [broken](Self::broken) next.
     pub fn take_over(&mut self) {
-        self.client.note_block();
+        self.inner.note_block();
         self.catch_up = CatchUp::NONE;
     }
 
     /// The host has missed [`wake_at`](Self::wake_at), as its thread was blocked. Timeouts are put off for a moment, in which
     /// it reads the responses that have arrived meanwhile.
     pub fn catch_up(&mut self, now: Moment) {
-        self.client.note_block();
+        self.inner.note_block();
         if !self.catch_up.has_deferred && !self.is_in_process {
-            let longest = MAX_CATCH_UP.min(self.client.urgency().tolerance());
+            let longest = MAX_CATCH_UP.min(self.inner.urgency().tolerance());
             self.catch_up.until = now + now.since(self.due_at()).min(longest);
         }
     }

@@ -50,19 +50,19 @@ impl Client {
 
     /// Opens a lane for each request that finds none, up to the usual limit.
     pub fn open_lanes_eagerly(&mut self) {
-        self.client.open_lanes_eagerly();
+        self.inner.open_lanes_eagerly();
     }
 
     /// Makes the callers threads with `count` lanes, which open with the client's first call, never
     /// become idle, and receive their grant messages if `hear` is set.
     pub fn enable_lanes(&mut self, count: u32, hear: bool) {
-        self.client.keep_lanes_open(count as usize, hear);
+        self.inner.keep_lanes_open(count as usize, hear);
         (self.callers.kind, self.callers.keeps_lanes) = (CallerKind::Thread, true);
     }
 
     /// Whether this connection is a lane.
     pub fn is_lane(&self, connection: u32) -> bool {
-        self.client.is_lane(ConnectionId(connection))
+        self.inner.is_lane(ConnectionId(connection))
     }
 
     /// Blocks the event loops, or lets them run again. While they are blocked, their lanes are read
@@ -81,7 +81,7 @@ impl Client {
     fn read_blocked(&mut self, lane: ConnectionId, now: Moment) {
         let unread = self.callers.unread.iter_mut();
         for (_, bytes) in unread.flat_map(|all| all.extract_if(.., |(of, _)| *of == lane)) {
-            self.client.lane_received(lane, &bytes, now);
+            self.inner.lane_received(lane, &bytes, now);
         }
     }
 
@@ -121,11 +121,11 @@ impl Client {
     /// Notes that no thread blocks for this call any more.
     pub(super) fn end_call(&mut self, call: CallId) {
         for (lane, _) in self.callers.borrowed.iter().filter(|(_, of)| *of == Some(call)) {
-            self.client.stop_waiting_on(*lane);
+            self.inner.stop_waiting_on(*lane);
         }
         if self.callers.keeps_lanes && !std::mem::replace(&mut self.callers.has_opened_lanes, true)
         {
-            self.client.open_all_lanes();
+            self.inner.open_all_lanes();
         }
     }
 
@@ -143,7 +143,7 @@ impl Client {
             LaneOutput::Write | LaneOutput::WriteLater => {}
             LaneOutput::Read => {
                 self.read_blocked(lane, self.now);
-                self.client.check_lane(lane, self.now);
+                self.inner.check_lane(lane, self.now);
             }
             LaneOutput::Close => {
                 self.callers.loops.retain(|(known, _)| *known != lane);
@@ -159,18 +159,18 @@ impl Client {
         now: Moment,
     ) -> Option<Input<'a>> {
         match input {
-            Input::Connected { connection, local } if self.client.is_lane(connection) => {
+            Input::Connected { connection, local } if self.inner.is_lane(connection) => {
                 let socket = Connected { round_trip: Duration::ZERO, local };
                 self.with_client(now, |client| client.lane_connected(connection, socket, now));
             }
-            Input::Received(lane, bytes) if self.client.is_lane(lane) => {
+            Input::Received(lane, bytes) if self.inner.is_lane(lane) => {
                 let has_loop = self.callers.loops.iter().any(|(of, _)| *of == lane);
                 match self.callers.unread.as_mut().filter(|_| has_loop) {
                     Some(unread) => unread.push((lane, bytes.to_vec())),
                     None => self.with_client(now, |client| client.lane_received(lane, bytes, now)),
                 }
             }
-            Input::Broken(lane, failure) if self.client.is_lane(lane) => {
+            Input::Broken(lane, failure) if self.inner.is_lane(lane) => {
                 self.read_blocked(lane, now);
                 self.with_client(now, |client| client.lane_broken(lane, failure, now));
                 // The host has closed the connection.
@@ -189,7 +189,7 @@ impl Client {
         // A thread writes at once.
         while let Some(&(lane, _)) = self.callers.borrowed.get(at) {
             let mut bytes = Vec::new();
-            let duty = self.client.poll_lane(lane, &mut bytes, self.now);
+            let duty = self.inner.poll_lane(lane, &mut bytes, self.now);
             if !bytes.is_empty() {
                 self.buffer(lane, &mut bytes);
             }
@@ -197,7 +197,7 @@ impl Client {
                 Some(Duty::Read | Duty::Listen) => at += 1,
                 Some(Duty::Write { .. }) => {}
                 Some(Duty::Check) => {
-                    self.client.check_lane(lane, self.now);
+                    self.inner.check_lane(lane, self.now);
                     self.take_outputs();
                     at = 0;
                 }
@@ -209,14 +209,14 @@ impl Client {
             }
         }
         if self.callers.keeps_lanes {
-            self.client.normalize_lanes();
+            self.inner.normalize_lanes();
         }
         if self.callers.is_corked {
             return false;
         }
         for (lane, _) in self.callers.loops.clone() {
             let mut bytes = Vec::new();
-            self.client.transmit_lane(lane, &mut bytes);
+            self.inner.transmit_lane(lane, &mut bytes);
             if !bytes.is_empty() {
                 self.buffer(lane, &mut bytes);
             }
@@ -226,15 +226,14 @@ impl Client {
 
     /// When a thread that blocks on its lane finds a request late.
     pub(super) fn borrowed_lanes_timeout(&self) -> Moment {
-        let timeouts =
-            self.callers.borrowed.iter().map(|(lane, _)| self.client.lane_timeout(*lane));
+        let timeouts = self.callers.borrowed.iter().map(|(lane, _)| self.inner.lane_timeout(*lane));
         timeouts.min().unwrap_or(Moment::NEVER)
     }
 
     pub(super) fn check_borrowed_lanes(&mut self, now: Moment) {
         for (lane, _) in self.callers.borrowed.clone() {
-            if self.client.lane_timeout(lane) <= now {
-                self.client.check_lane(lane, now);
+            if self.inner.lane_timeout(lane) <= now {
+                self.inner.check_lane(lane, now);
             }
         }
     }

@@ -22,17 +22,17 @@ impl Client {
 
     /// How long the lease lasts without a renewal; zero if it is not held.
     pub fn remaining(&mut self, lease: u32, now: Moment) -> Duration {
-        self.client.remaining(LeaseId(lease), now)
+        self.inner.remaining(LeaseId(lease), now)
     }
 
     /// The lease's fencing token.
     pub fn fence(&self, lease: u32) -> u64 {
-        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.fence)
+        self.inner.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.fence)
     }
 
     /// The lease's owner token, which is a secret; empty for an unknown lease.
     pub fn owner_token(&self, lease: u32) -> String {
-        self.client
+        self.inner
             .lease_info(LeaseId(lease))
             .map(|info| info.claim.owner_token())
             .unwrap_or_default()
@@ -40,28 +40,28 @@ impl Client {
 
     /// The lease's slot; 0 for a lock without slots.
     pub fn slot(&self, lease: u32) -> u16 {
-        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.slot)
+        self.inner.lease_info(LeaseId(lease)).map_or(0, |info| info.grant.slot)
     }
 
     /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
     pub fn replicas(&self, lease: u32) -> u32 {
-        self.client.lease_info(LeaseId(lease)).map_or(0, |info| info.replicas)
+        self.inner.lease_info(LeaseId(lease)).map_or(0, |info| info.replicas)
     }
 
     /// How long the lease's acquire waited in the queue; zero if no other caller was ahead.
     pub fn waited(&self, lease: u32) -> Duration {
-        self.client.lease_info(LeaseId(lease)).map_or(Duration::ZERO, |info| info.waited)
+        self.inner.lease_info(LeaseId(lease)).map_or(Duration::ZERO, |info| info.waited)
     }
 
     /// Whether the lease's `once` job was already done. If so, only release the lease.
     pub fn is_done(&self, lease: u32) -> bool {
-        self.client.lease_info(LeaseId(lease)).is_some_and(|info| info.is_done)
+        self.inner.lease_info(LeaseId(lease)).is_some_and(|info| info.is_done)
     }
 
     /// Takes the next lease that was acquired together with this one, in the order the locks were
     /// given.
     pub fn next(&mut self, lease: u32) -> Option<u32> {
-        self.client.take_other(LeaseId(lease)).map(|other| other.0)
+        self.inner.take_other(LeaseId(lease)).map(|other| other.0)
     }
 
     /// Why the lease was lost, if it was.
@@ -75,7 +75,7 @@ impl Client {
     ///
     /// `Lost` with the reason, or `NotHeld` after a release.
     pub fn check(&mut self, lease: u32, now: Moment) -> Result<()> {
-        self.client.check(LeaseId(lease), now)
+        self.inner.check(LeaseId(lease), now)
     }
 }
 
@@ -87,7 +87,7 @@ impl Client {
     pub fn accept(&mut self, lease: u32, now: Moment) -> bool {
         let is_accepted = self.with_client(now, |client| client.accept(LeaseId(lease), now));
         if is_accepted {
-            self.client.end_acquire(LeaseId(lease));
+            self.inner.end_acquire(LeaseId(lease));
         }
         is_accepted
     }
@@ -161,7 +161,7 @@ impl Client {
     ///
     /// As [`check`](Self::check). Without a mark, `Unsupported` unless Redis knows the fence.
     pub fn fenced_name(&mut self, lease: u32, has_mark: bool, now: Moment) -> Result<String> {
-        self.client.fenced_name(LeaseId(lease), has_mark, now)
+        self.inner.fenced_name(LeaseId(lease), has_mark, now)
     }
 
     /// Has the server confirm a lease soon, because a resource has refused its fence.

@@ -18,7 +18,7 @@ impl Client {
     /// `InvalidArgument` for an invalid name or options out of range, `Unsupported` for options
     /// that the backend lacks.
     pub fn lock(&self, name: &str, settings: &LockSettings) -> Result<Lock> {
-        self.describe(name, self.client.settings().lock_options(), settings)
+        self.describe(name, self.inner.settings().lock_options(), settings)
     }
 
     /// Returns a copy of a lock with further settings applied.
@@ -38,7 +38,7 @@ impl Client {
     ) -> Result<Lock> {
         options.set(settings);
         let lock = Lock::single(name.into(), options);
-        self.client.settings().check_lock(&lock).map(|()| lock)
+        self.inner.settings().check_lock(&lock).map(|()| lock)
     }
 
     /// The lock of a job that runs once for each tick, and is remembered for `keep`, 7 days by
@@ -48,7 +48,7 @@ impl Client {
     ///
     /// `InvalidArgument` if the lock's options, the tick or `keep` don't suit such a job.
     pub fn once(&self, lock: &Lock, tick: &str, keep: Option<Duration>) -> Result<Lock> {
-        let (job, checked) = self.client.settings().once(lock, tick, keep.unwrap_or(DEFAULT_KEEP));
+        let (job, checked) = self.inner.settings().once(lock, tick, keep.unwrap_or(DEFAULT_KEEP));
         checked.map(|()| job)
     }
 
@@ -60,7 +60,7 @@ impl Client {
     /// `InvalidArgument` if a lock is named twice, or there are too many.
     pub fn several(&self, first: &Arc<Lock>, others: Vec<Arc<Lock>>) -> Result<Lock> {
         let all = std::iter::once(first).chain(&others);
-        let order = group_order(all.map(|lock| (&**self.client.settings(), &**lock)))?;
+        let order = group_order(all.map(|lock| (&**self.inner.settings(), &**lock)))?;
         Ok(first.and(others, order))
     }
 }

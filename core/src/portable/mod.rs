@@ -144,7 +144,7 @@ pub enum Event {
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub struct Client {
-    client: client::Client,
+    inner: client::Client,
     /// The time that the host last reported.
     now: Moment,
     is_in_process: bool,
@@ -194,7 +194,7 @@ impl Client {
         let settings = Settings::new(factory.to_string(), defaults, &options, backend);
         let label = default_label(&host.platform);
         Ok(Self {
-            client: client::Client::new(settings.into(), protocol, tokens, label, now),
+            inner: client::Client::new(settings.into(), protocol, tokens, label, now),
             now,
             is_in_process: factory.is_in_process(),
             logins: Logins::new(factory, host.platform, options.credential_cache)?,
@@ -210,12 +210,12 @@ impl Client {
 
     /// The server, without password, for people to read.
     pub fn server(&self) -> String {
-        self.client.settings().server.clone()
+        self.inner.settings().server.clone()
     }
 
     /// The prefix of every lock's name.
     pub fn prefix(&self) -> &str {
-        &self.client.settings().prefix
+        &self.inner.settings().prefix
     }
 
     /// Whether the locks are in this process's memory, so that other clients can change
@@ -226,7 +226,7 @@ impl Client {
 
     /// How the backend keeps a lock with a fixed expiry.
     pub fn expiry_support(&self) -> ExpirySupport {
-        self.client.settings().backend.expiries
+        self.inner.settings().backend.expiries
     }
 
     /// The TLS settings for connections; `None` without TLS.
@@ -236,13 +236,13 @@ impl Client {
 
     /// Turns measuring on or off. Leases and waits that were counted always report their end.
     pub fn set_measuring(&mut self, is_on: bool) {
-        self.client.set_measuring(is_on);
+        self.inner.set_measuring(is_on);
     }
 
     /// Moves the measurements into a batch. Call this after each turn, as only the batch is
     /// bounded.
     pub fn report(&mut self, batch: &mut Batch) {
-        if let Some(mut measurements) = self.client.take_measurements() {
+        if let Some(mut measurements) = self.inner.take_measurements() {
             if let Some(warning) = batch.admit(&mut measurements) {
                 tracing::warn!("{warning}");
             }
@@ -437,10 +437,10 @@ impl Client {
 
     /// When the next timeout is due.
     fn due_at(&self) -> Moment {
-        if self.woken.0.load(Relaxed) || self.client.needs_poll() {
+        if self.woken.0.load(Relaxed) || self.inner.needs_poll() {
             return Moment::PAST;
         }
-        let due = self.client.poll_timeout().min(self.logins.next_deadline());
+        let due = self.inner.poll_timeout().min(self.logins.next_deadline());
         #[cfg(feature = "model")]
         let due = due.min(self.borrowed_lanes_timeout());
         due
@@ -479,14 +479,14 @@ impl Client {
     /// Calls the client, and then runs it until it has nothing left to do.
     fn with_client<T>(&mut self, now: Moment, change: impl FnOnce(&mut client::Client) -> T) -> T {
         self.now = now;
-        let result = change(&mut self.client);
+        let result = change(&mut self.inner);
         loop {
-            while let Some(event) = self.client.poll_protocol(now) {
+            while let Some(event) = self.inner.poll_protocol(now) {
                 self.handle_connection_event(event);
             }
             self.take_outputs();
             self.transmit();
-            if !self.client.needs_poll() {
+            if !self.inner.needs_poll() {
                 break;
             }
         }
@@ -501,7 +501,7 @@ impl Client {
             return;
         }
         let mut bytes = Vec::new();
-        while let Some(connection) = self.client.poll_transmit(&mut bytes) {
+        while let Some(connection) = self.inner.poll_transmit(&mut bytes) {
             self.buffer(connection, &mut bytes);
         }
     }
@@ -527,7 +527,7 @@ impl Client {
             }
             // Hosts can't identify the user at the other end of a socket.
             ConnectionEvent::IdentifyPeer(connection) => {
-                self.client.handle(Input::PeerUser(connection, None), self.now);
+                self.inner.handle(Input::PeerUser(connection, None), self.now);
             }
             ConnectionEvent::Close(connection) if self.logins.forget(connection) => {}
             ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection.0)),
@@ -536,7 +536,7 @@ impl Client {
 
     /// Turns the client's outputs into events.
     fn take_outputs(&mut self) {
-        while let Some(output) = self.client.poll_output() {
+        while let Some(output) = self.inner.poll_output() {
             match output {
                 Output::Ended(call, outcome) => {
                     self.end_call(call);
@@ -562,7 +562,7 @@ impl Client {
     fn event_of(&self, call: u32, outcome: Outcome) -> Result<Event> {
         Ok(match outcome {
             Outcome::Lease(lease) => {
-                let grant = self.client.lease_info(lease).ok_or_else(Error::closed)?.grant;
+                let grant = self.inner.lease_info(lease).ok_or_else(Error::closed)?.grant;
                 Event::Acquired { call, lease: lease.0, fence: grant.fence, slot: grant.slot }
             }
             Outcome::Busy => Event::Busy { call },

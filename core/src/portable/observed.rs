@@ -35,37 +35,37 @@ impl Client {
     /// The leases that the client believes it holds, including expired ones that it has not
     /// noticed.
     pub fn held_leases(&self) -> impl Iterator<Item = Held> {
-        self.client.held_leases()
+        self.inner.held_leases()
     }
 
     /// Returns a lease's view. For a lingering lock, it shows the outer lease's token and expiry.
     pub fn lease(&self, lease: u32) -> Option<Held> {
-        self.client.lease(LeaseId(lease))
+        self.inner.lease(LeaseId(lease))
     }
 
     /// Whether the client will still use or withdraw this token.
     pub fn knows(&self, token: &Token) -> bool {
-        self.client.knows(token)
+        self.inner.knows(token)
     }
 
     /// Whether every waiter's next request is scheduled in time.
     pub fn looks_in_time(&self, now: Moment) -> bool {
-        self.client.looks_in_time(now)
+        self.inner.looks_in_time(now)
     }
 
     /// Whether the client has a connection that is subscribed to grant messages.
     pub fn is_connected(&self) -> bool {
-        self.client.is_connected()
+        self.inner.is_connected()
     }
 
     /// Whether the client waits for a response.
     pub fn is_asking(&self) -> bool {
-        self.client.is_asking()
+        self.inner.is_asking()
     }
 
     /// Whether the client has no leases, no waits and no requests.
     pub fn is_at_rest(&self) -> bool {
-        self.client.is_at_rest()
+        self.inner.is_at_rest()
     }
 
     /// As [`connected`](Self::connected), with the socket's own address, which bundles need.

@@ -4,6 +4,7 @@
 //! millisecond, which shows how long callers wait for the client's mutex.
 
 use std::error::Error;
+use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     checks.sort_unstable();
     let [median, slow] = [50, 99].map(|percent| checks[checks.len() * percent / 100].as_nanos());
-    println!("{} pairs/s; is_held: p50 {median} ns, p99 {slow} ns", pairs / seconds);
+    let report = format!("{} pairs/s; is_held: p50 {median} ns, p99 {slow} ns", pairs / seconds);
+    writeln!(std::io::stdout(), "{report}")?;
     Ok(())
 }
