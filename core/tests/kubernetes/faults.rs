@@ -160,6 +160,18 @@ fn a_denial_just_before_the_server_is_ready_is_retried() {
 }
 
 #[test]
+fn a_passing_denial_does_not_make_a_job_run_again() {
+    let namespace = namespace();
+    // The first denial is followed by a second try in any case.
+    let (url, _) = scripted(&namespace, "POST", vec![Pass, status(403, ""), status(403, "")]);
+    let job = lock(&connect(&url), "a").once_in(crate::TTL);
+    let lease = job.acquire().unwrap();
+    lease.mark_done_with(None).unwrap();
+    lease.release().unwrap();
+    assert!(job.acquire().unwrap().is_done());
+}
+
+#[test]
 fn a_pair_costs_two_requests() {
     let (url, requests) = scripted(&namespace(), "/leases/a", Vec::new());
     let lock = lock(&connect(&url), "a");

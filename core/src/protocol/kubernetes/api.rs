@@ -30,8 +30,6 @@ const TOKEN_AGE: Duration = Duration::from_secs(60);
 /// The pause after a 429 without `Retry-After`, and the shortest one.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// The pause after a watch was denied. Its callers read the Lease meanwhile.
-const DENIED_WATCH_PAUSE: Duration = Duration::from_secs(60);
 
 /// The kind of a request, which decides its method and the permission that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +52,8 @@ pub(super) struct Call {
     pub(super) body: Option<Value>,
     /// For a renewal, the TTL of its lease. A renewal never waits behind other requests.
     pub(super) renews: Option<Duration>,
+    /// For a release, when it gets its last try, even if `Retry-After` asks for a longer pause.
+    pub(super) retry_by: Option<Moment>,
 }
 
 /// Identifies a request across its retries: the verb, the path, the name of a new Lease, and
@@ -62,7 +62,7 @@ type CallKey = (Verb, String, Option<String>, bool);
 
 impl Call {
     pub(super) fn new(verb: Verb, path: &str, body: Option<Value>) -> Self {
-        Self { verb, path: path.to_owned(), body, renews: None }
+        Self { verb, path: path.to_owned(), body, renews: None, retry_by: None }
     }
 
     fn key(&self) -> CallKey {
@@ -72,8 +72,10 @@ impl Call {
 
     /// The pause before the retry of this request. `Retry-After` grows to 32 s, which would end a
     /// lease, so a renewal waits only so long that it gets two more tries.
-    pub(super) fn pause(&self, retry_after: Option<Duration>) -> Duration {
+    pub(super) fn pause(&self, retry_after: Option<Duration>, now: Moment) -> Duration {
         let longest = self.renews.map_or(MAX_PAUSE, |ttl| MAX_PAUSE.min(ttl / 4));
+        let left = self.retry_by.map(|at| at.since(now)).filter(|left| *left >= MIN_PAUSE);
+        let longest = left.map_or(longest, |left| left.min(longest));
         retry_after.unwrap_or_default().min(longest).max(MIN_PAUSE)
     }
 }
@@ -198,10 +200,6 @@ impl Api {
                     }
                     has_probed = true;
                 }
-                403 if call.verb == Verb::Watch => {
-                    self.pause(call, DENIED_WATCH_PAUSE);
-                    return Err(error());
-                }
                 200 if reply.events.is_some() => return Ok(reply),
                 200..300 if head.date.is_none() || !reply.body.is_object() => {
                     return Err(self.lost(call, garbled()));
@@ -232,7 +230,8 @@ impl Api {
         error.maybe_done()
     }
 
-    fn pause(&self, call: &Call, time: Duration) {
+    /// Keeps a request from being sent again for this long.
+    pub(super) fn pause(&self, call: &Call, time: Duration) {
         let pauses = &mut self.state.lock().pauses;
         pauses.retain(|_, until| *until > now());
         pauses.insert(call.key(), now() + time);
@@ -272,7 +271,7 @@ impl Api {
     /// Notes what any response says about the server's time, its load and the token.
     fn note(&self, call: &Call, head: &Head, sent: Moment) {
         if head.status == 429 || head.status >= 500 && head.retry_after.is_some() {
-            self.pause(call, call.pause(head.retry_after));
+            self.pause(call, call.pause(head.retry_after, now()));
         }
         let mut state = self.state.lock();
         // Other responses may come from a proxy, which has a clock of its own.

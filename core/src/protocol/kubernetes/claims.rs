@@ -242,7 +242,7 @@ impl Leases {
                 if let Some(holder) = record.holder()
                     && ids.iter().any(|id| record.is_held_by(id))
                 {
-                    self.free(lock, holder, deadline).await?;
+                    self.free(lock, holder, None, deadline).await?;
                 }
             }
             Outcome::Refused => {}

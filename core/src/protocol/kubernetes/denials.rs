@@ -9,16 +9,39 @@ use crate::base::clock::Moment;
 const START_TIME: Duration = Duration::from_secs(15);
 /// How long a server that was ready is taken to stay so.
 const READY_TIME: Duration = Duration::from_secs(2);
-/// How long a request that was permitted is retried, as a Role may just be being replaced.
-pub(super) const REPLACEMENT_TIME: Duration = Duration::from_secs(5);
+/// How long a client that has had a permission retries a denial, as its Role may just
+/// be being replaced.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(5);
+/// After how long without a denial the next one begins a new run.
+const RUN_GAP: Duration = Duration::from_secs(15);
+
+/// Successive denials of one kind of request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run {
+    first: Moment,
+    last: Moment,
+}
+
+impl Run {
+    /// Returns the run to which a denial at `now` belongs.
+    pub(super) fn after(earlier: Option<Self>, now: Moment) -> Self {
+        let first = earlier.filter(|run| now < run.last + RUN_GAP).map_or(now, |run| run.first);
+        Self { first, last: now }
+    }
+
+    /// Whether the run is still short enough to come from a replacement of the Role.
+    pub(super) fn may_pass(self) -> bool {
+        self.last < self.first + REPLACEMENT_TIME
+    }
+}
 
 /// What a client knows about whether its server is starting.
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     outage_at: Option<Moment>,
     ready_at: Option<Moment>,
-    /// The first and the last moment of the current run of denials of `/readyz`.
-    denials: Option<(Moment, Moment)>,
+    /// The latest denials of `/readyz`.
+    denials: Option<Run>,
 }
 
 impl Readiness {
@@ -40,12 +63,7 @@ impl Readiness {
         let is_starting = match status {
             500.. => true,
             // A starting server denies this path too, but some clusters always do.
-            403 => {
-                let run = self.denials.filter(|(_, last)| now < *last + START_TIME);
-                let first = run.map_or(now, |(first, _)| first);
-                self.denials = Some((first, now));
-                now < first + START_TIME
-            }
+            403 => now < self.denials.insert(Run::after(self.denials, now)).first + START_TIME,
             _ => false,
         };
         self.ready_at = (!is_starting).then_some(now);

@@ -8,6 +8,8 @@ use crate::base::error::{Error, ErrorKind};
 const ROLE: &str = "check the namespace, and bind this Role to the account there: kubectl create \
     role fencelock --resource=leases --verb=get,create,patch,watch,list,delete";
 const LOGIN: &str = "give a valid token as password_file, or a certificate as tls_cert";
+const QUOTA: &str = "raise the namespace's ResourceQuota for Leases, or delete unused ones";
+const ADMISSION: &str = "check the cluster's admission rules for Leases";
 
 pub(super) fn unsupported(what: &str, advice: &'static str) -> Error {
     Error::new(ErrorKind::Unsupported, format!("{what} does not work on Kubernetes"), advice)
@@ -55,10 +57,15 @@ pub(super) fn refusal(status: u16, body: &Value) -> Error {
     match status {
         401 => denied(what, LOGIN),
         403 if message.contains("system:anonymous") => denied(what, LOGIN),
-        403 => denied(what, ROLE),
+        // Only the message tells the authorizer's denial from that of an admission plug-in.
+        403 if message.contains("\" cannot ") => denied(what, ROLE),
+        403 if message.contains(" quota: ") => denied(what, QUOTA),
+        403 if message.contains("being terminated") => denied(what, "use another namespace"),
+        403 if body["kind"] != "Status" => denied(what, "check the proxy before the API server"),
+        403 => denied(what, ADMISSION),
         408 | 409 | 500.. => Error::unavailable(what),
         _ if body["kind"] != "Status" => garbled(),
         404 => Error::new(ErrorKind::Backend, what, "create the namespace, or correct the URL"),
-        _ => Error::new(ErrorKind::Backend, what, "check the cluster's admission rules for Leases"),
+        _ => Error::new(ErrorKind::Backend, what, ADMISSION),
     }
 }

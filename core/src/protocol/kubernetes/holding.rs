@@ -1,6 +1,7 @@
 //! Renews and releases leases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::api::Call;
 use super::claims::{MAX_ROUNDS, back_off};
@@ -8,13 +9,16 @@ use super::errors::{contended, garbled, unsupported};
 use super::locks::{Holding, Lock, Outcome};
 use super::names::{holder_id, id_of};
 use super::record::Record;
-use super::{Leases, patches, turn};
+use super::{Leases, MIN_CHANGE_TIME, patches, turn};
 use crate::base::clock::{Moment, valid_until};
-use crate::base::error::{LossReason, Result};
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::options::MIN_TTL;
 use crate::protocol::release::Tries;
-use crate::protocol::tasks::{now, signal};
+use crate::protocol::tasks::{now, signal, sleep};
 use crate::protocol::{Claim, Released, Signal};
+
+/// The pause before a release is sent again after a denial that may pass.
+const DENIED_RELEASE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A lease that the server has just granted or renewed.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +54,7 @@ fn remember(lock: &Lock, claim: &Claim, record: &Record) {
         seconds: record.duration().as_secs(),
         renewed: record.renewed().max(sent).unwrap_or_default(),
         until: now() + record.duration(),
+        is_releasing: false,
     });
 }
 
@@ -96,8 +101,14 @@ impl Leases {
     }
 
     /// Frees the lock if it has this `holderIdentity`, and returns whether it had.
-    pub(super) async fn free(&self, lock: &Lock, holder: &str, deadline: Moment) -> Result<bool> {
-        let call = self.patch(lock, patches::release(holder, self.api.time()));
+    pub(super) async fn free(
+        &self,
+        lock: &Lock,
+        holder: &str,
+        retry_by: Option<Moment>,
+        deadline: Moment,
+    ) -> Result<bool> {
+        let call = Call { retry_by, ..self.patch(lock, patches::release(holder, self.api.time())) };
         match self.send(lock, &call, deadline).await? {
             Outcome::Done(..) => Ok(true),
             Outcome::Refused => Ok(false),
@@ -106,17 +117,23 @@ impl Leases {
     }
 
     /// Frees the lock if the claim holds it, and returns whether it did.
-    async fn free_claim(&self, lock: &Lock, claim: &Claim, deadline: Moment) -> Result<bool> {
+    async fn free_claim(
+        &self,
+        lock: &Lock,
+        claim: &Claim,
+        retry_by: Option<Moment>,
+        deadline: Moment,
+    ) -> Result<bool> {
         let known = lock.state().holding.clone().filter(|own| own.token == claim.token);
         if let Some(own) = known
-            && self.free(lock, &own.identity, deadline).await?
+            && self.free(lock, &own.identity, retry_by, deadline).await?
         {
             return Ok(true);
         }
         // The identity of a lease that another process has taken or detached is not known.
         let record = self.read(lock, deadline).await?.record.unwrap_or_default();
         match record.holder().filter(|_| record.is_held_by(&id_of(&claim.token))) {
-            Some(holder) => self.free(lock, holder, deadline).await,
+            Some(holder) => self.free(lock, holder, retry_by, deadline).await,
             None => Ok(false),
         }
     }
@@ -131,8 +148,20 @@ impl Leases {
         deadline: Moment,
     ) -> Result<Released> {
         let mut tries = Tries::new(was_sent);
+        // The process may end after this call, and the lock would then stay taken for its TTL.
+        let last_try = now() + deadline.since(now()).saturating_sub(MIN_CHANGE_TIME);
+        // Later calls are retries in the background, which have the time to obey `Retry-After`.
+        let was_releasing = (lock.state().holding.as_mut())
+            .filter(|own| own.token == claim.token)
+            .is_none_or(|own| std::mem::replace(&mut own.is_releasing, true));
+        let retry_by = (!was_releasing).then_some(last_try);
+        let may_pass = |error: &Error| error.kind() == ErrorKind::Denied && error.is_retryable();
         loop {
-            let result = self.free_claim(lock, claim, deadline).await;
+            let result = self.free_claim(lock, claim, retry_by, deadline).await;
+            if result.as_ref().is_err_and(may_pass) && now() + DENIED_RELEASE_PAUSE <= last_try {
+                sleep(DENIED_RELEASE_PAUSE).await;
+                continue;
+            }
             if now() >= deadline || !tries.again(&result) {
                 if result.is_ok() {
                     lock.state().holding.take_if(|own| own.token == claim.token);
@@ -159,7 +188,7 @@ impl Leases {
             let is_meant = |holder: &&str| id.is_none_or(|id| holder_id(holder) == id);
             let Some(holder) = record.holder().filter(is_meant) else { return Ok(false) };
             let was_held = turn::is_held(record, self.times(&view));
-            if self.free(&lock, holder, deadline).await? {
+            if self.free(&lock, holder, None, deadline).await? {
                 let own = lock.state().holding.take_if(|own| record.is_held_by(&id_of(&own.token)));
                 if let Some(Holding { token, .. }) = own {
                     lock.state().stop_guarding(&token);

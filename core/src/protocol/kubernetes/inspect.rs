@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -74,7 +75,9 @@ impl Leases {
             };
             !turn::is_held(&record, then) && lock.state().is_current(Duration::MAX)
         };
-        let view = match lock.view().filter(is_enough) {
+        // The engine takes any response for the end of an outage, so it must come from the server.
+        let is_failing = self.is_failing.load(Ordering::Relaxed);
+        let view = match lock.view().filter(|view| !is_failing && is_enough(view)) {
             Some(view) => view,
             None => self.read(&lock, deadline).await?,
         };

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Leases;
 use super::api::{Call, Reply, Verb};
-use super::denials::REPLACEMENT_TIME;
+use super::denials::Run;
 use super::errors::refusal;
 use super::guard::Guard;
 use super::names::object_name;
@@ -61,8 +62,8 @@ pub(super) struct State {
     /// Since when a watch has owed an event: it has begun, or a response has shown a change.
     pub(super) unreported_since: Option<Moment>,
     pub(super) guard: Option<Guard>,
-    /// The verbs that were permitted on the Lease, each with the start of its current denials.
-    permitted: BTreeMap<Verb, Option<Moment>>,
+    /// The denials of each verb on the Lease since that verb was last permitted.
+    denials: BTreeMap<Verb, Run>,
 }
 
 /// The latest known state of a Lease.
@@ -94,6 +95,8 @@ pub(super) struct Holding {
     pub(super) renewed: Duration,
     /// When the lease has ended, unless it is renewed.
     pub(super) until: Moment,
+    /// Whether a release of the lease has begun.
+    pub(super) is_releasing: bool,
 }
 
 impl Locks {
@@ -133,12 +136,11 @@ impl State {
         self.holding.as_ref().is_some_and(|own| own.until > now())
     }
 
-    /// Makes a denial retryable for a while, if the same request was permitted before.
-    fn judge(&mut self, verb: Verb, error: Error) -> Error {
-        let denials = self.permitted.get_mut(&verb).filter(|_| error.kind() == ErrorKind::Denied);
-        let since = denials.map(|since| *since.get_or_insert_with(now));
-        let may_pass = since.is_some_and(|since| now() < since + REPLACEMENT_TIME);
-        if may_pass { error.retryable() } else { error }
+    /// Notes a denial, and returns whether it may still pass.
+    fn note_denial(&mut self, verb: Verb) -> bool {
+        let run = Run::after(self.denials.get(&verb).copied(), now());
+        self.denials.insert(verb, run);
+        run.may_pass()
     }
 
     /// Makes the next decision begin with a read.
@@ -251,12 +253,22 @@ impl Leases {
         Call::new(Verb::Patch, &path, Some(body))
     }
 
+    /// Makes a denial retryable for a while, if this client has had any permission on Leases.
+    fn judge(&self, lock: &Lock, verb: Verb, error: Error) -> Error {
+        let may_pass = error.kind() == ErrorKind::Denied
+            && self.was_permitted.load(Ordering::Relaxed)
+            && lock.state().note_denial(verb);
+        if may_pass { error.retryable() } else { error }
+    }
+
     /// Sends a request about a lock's Lease, and notes what the response says about it.
     pub(super) async fn send(&self, lock: &Lock, call: &Call, deadline: Moment) -> Result<Outcome> {
         let reply = self.api.call(call, deadline).await;
+        self.is_failing.store(reply.is_err(), Ordering::Relaxed);
         let Reply { status, ref body, sent, .. } =
-            reply.map_err(|error| lock.state().judge(call.verb, error))?;
-        lock.state().permitted.insert(call.verb, None);
+            reply.map_err(|error| self.judge(lock, call.verb, error))?;
+        self.was_permitted.store(true, Ordering::Relaxed);
+        lock.state().denials.remove(&call.verb);
         match status {
             200..300 => {
                 let record = Arc::new(Record::parse(body)?);

@@ -24,6 +24,8 @@ mod locks;
 mod names;
 mod patches;
 mod record;
+#[cfg(test)]
+mod retry_tests;
 mod server_clock;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,7 @@ mod version;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -62,6 +65,10 @@ struct Leases {
     /// The name of this host, which follows the id in a `holderIdentity`.
     host: Option<String>,
     locks: Locks,
+    /// Whether any request about a lock's Lease has been permitted.
+    was_permitted: AtomicBool,
+    /// Whether the latest request about a lock's Lease has failed.
+    is_failing: AtomicBool,
     watching: watch::Watching,
     tidying: tidy::Tidying,
     /// The background work that closing the client waits for.
@@ -75,6 +82,8 @@ pub(crate) fn protocol(cluster: Arc<Cluster>, options: &ClientOptions) -> Box<dy
         watching: watch::Watching::new(),
         api: Api::new(cluster, options),
         locks: Locks::new(options.prefix.clone().unwrap_or_default()),
+        was_permitted: AtomicBool::new(false),
+        is_failing: AtomicBool::new(false),
         tidying: tidy::Tidying::default(),
         background: InFlight::default(),
     })))

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::api::{Call, Verb};
 use super::denials::Readiness;
+use super::errors::refusal;
 use super::http::Parser;
 use super::names::{is_object_name, object_name};
 use super::record::{Record, format_time};
@@ -130,9 +131,28 @@ fn a_server_that_always_denies_readyz_counts_as_starting_only_for_a_while() {
 #[test]
 fn retry_after_leaves_a_renewal_two_more_tries() {
     let call = Call::new(Verb::Patch, "/", None);
-    assert_eq!([None, Some(ms(32_000))].map(|asked| call.pause(asked)), [ms(1_000), ms(32_000)]);
+    assert_eq!(
+        [None, Some(ms(32_000))].map(|asked| call.pause(asked, Moment::PAST)),
+        [ms(1_000), ms(32_000)]
+    );
     let renewal = Call { renews: Some(ms(30_000)), ..call };
-    assert_eq!([2_000, 32_000].map(|asked| renewal.pause(Some(ms(asked)))), [2_000, 7_500].map(ms));
+    assert_eq!(
+        [2_000, 32_000].map(|asked| renewal.pause(Some(ms(asked)), Moment::PAST)),
+        [2_000, 7_500].map(ms)
+    );
+}
+
+#[test]
+fn only_a_denial_by_rbac_advises_a_role() {
+    for (message, advice) in [
+        (r#"User "a" cannot get resource "leases" in API group"#, "kubectl create role"),
+        ("exceeded quota: q, requested: count/leases", "ResourceQuota"),
+        ("unable to create new content in namespace n because it is being terminated", "another"),
+        ("ValidatingAdmissionPolicy 'p' denied request: you cannot do that", "admission rules"),
+    ] {
+        let error = refusal(403, &json!({"kind": "Status", "message": message})).to_string();
+        assert!(error.contains(advice), "{error}");
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::locks::{Lock, State};
 use super::names::{CLIENT, id_of};
 use super::record::Record;
 use crate::base::clock::Moment;
-use crate::base::error::{ErrorKind, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::protocol::Claim;
 use crate::protocol::poll_times::window;
@@ -35,6 +35,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest and the longest time from one start of a watch to the next.
 const MIN_RESTART_PERIOD: Duration = Duration::from_millis(500);
 const MAX_RESTART_PERIOD: Duration = Duration::from_secs(8);
+/// The pause after a denial of a watch that the Role has never permitted. Its callers read the Lease
+/// meanwhile.
+const DENIED_PAUSE: Duration = Duration::from_secs(60);
 /// How long a new watch has to report a Lease. It reports nothing about a missing one.
 const FIRST_EVENT_TIME: Duration = Duration::from_millis(500);
 /// How long a watch may owe an event before its connection counts as dead.
@@ -51,6 +54,10 @@ pub(super) struct Watching {
     client_id: OnceLock<String>,
     has_shared_watch: AtomicBool,
     has_warned: AtomicBool,
+    /// Whether a watch by name, and one by label, has been permitted. A Role with `resourceNames`
+    /// permits only the first kind.
+    has_watched_by_name: AtomicBool,
+    has_watched_by_label: AtomicBool,
 }
 
 impl Watching {
@@ -60,6 +67,15 @@ impl Watching {
             client_id: OnceLock::new(),
             has_shared_watch: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
+            has_watched_by_name: AtomicBool::new(false),
+            has_watched_by_label: AtomicBool::new(false),
+        }
+    }
+
+    fn has_watched(&self, selection: Selection<'_>) -> &AtomicBool {
+        match selection {
+            Selection::One(_) => &self.has_watched_by_name,
+            Selection::Taken => &self.has_watched_by_label,
         }
     }
 
@@ -83,6 +99,10 @@ enum Selection<'a> {
     One(&'a Arc<Lock>),
     /// All that this client has taken last.
     Taken,
+}
+
+fn is_denial(error: &Error) -> bool {
+    error.kind() == ErrorKind::Denied && !error.is_retryable()
 }
 
 impl State {
@@ -156,11 +176,14 @@ impl Leases {
         let mut period = Duration::ZERO;
         loop {
             let begun = now();
+            // The denial of a watch that has worked may pass, until the backoff has reached its limit.
+            let would_last = period == MAX_RESTART_PERIOD
+                || !self.watching.has_watched(selection).load(Ordering::Relaxed);
             match self.watch_once(selection).await {
                 Ok(()) => {}
                 Err(error)
-                    if error.kind() == ErrorKind::Denied
-                        && !error.is_retryable()
+                    if is_denial(&error)
+                        && would_last
                         && !self.watching.has_warned.swap(true, Ordering::Relaxed) =>
                 {
                     log!(warn, "Leases can't be watched, so changes are noticed late: {error}");
@@ -192,8 +215,15 @@ impl Leases {
         // Version 0 begins with the current state. The version of a Lease that has not changed for
         // some minutes would be refused with 410, however often it is read again.
         let path = format!("{}?watch=1&resourceVersion=0&{selector}", self.api.leases);
-        let reply = self.api.call(&Call::new(Verb::Watch, &path, None), now() + TIMEOUT).await?;
+        let (call, has_watched) =
+            (Call::new(Verb::Watch, &path, None), self.watching.has_watched(selection));
+        let reply = self.api.call(&call, now() + TIMEOUT).await.inspect_err(|error| {
+            if is_denial(error) && !has_watched.load(Ordering::Relaxed) {
+                self.api.pause(&call, DENIED_PAUSE);
+            }
+        })?;
         let connection = reply.events.ok_or_else(|| refusal(reply.status, &reply.body))?;
+        has_watched.store(true, Ordering::Relaxed);
         let locks = match selection {
             Selection::One(lock) => {
                 lock.state().watch.iter_mut().for_each(|watch| watch.is_open = true);
