@@ -6,7 +6,7 @@ use crate::output::{flush, print_notice};
 
 /// Invalid arguments or options.
 pub(crate) const USAGE: u8 = 64;
-/// The server can't be reached.
+/// The server can't be reached, or rejects a request.
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// A bug.
 pub(crate) const INTERNAL_FAILURE: u8 = 70;

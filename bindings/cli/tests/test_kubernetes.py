@@ -36,3 +36,10 @@ def test_doctor_prints_the_role_that_is_missing() -> None:
     assert doctor.returncode == 1
     assert "Leases: patch,watch,list,delete" in doctor.stdout
     assert "create role fencelock --resource=leases" in doctor.stdout
+
+
+def test_a_run_says_that_its_release_has_failed() -> None:
+    # A new Lease is created with its holder, so only the release needs `patch`.
+    with server("kubernetes", "get", "create") as url:
+        run = fencelock("run", "x", "--url", url, "--", "true")
+    assert run.returncode == 0 and "may stay taken" in run.stderr, run

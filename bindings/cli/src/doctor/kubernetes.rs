@@ -32,6 +32,9 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let effects: Option<BTreeSet<_>> =
         denied.split(',').map(|verb| effect_of_lacking(verb, only_names.is_some())).collect();
     findings.push(match effects.map(Vec::from_iter) {
+        _ if denied.is_empty() && only_names.is_some() => {
+            ok_finding("the account lacks no verb on those Leases".to_owned())
+        }
         _ if denied.is_empty() => {
             ok_finding("the account has every permission that locks need".to_owned())
         }
@@ -64,5 +67,11 @@ mod tests {
             |report| check_server("", &Info(report)).iter().any(|it| it.level == Level::Error);
         assert!(!fails("denied:watch,list\n") && !fails("denied:create,delete\nonly_names:a\n"));
         assert!(fails("denied:create\n") && fails("denied:get,patch\n"));
+    }
+
+    #[test]
+    fn a_role_with_names_is_not_said_to_serve_all_locks() {
+        let findings = check_server("", &Info("denied:\nonly_names:a\n"));
+        assert!(findings.last().unwrap().what.ends_with("on those Leases"));
     }
 }

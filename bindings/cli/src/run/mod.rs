@@ -47,8 +47,8 @@ use crate::{Program, Server, duration};
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
 Exit codes: the command's own; {}; 126 or 127 if it can't be \
-run; 75 if another client holds the lock; 76 if the lock was lost; 69 if there is no server; 77 if the server \
-refuses the user; 74 if the file of --metrics can't be written; 64 for wrong use.
+run; 75 if another client holds the lock; 76 if the lock was lost; 69 if the server is unavailable, \
+or rejects a request; 77 if it refuses the user; 74 if the file of --metrics can't be written; 64 for wrong use.
 
 The command finds FENCELOCK_NAME, FENCELOCK_FENCE and FENCELOCK_SLOT in its environment.
 
@@ -367,6 +367,12 @@ impl Run {
         match lease.release() {
             // The command finished, but its last moments may have run without the lock.
             Err(error) if error.loss().is_some() && !outcome.was_terminated => Err(error.into()),
+            Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Denied) => {
+                print_notice(&format!(
+                    "the release has failed, so the lock may stay taken for its TTL: {error}"
+                ));
+                Ok(outcome)
+            }
             _ => Ok(outcome),
         }
     }
