@@ -81,12 +81,12 @@ impl Dialer {
             }
         };
         if let Some(settings) = self.tls_for(&dial, host)? {
-            let (stream, _) = tls::open(name, &settings, host, *port, deadline).await?;
+            let (stream, _) = tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
             let (local, remote) = (local_address(&stream), remote_address(&stream));
             return Ok(Opened { stream: Stream::new(stream), local, remote, peer: None });
         }
         let (stream, _) =
-            open_tcp(name, host, *port, deadline).await.map_err(Failure::Unreachable)?;
+            open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
         let (local, remote) = (stream.local_addr().ok(), stream.peer_addr().ok());
         Ok(Opened { stream: Stream::new(stream), local, remote, peer: None })
     }

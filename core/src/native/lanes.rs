@@ -124,12 +124,13 @@ async fn connect(session: &Session, dial: &Dial) -> Result<(Bytes, Connected), F
         }
     };
     if let Some(settings) = session.dialer.tls_for(dial, host)? {
-        let (stream, round_trip) = tls::open(name, &settings, host, *port, deadline).await?;
+        let (stream, round_trip) =
+            tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
         let connected = Connected { round_trip, local: tls::local_address(&stream) };
         return Ok((Bytes::Tls(Box::new(tls::into_socket(stream).map_err(failed)?)), connected));
     }
     let (stream, round_trip) =
-        open_tcp(name, host, *port, deadline).await.map_err(Failure::Unreachable)?;
+        open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
     let connected = Connected { round_trip, local: stream.local_addr().ok() };
     Ok((Bytes::Tcp(stream.into_std().map_err(failed)?), connected))
 }

@@ -456,6 +456,15 @@ impl Client {
         event
     }
 
+    /// For an [`Event::Connect`], how many of the name's addresses the host moves from the front to
+    /// the end, as they have just answered in another protocol.
+    pub fn addresses_to_skip(&self, connection: u32) -> usize {
+        match self.opening.iter().find(|(opening, _)| opening.0 == connection) {
+            Some((_, Opening::Dialing(dial))) => dial.skip,
+            _ => 0,
+        }
+    }
+
     /// The pending bytes of each connection that has any. Call [`written`](Self::written) after
     /// writing.
     pub fn to_write(&self) -> impl Iterator<Item = (u32, &[u8])> {

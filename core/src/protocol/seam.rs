@@ -114,6 +114,9 @@ pub(crate) struct Dial {
     pub(crate) tls: bool,
     /// When the protocol abandons the connection if it is not open yet.
     pub(crate) deadline: Moment,
+    /// How many of a name's addresses to move from the front to the end, as they have just answered
+    /// in another protocol.
+    pub(crate) skip: usize,
 }
 
 /// An input from the driver to a protocol.

@@ -23,10 +23,12 @@ const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type ServerLabel<'a> = &'a (dyn Display + Sync);
 
 /// Opens a TCP connection with `TCP_NODELAY` and keepalive. Also returns how long connecting took.
+/// The first `skip` addresses of the host are tried last.
 pub(crate) async fn open_tcp(
     server: ServerLabel<'_>,
     host: &str,
     port: u16,
+    skip: usize,
     deadline: Moment,
 ) -> Result<(TcpStream, Duration)> {
     let connect = async {
@@ -37,9 +39,7 @@ pub(crate) async fn open_tcp(
             let found = caught(tokio::net::lookup_host((host, port))).await;
             found.map_err(io::Error::other)??.collect()
         };
-        let mut addresses = interleave_families(&addresses);
-        silent_addresses::move_to_end(&mut addresses);
-        let (stream, time) = connect_to_first(addresses).await?;
+        let (stream, time) = connect_to_first(in_order(&addresses, skip)).await?;
         // Commands are small and waited for: Nagle's algorithm would hold them back.
         stream.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
@@ -52,6 +52,15 @@ pub(crate) async fn open_tcp(
         Ok((stream, time))
     };
     connect_until(server, deadline, connect).await
+}
+
+/// Returns a name's addresses in the order in which to try them.
+fn in_order(addresses: &[SocketAddr], skip: usize) -> Vec<SocketAddr> {
+    let mut addresses = interleave_families(addresses);
+    silent_addresses::move_to_end(&mut addresses);
+    let skip = skip.checked_rem(addresses.len()).unwrap_or(0);
+    addresses.rotate_left(skip);
+    addresses
 }
 
 /// Interleaves IPv6 and IPv4 addresses, starting with the family of the first. If one address is
@@ -122,6 +131,13 @@ mod tests {
         let found = addresses("[::1]:1 [::2]:1 [::3]:1 1.0.0.1:1");
         assert_eq!(interleave_families(&found), addresses("[::1]:1 1.0.0.1:1 [::2]:1 [::3]:1"));
         assert_eq!(interleave_families(&[]), []);
+    }
+
+    #[test]
+    fn skipped_addresses_are_tried_last() {
+        let [a, b, c] = [1, 2, 3].map(|host| SocketAddr::from(([127, 0, 8, host], 1)));
+        assert_eq!(in_order(&[a, b, c], 1), [b, c, a]);
+        assert_eq!((in_order(&[a], 2), in_order(&[], 1)), (vec![a], vec![]));
     }
 
     #[tokio::test]

@@ -96,7 +96,7 @@ impl Cluster {
 
     pub(super) fn dial(&self, deadline: Moment) -> Dial {
         let to = Address::Host(self.host.clone());
-        Dial { to, name: self.name(), tls: self.tls.is_some(), deadline }
+        Dial { to, name: self.name(), tls: self.tls.is_some(), deadline, skip: 0 }
     }
 
     /// Reads the bearer token; `None` if the client has no file for it.

@@ -129,7 +129,7 @@ fn note(text: impl Into<String>) {
 
 fn dial() -> Dial {
     let to = Address::Host(("server".to_owned(), 1));
-    Dial { to, name: "server".to_owned(), tls: false, deadline: now() + ms(100) }
+    Dial { to, name: "server".to_owned(), tls: false, deadline: now() + ms(100), skip: 0 }
 }
 
 struct OnDrop<F: FnMut()>(F);

@@ -92,10 +92,10 @@ impl Ensemble {
     }
 
     /// Describes a connection to one of the servers.
-    pub(super) fn dial(&self, number: usize, deadline: Moment) -> Dial {
+    pub(super) fn dial(&self, number: usize, skip: usize, deadline: Moment) -> Dial {
         let host = &self.url.hosts[number];
         let (to, name) = (Address::Host(host.clone()), Name(host).to_string());
-        Dial { to, name, tls: self.tls.is_some(), deadline }
+        Dial { to, name, tls: self.tls.is_some(), deadline, skip }
     }
 
     /// The error for a server that accepts connections and closes them without a reply.

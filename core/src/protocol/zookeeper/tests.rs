@@ -31,6 +31,8 @@ struct Simulation {
     connection: ConnectionId,
     is_greeted: bool,
     is_reachable: bool,
+    /// How many addresses the newest connection was to skip.
+    skip: usize,
     /// The bytes that the client has sent on the newest connection, and the server has not served.
     unserved: Vec<u8>,
     /// The names of the nodes in the lock's queue.
@@ -54,6 +56,7 @@ impl Simulation {
             connection: ConnectionId::NONE,
             is_greeted: false,
             is_reachable: true,
+            skip: 0,
             unserved: Vec::new(),
             queue: Vec::new(),
             stale_queue: None,
@@ -94,7 +97,8 @@ impl Simulation {
     fn flush(&mut self) {
         loop {
             match self.client.poll_event(self.now) {
-                Some(Event::Connect(connection, _)) => {
+                Some(Event::Connect(connection, dial)) => {
+                    self.skip = dial.skip;
                     (self.connection, self.is_greeted) = (connection, false);
                     self.unserved.clear();
                     let input = if self.is_reachable {
@@ -257,6 +261,20 @@ fn a_single_call_gets_past_two_addresses_of_a_name_that_do_not_serve() {
     simulation.break_connection();
     simulation.serve();
     assert!(matches!(simulation.response(), Response::Names(_)));
+}
+
+#[test]
+fn only_an_address_that_speaks_another_protocol_is_skipped() {
+    let mut simulation = Simulation::new("all", Moment::from_nanos(1_000_000_000));
+    simulation.submit(Request::Connect);
+    simulation.flush();
+    let http = Input::Received(simulation.connection, b"HTTP/1.1 400 Bad Request\r\n\r\n");
+    simulation.client.handle(http, simulation.now);
+    simulation.flush();
+    assert_eq!(simulation.skip, 1);
+    simulation.break_connection();
+    simulation.serve();
+    assert!(simulation.skip == 1 && matches!(simulation.response(), Response::Done));
 }
 
 #[test]

@@ -49,12 +49,13 @@ pub(crate) async fn open(
     settings: &Settings,
     host: &str,
     port: u16,
+    skip: usize,
     deadline: Moment,
 ) -> Result<(TlsStream<TcpStream>, Duration), Failure> {
     let mut may_retry = true;
     loop {
         let (stream, time) =
-            open_tcp(server, host, port, deadline).await.map_err(Failure::Unreachable)?;
+            open_tcp(server, host, port, skip, deadline).await.map_err(Failure::Unreachable)?;
         let mut answer = FirstAnswer::expect_from(stream.peer_addr().ok());
         let connecting =
             TlsConnector::from(settings.config.clone()).connect(settings.name.clone(), stream);

@@ -168,7 +168,7 @@ impl Discovery {
         } else {
             Name(&host).to_string()
         };
-        let dial = Dial { to: Address::Host(host.clone()), name, tls, deadline };
+        let dial = Dial { to: Address::Host(host.clone()), name, tls, deadline, skip: 0 };
         self.events.push_back(DiscoveryEvent::Connect(self.last, dial));
         let running = RunningQuery {
             query,

@@ -424,7 +424,8 @@ impl Servers {
 
     pub(super) fn dial(&self, server: ServerId, deadline: Moment) -> Option<Dial> {
         let Server { address, name, .. } = self.all.get(&server)?;
-        Some(Dial { to: address.clone(), name: name.clone(), tls: self.config.has_tls(), deadline })
+        let tls = self.config.has_tls();
+        Some(Dial { to: address.clone(), name: name.clone(), tls, deadline, skip: 0 })
     }
 
     /// Logs in on a connection that the driver has opened.

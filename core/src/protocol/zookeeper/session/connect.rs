@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::{HandshakeTimes, Response, Session};
 use crate::base::Boxed;
 use crate::base::clock::valid_until;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::base::url::Secret;
 use crate::protocol::tasks::{self, Stream};
@@ -190,19 +190,23 @@ impl Session {
     }
 
     /// Tries one of the URL's servers. A name that stands for the whole ensemble is tried again if
-    /// the connection is closed at once, as the driver then takes its next address.
+    /// the handshake fails at once. The driver takes the next address by itself after one that was
+    /// silent, but it can't tell that an answer was not `ZooKeeper`'s.
     async fn try_server(&self, server: usize) -> AttemptResult {
         let mut tries_left = if self.ensemble.is_one_name() { TRIES_OF_ONE_NAME } else { 1 };
+        let mut skip = 0;
         loop {
             tries_left -= 1;
-            match self.try_address(server).await {
-                Err(error) if tries_left > 0 && error.is_reachable && !error.is_slow => {}
+            match self.try_address(server, skip).await {
+                Err(failed) if tries_left > 0 && failed.is_reachable && !failed.is_slow => {
+                    skip += usize::from(failed.error.kind() == ErrorKind::Backend);
+                }
                 result => return result,
             }
         }
     }
 
-    async fn try_address(&self, server: usize) -> AttemptResult {
+    async fn try_address(&self, server: usize, skip: usize) -> AttemptResult {
         let time_limit = (self.state().timeout / DIAL_DIVISOR).max(MIN_DIAL_TIME);
         let deadline = tasks::now() + time_limit;
         let failed = |error, is_reachable| AttemptError {
@@ -210,7 +214,7 @@ impl Session {
             is_reachable,
             is_slow: tasks::now() >= deadline,
         };
-        let stream = tasks::connect(self.ensemble.dial(server, deadline)).await;
+        let stream = tasks::connect(self.ensemble.dial(server, skip, deadline)).await;
         let stream = stream.map_err(|error| failed(error, false))?;
         let accepted = tasks::timeout(time_limit * 2, self.handshake(server, stream)).await;
         let accepted = accepted.unwrap_or_else(|_| Err(self.ensemble.silent(server)));
