@@ -61,7 +61,7 @@ test("the exports that take a lock's options by position still work, for hosts o
     assert.equal(output, "a label true\n", errors);
 });
 
-test("a name's next address is used if the first accepts connections and never answers", async () => {
+test("a name's next address is used if the first is skipped, or accepts connections and never answers", async () => {
     const program = `${BEGIN}
         const net = inside("node:net");
         const silent = net.createServer((socket) => socket.destroy()).listen(${server.port}, "127.0.0.2");
@@ -71,17 +71,17 @@ test("a name's next address is used if the first accepts connections and never a
         const lookup = dns.lookup;
         dns.lookup = (host, options, done) => (host === "both.test" ? setImmediate(done, null, found) : lookup(host, options, done));
         const { dial } = inside("./sockets.js");
-        const answers = () => new Promise((resolve) => {
-            const connection = dial({ host: "both.test", port: ${server.port} }, {
+        const answers = (skip) => new Promise((resolve) => {
+            const connection = dial({ host: "both.test", port: ${server.port}, skip }, {
                 onOpen: () => connection.write(Buffer.from("PING\\r\\n")),
                 onData: () => (connection.close(), resolve(true)),
                 onBroken: () => resolve(false),
             });
         });
-        console.log(await answers(), await answers(), await answers());
+        console.log(await answers(1), await answers(), await answers(), await answers());
         silent.close();`;
     const { output, errors } = await run(server.url, program);
-    assert.equal(output, "false true true\n", errors);
+    assert.equal(output, "true false true true\n", errors);
 });
 
 test("a waiter keeps its place while its event loop is blocked", async () => {

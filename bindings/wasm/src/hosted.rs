@@ -172,7 +172,7 @@ impl HostedClient {
             records.add(Record::new(kind::WRITE, connection), bytes);
         }
         while let Some(event) = self.client.next_event() {
-            records.event(event, self.client.tls());
+            records.event(event, &self.client);
         }
         self.wake_at = self.client.wake_at();
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::Error;
-use fencelock::portable::{Address, Event, Holder, HostTls, Inspection, Step};
+use fencelock::portable::{Address, Client, Event, Holder, HostTls, Inspection, Step};
 
 use fencelock::portable::json::{Object, list, quoted};
 
@@ -102,10 +102,12 @@ impl Records {
         self.add(record, format!("{error}{lock}"));
     }
 
-    pub(crate) fn event(&mut self, event: Event, tls: Option<&HostTls>) {
+    pub(crate) fn event(&mut self, event: Event, client: &Client) {
+        let tls = client.tls();
         let record = match event {
             Event::Connect { connection, place, is_private } => {
-                let address = address_as_json(&place, tls.filter(|_| is_private));
+                let skip = client.addresses_to_skip(connection);
+                let address = address_as_json(&place, skip, tls.filter(|_| is_private));
                 return self.add(Record::new(kind::CONNECT, connection), address);
             }
             Event::StartTls { connection, host } => {
@@ -142,7 +144,7 @@ impl Records {
     }
 }
 
-fn address_as_json(place: &Address, tls: Option<&HostTls>) -> String {
+fn address_as_json(place: &Address, skip: usize, tls: Option<&HostTls>) -> String {
     let object = match place {
         Address::Host((host, port)) => Object::new().text("host", host).raw("port", port),
         Address::Socket(path) => Object::new().text("path", path),
@@ -151,6 +153,7 @@ fn address_as_json(place: &Address, tls: Option<&HostTls>) -> String {
         Address::Host((host, _)) => host,
         Address::Socket(_) => "",
     };
+    let object = object.maybe("skip", (skip > 0).then(|| skip.to_string()));
     object.maybe("tls", tls.map(|tls| tls_as_json(tls, host))).end()
 }
 

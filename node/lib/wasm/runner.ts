@@ -12,6 +12,8 @@ export interface Address {
     port?: number;
     /** The path of a Unix socket, in place of host and port. */
     path?: string;
+    /** How many of the host's addresses to try last, as they have just answered in another protocol. */
+    skip?: number;
     tls?: TlsSettings;
 }
 

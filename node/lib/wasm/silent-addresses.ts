@@ -20,10 +20,11 @@ export function noteSilence(address: Address, ip: string): void {
     silent = [...silent.slice(1 - CAPACITY), { server: serverOf(address), ip }];
 }
 
-/** Returns the socket options that move a server's silent addresses to the end. Without any, the runtime's own look-up stays. */
+/** Returns the socket options that move a server's silent and skipped addresses to the end. Without any, the runtime's own look-up stays. */
 export function lookupOptions(address: Address): { lookup?: LookupFunction } {
     const ips = silent.filter(({ server }) => server === serverOf(address)).map(({ ip }) => ip);
-    if (ips.length === 0) {
+    const { skip = 0 } = address;
+    if (ips.length === 0 && skip === 0) {
         return {};
     }
     const rank = (found: LookupAddress) => ips.lastIndexOf(found.address);
@@ -31,6 +32,7 @@ export function lookupOptions(address: Address): { lookup?: LookupFunction } {
         lookup(host, options, callback) {
             lookup(host, { ...options, all: true }, (error, found) => {
                 const sorted = error ? [] : [...found].sort((a, b) => rank(a) - rank(b));
+                sorted.push(...sorted.splice(0, skip % (sorted.length || 1)));
                 const [first] = sorted;
                 if (options.all || first === undefined) {
                     callback(error, sorted);
