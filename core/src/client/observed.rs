@@ -73,7 +73,7 @@ impl Client {
         (limits.misses_for_first, limits.misses_for_further) = (1, 1);
     }
 
-    /// Keeps `count` lanes open, and sets no timer but for requests, as each multiplies the states.
+    /// Keeps `count` lanes open, and sets timers only for requests, as each multiplies the states.
     pub(crate) fn keep_lanes_open(&mut self, count: usize, subscribes: bool) {
         self.lanes.limits.0 = Limits {
             max_lanes: count,

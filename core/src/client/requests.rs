@@ -78,7 +78,7 @@ pub(super) struct InFlight {
     is_brief: bool,
 }
 
-/// Who gets a response.
+/// The recipient of a response.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) enum Receiver {

@@ -179,7 +179,7 @@ impl Call {
     }
 
     /// Checks the limit. An interrupt may run a signal handler that closes the client, which has to
-    /// withdraw this call's attempt on its lane. So the lane is given back meanwhile.
+    /// withdraw this call's attempt on its lane. So the loan ends meanwhile.
     fn check_during_loan(&mut self, limit: &mut Limit<'_>) -> Result<()> {
         let awaits = matches!(&self.errand, Some(Errand::Lane(lane)) if lane.awaits_response());
         if !(awaits && limit.runs_handlers) {

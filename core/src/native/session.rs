@@ -66,7 +66,7 @@ pub(super) struct State {
     pub(super) is_dropped: bool,
 }
 
-/// Who calls the client, and so can send requests on a connection of its own.
+/// The kind of a caller, which decides whether it sends requests on a connection of its own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller<'a> {
     /// The engine sends every request.
