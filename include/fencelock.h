@@ -692,8 +692,8 @@ int32_t fencelock_connect(const char *url,
 
 /**
  * Ends every wait of a client with `FENCELOCK_CLOSED`, releases every lease and closes the
- * connections. Blocks for about 1 s at most. The client still has to be freed. Closing again does
- * nothing. Any thread.
+ * connections. Gives up once the server has confirmed no release for about 1 s. The client still
+ * has to be freed. Closing again does nothing. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_WOULD_DEADLOCK` from a callback.
  */
