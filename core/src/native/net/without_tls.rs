@@ -73,6 +73,7 @@ pub(crate) fn open(
     settings: &Settings,
     _: &str,
     _: u16,
+    _: usize,
     _: Moment,
 ) -> Ready<Result<(TcpStream, Duration), Failure>> {
     match *settings {}
