@@ -103,8 +103,9 @@ def stop() -> None:
 
 def watch_lease(lease: LeaseBase, callback_id: int) -> None:
     """Arranges for the lease's callback with this id to run when the lease is lost."""
-    _watched_leases[callback_id] = lease
+    # Start first: if the acquire has found every descriptor closed, that clears the table.
     start()
+    _watched_leases[callback_id] = lease
 
 
 def _dispatch_events() -> None:
