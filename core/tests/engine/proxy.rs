@@ -94,7 +94,8 @@ fn read_line(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<(u8, i64)> 
     Some((bytes[start], line.trim_end().parse().unwrap_or(0)))
 }
 
-/// Appends one RESP value to `bytes`, and returns whether it is a pub/sub message.
+/// Appends one RESP value to `bytes`, and returns whether it is a message instead of a reply. A
+/// replica sends `invalidate` when it flushes its data for a full sync.
 fn read_value(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<bool> {
     let begun = bytes.len();
     let (kind, number) = read_line(from, bytes)?;
@@ -113,5 +114,6 @@ fn read_value(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<bool> {
         read_value(from, bytes)?;
     }
     let said = &bytes[begun..];
-    Some(kind == b'>' && said.windows(9).take(16).any(|part| part == b"message\r\n"))
+    let begins_with = |word: &[u8]| said.windows(word.len()).take(16).any(|part| part == word);
+    Some(kind == b'>' && (begins_with(b"message\r\n") || begins_with(b"invalidate\r\n")))
 }
