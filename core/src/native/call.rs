@@ -223,8 +223,10 @@ impl Drop for Call {
                 state.client.cancel(self.id, route, now);
             });
         }
-        self.end_errand();
-        if let Some(logs) = &self.slot.logs {
+        if self.errand.is_some() {
+            self.end_errand();
+        }
+        if let Some(logs) = self.slot.logs.as_ref().filter(|logs| !logs.lock().is_empty()) {
             let records = std::mem::take(&mut *logs.lock());
             for record in records {
                 log_panic(|| record.log());

@@ -73,7 +73,7 @@ impl Deferred {
     /// Moves the log records at the end of the work, which precede a call's end, to `logs`.
     pub(super) fn move_last_logs(&mut self, logs: &Mutex<Vec<LogRecord>>) {
         let is_log = |work: &mut Work| matches!(work, Work::Log(_));
-        loop {
+        while self.first.is_some() {
             let last = if self.others.is_empty() {
                 self.first.take_if(is_log)
             } else {
@@ -94,7 +94,9 @@ impl Deferred {
         if let Some(first) = self.first.take() {
             // One failing callback must not keep other callers from their outcomes.
             log_panic(|| first.run(session));
-            self.others.drain(..).for_each(|work| log_panic(|| work.run(session)));
+            if !self.others.is_empty() {
+                self.others.drain(..).for_each(|work| log_panic(|| work.run(session)));
+            }
         }
         self.errand.take()
     }
