@@ -27,6 +27,7 @@ mod measured;
 mod networks;
 mod outages;
 mod passing;
+mod periodic;
 mod postgres;
 mod processes;
 mod recipes;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         bad_input::ALL,
         foreign::ALL,
         recipes::ALL,
+        periodic::ALL,
         &sharing,
         &lingering,
         listing::ALL,

@@ -25,6 +25,9 @@ pub(crate) const ALL: &[Scenario] = &[
         a_failure_to_mark_a_job_done_is_ambiguous,
     )
     .on(Backend::Redis),
+    Scenario::pair("a_finished_job_is_never_busy", a_finished_job_is_never_busy)
+        .also_in_memory()
+        .not_on(Backend::ZooKeeper),
     Scenario::solo("ambiguous_ticks_are_rejected", ambiguous_ticks_are_rejected)
         .also_in_memory()
         .not_on(Backend::ZooKeeper),
@@ -109,6 +112,23 @@ fn a_job_runs_once(stage: &Stage) {
     assert_eq!(b.inspect("x@monday").number("holders"), Ok(0));
 }
 
+fn a_finished_job_is_never_busy(stage: &Stage) {
+    let (a, b) = (stage.party(0), stage.party(1));
+    let first = a.acquire("x").once("monday");
+    first.await_start();
+    let error = b.acquire("x").timeout(0).once("monday").ran().unwrap_err();
+    assert_error(&error, ErrorKind::AcquireTimeout);
+    first.finish();
+    assert_eq!(first.ran(), Ok(true));
+    // Each caller holds the job's lock while it looks for the done marker.
+    let checking = a.acquire("x@monday").lease();
+    for timeout in [0, 300] {
+        assert_eq!(b.acquire("x").timeout(timeout).once("monday").ran(), Ok(false));
+    }
+    checking.release().unwrap();
+    assert_eq!(b.inspect("x@monday").number("holders"), Ok(0));
+}
+
 fn a_job_that_fails_runs_elsewhere(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let first = a.acquire("x").once("monday");
@@ -162,4 +182,5 @@ fn ambiguous_ticks_are_rejected(stage: &Stage) {
 fn once_is_unsupported_on_zookeeper(stage: &Stage) {
     let error = stage.party(0).acquire("x").once("monday").ran().unwrap_err();
     assert_eq!(error.kind, "unsupported");
+    assert_eq!(stage.party(0).acquire("x").every(60_000).ran().unwrap_err().kind, "unsupported");
 }

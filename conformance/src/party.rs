@@ -259,8 +259,17 @@ impl AcquireBuilder {
 
     /// Starts a job that runs once per tick, named after the lock.
     pub fn once(self, tick: &str) -> OnceCall {
+        self.with("tick", tick).start_job()
+    }
+
+    /// Starts a job that runs once in each period, in ms, if it is this caller's turn.
+    pub fn every(self, period: u64) -> OnceCall {
+        self.with("every", period).start_job()
+    }
+
+    fn start_job(self) -> OnceCall {
         let id = next_id();
-        let fields = self.to_fields().with("tick", tick).with("lease", &id);
+        let fields = self.to_fields().with("lease", &id);
         OnceCall { request: self.party.driver.send("once", &fields), party: self.party, id }
     }
 
@@ -378,6 +387,18 @@ impl OnceCall {
         fence.unwrap_or_else(|| {
             panic!("{} {}: the job did not start", driver.failure_prefix(), driver.name())
         })
+    }
+
+    /// Waits until the job has started, or the call has returned without running it: then `None`.
+    pub fn started_or_skipped(self) -> Option<Self> {
+        let has_started = eventually("the job starts or is skipped", || {
+            let started = self.party.driver.await_event("working", &self.id, Duration::ZERO);
+            started.map(|_| true).or_else(|| self.is_finished().then_some(false))
+        });
+        if !has_started {
+            assert_eq!(self.ran(), Ok(false));
+        }
+        has_started.then_some(self)
     }
 
     /// Whether the call has returned.

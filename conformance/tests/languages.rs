@@ -30,8 +30,8 @@ fn options() -> BTreeSet<String> {
     let (_, table) = file.split_once("\nlock_options! {").unwrap();
     let rows = table.split_once("\n}").unwrap().0.lines().filter(|line| line.contains(" => "));
     let names = rows.map(|row| row.split_once(':').unwrap().0.trim().to_owned());
-    // In other languages the first is a method. The rest serve the drop-ins.
-    let excluded = ["adopt", "expiry", "token", "outage", "replaces"];
+    // In other languages the first two are methods. The rest serve the drop-ins.
+    let excluded = ["adopt", "every", "expiry", "token", "outage", "replaces"];
     names.filter(|name| !excluded.contains(&name.as_str())).collect()
 }
 

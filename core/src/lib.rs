@@ -160,6 +160,7 @@ pub use api::{
     blocking,
     client::Client,
     election::{Election, LeaderWatch},
+    every::Every,
     fenced_file::FencedFile,
     lease::Lease,
     lock::{Acquire, Lock, TryAcquire},
@@ -195,6 +196,7 @@ pub use internal::model;
 pub use {
     api::listing::matches,
     decisions::done_markers::mark_of,
+    decisions::periodic::{LastSuccess, periodic_marker_of},
     internal::completion,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,

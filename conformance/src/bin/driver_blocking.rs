@@ -239,16 +239,22 @@ impl Driver {
 
     fn once(&self, fields: &Fields) -> Response {
         let (id, args) = (required_text(fields, "lease")?, AcquireArgs::read(fields)?);
-        let tick = fields.text("tick").map_err(DriverError::usage)?;
-        let once = self.client(&args.client)?.once(&args.name, tick);
-        let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
-        let ran = once.run(|lease| {
+        let job = |lease: &Lease| {
             let (end, ended) = mpsc::channel();
             lock_mutex(&self.jobs).insert(id.clone(), end);
             support::send_working(&id, lease.fence());
             if ended.recv() == Ok(true) { Ok(()) } else { Err(JobError::Failed) }
-        });
-        support::once_fields(&ran)
+        };
+        let client = self.client(&args.client)?;
+        if let Some(period) = fields.millis("every").map_err(DriverError::usage)? {
+            let every = client.every(&args.name, period);
+            let every = if let Some(ttl) = args.ttl { every.ttl(ttl) } else { every };
+            return support::once_fields(&every.run(job));
+        }
+        let once = client.once(&args.name, fields.text("tick").map_err(DriverError::usage)?);
+        let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
+        let once = if let Some(time) = args.timeout { once.timeout(time) } else { once };
+        support::once_fields(&once.run(job))
     }
 
     /// Acquires and releases the lock `n` times, as fast as possible.

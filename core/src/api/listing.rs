@@ -10,6 +10,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::check_name;
 use crate::client::Command;
 use crate::decisions::done_markers::MARKER_SUFFIX;
+use crate::decisions::periodic::{self, LastSuccess};
 use crate::native::Outcome;
 use crate::process::engine;
 use crate::protocol::redis::errors::is_wrong_type_error;
@@ -17,6 +18,9 @@ use crate::protocol::{Inspection, Request, Response, Waiter, why};
 
 /// How many locks are inspected in one batch.
 const BATCH_SIZE: usize = 64;
+
+/// The locks of a server, and the last success of each periodic job by its name.
+pub(crate) type LocksAndJobs = (Vec<Inspection>, Vec<(String, LastSuccess)>);
 
 impl Client {
     /// Lists the locks that a client holds or waits for, by name. `*` in the pattern stands for any
@@ -38,7 +42,25 @@ impl Client {
     /// Dropping the future changes nothing.
     pub async fn list(&self, pattern: &str, limit: usize) -> Result<Vec<Inspection>> {
         let (client, pattern) = (self.clone(), pattern.to_owned());
-        engine::run(async move { client.find(&pattern, limit).await }).await?
+        let has_markers = pattern.ends_with(MARKER_SUFFIX);
+        let is_wanted = move |name: &str| {
+            matches(&pattern, name) && (has_markers || !name.ends_with(MARKER_SUFFIX))
+        };
+        engine::run(async move { client.find(is_wanted, limit).await }).await?
+    }
+
+    /// Lists all locks and all periodic jobs, by one pass over the server's names.
+    pub(crate) async fn list_with_jobs(&self) -> Result<LocksAndJobs> {
+        let is_wanted =
+            |name: &str| !name.ends_with(MARKER_SUFFIX) || name.ends_with(periodic::MARKER_SUFFIX);
+        let (mut locks, mut jobs) = (self.find(is_wanted, usize::MAX).await?, Vec::new());
+        locks.retain(|lock| {
+            let Some(job) = lock.name.strip_suffix(periodic::MARKER_SUFFIX) else { return true };
+            let last = lock.holders.first().and_then(LastSuccess::of);
+            jobs.extend(last.map(|last| (job.to_owned(), last)));
+            false
+        });
+        Ok((locks, jobs))
     }
 
     /// Lists the first 100 waiters of a lock, in the order in which they will get it.
@@ -97,18 +119,19 @@ impl Client {
         }
     }
 
-    async fn find(&self, pattern: &str, limit: usize) -> Result<Vec<Inspection>> {
+    async fn find(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+        limit: usize,
+    ) -> Result<Vec<Inspection>> {
         let (prefix, within) = (self.prefix(), 10 * self.shared.settings.response_timeout);
         let names = match self.request_within(Request::Names, within).await {
             Ok(Response::Names(names)) => names,
             response => return Err(why(response)),
         };
-        let is_wanted = |name: &&str| {
-            matches(pattern, name)
-                && (pattern.ends_with(MARKER_SUFFIX) || !name.ends_with(MARKER_SUFFIX))
-        };
         let known = names.iter().filter_map(|name| name.strip_prefix(prefix));
-        let mut names: Vec<Arc<str>> = known.filter(is_wanted).map(Arc::from).collect();
+        let mut names: Vec<Arc<str>> =
+            known.filter(|name| is_wanted(name)).map(Arc::from).collect();
         names.sort_unstable();
         names.dedup();
         let mut found = Vec::new();

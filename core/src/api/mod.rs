@@ -12,6 +12,8 @@ pub(crate) mod client;
 pub(crate) mod description;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod election;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod every;
 pub mod fenced;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod fenced_file;

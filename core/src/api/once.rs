@@ -118,10 +118,18 @@ impl Once {
         if lease.is_done() {
             return Ok(None);
         }
-        let value = lease.guard(job(&lease)).await??;
-        lease.mark_done().await?;
-        // The job is recorded as done, so a failed release does not matter.
-        drop(lease.release().await);
-        Ok(Some(value))
+        run_job(lease, job).await.map(Some)
     }
+}
+
+/// Runs a job under its lease, marks it as done, and releases the lease.
+pub(super) async fn run_job<T, E: From<Error>>(
+    lease: Lease,
+    job: impl AsyncFnOnce(&Lease) -> Result<T, E>,
+) -> Result<T, E> {
+    let value = lease.guard(job(&lease)).await??;
+    lease.mark_done().await?;
+    // The job is recorded as done, so a failed release does not matter.
+    drop(lease.release().await);
+    Ok(value)
 }

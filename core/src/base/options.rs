@@ -38,7 +38,9 @@ const MAX_LINGER: Duration = Duration::from_secs(1);
 pub(super) const MAX_LABEL_BYTES: usize = 128;
 /// The longest group, in bytes.
 const MAX_GROUP_BYTES: usize = 64;
-/// The longest time for which a finished job is remembered.
+/// The shortest period of a job. A shorter one is nearly always a mistake in the unit.
+const MIN_PERIOD: Duration = Duration::from_secs(1);
+/// The longest time for which a finished job is remembered, and the longest period.
 const MAX_KEEP: Duration = Duration::from_secs(366 * 24 * 3600);
 
 pub(crate) fn check_ttl(ttl: Duration) -> Result<()> {
@@ -234,6 +236,10 @@ lock_options! {
     /// The text of a detached lease of this lock. An acquire then takes that lease over by a single
     /// attempt, whatever its timeout, and fails with `Lost` if the lease is gone.
     adopt: Option<StoredToken> => Option<StoredToken> = None;
+    /// The period of a job that runs on one host of many. An acquire is then a single attempt,
+    /// whatever its timeout, and finds the lock taken unless the job is due. Mark the job as done
+    /// before the release.
+    every: Option<Duration> => Option<Duration> = None;
 }
 
 impl LockOptions {
@@ -246,13 +252,16 @@ impl LockOptions {
         }
     }
 
+    /// Whether the lock is that of a job with a done marker: `once` or `every`.
+    pub(crate) fn is_job(&self) -> bool {
+        self.once.is_some() || self.every.is_some()
+    }
+
     /// Whether a lease with these options can pass to another process. A lock also `lingers` if
     /// only the client's other callers ask for that.
     pub(crate) fn check_passable(&self, support: ExpirySupport, lingers: bool) -> Result<()> {
-        let is_plain = self.mode() == Mode::Exclusive
-            && !lingers
-            && self.once.is_none()
-            && !self.tries_first();
+        let is_plain =
+            self.mode() == Mode::Exclusive && !lingers && !self.is_job() && !self.tries_first();
         let (what, advice) = if support == ExpirySupport::Session {
             (
                 "a lease on ZooKeeper belongs to its session, and can't pass to another process",
@@ -263,7 +272,7 @@ impl LockOptions {
         } else {
             (
                 "only the lease of a plain exclusive lock can pass to another process",
-                "leave shared, slots, linger and once out",
+                "leave shared, slots, linger, once and every out",
             )
         };
         Err(Error::new(ErrorKind::Unsupported, what, advice))
@@ -283,7 +292,7 @@ impl LockOptions {
     /// Whether a waiter is only offered the lock, so that one that is stopped or killed does not
     /// block the others for a long TTL.
     pub(crate) fn waits_for_offer(&self) -> bool {
-        let is_plain = self.replaces.is_none() && self.linger.is_none() && self.once.is_none();
+        let is_plain = self.replaces.is_none() && self.linger.is_none() && !self.is_job();
         self.expiry.is_some() || self.outage.is_some() && self.renew && self.ttl > OFFER && is_plain
     }
 
@@ -314,7 +323,7 @@ impl LockOptions {
 
     fn check_expiry(&self) -> Result<()> {
         self.expiry.map_or(Ok(()), Expiry::check)?;
-        let is_special = self.once.is_some() || self.linger.is_some();
+        let is_special = self.is_job() || self.linger.is_some();
         let (what, advice) = if self.expiry.is_some() && (is_special || self.max_hold.is_some()) {
             ("a fixed expiry can't be combined with once, linger or max_hold", "leave them out")
         } else if self.replaces.is_some() && (is_special || self.mode() != Mode::Exclusive) {
@@ -368,21 +377,38 @@ impl LockOptions {
                 ));
             }
         }
-        if self.once.is_some_and(|keep| keep < MIN_TTL || keep > MAX_KEEP) {
+        self.check_job()?;
+        self.check_expiry()?;
+        self.check_linger()?;
+        self.check_texts()
+    }
+
+    fn check_job(&self) -> Result<()> {
+        if let Some(keep) = self.once.filter(|keep| !(MIN_TTL..=MAX_KEEP).contains(keep)) {
             return Err(Error::invalid(
-                format!("keep is {:?}", self.once.unwrap_or_default()),
+                format!("keep is {keep:?}"),
                 "give a time from 50 ms to 366 days for which a finished job is remembered",
             ));
         }
-        if self.once.is_some() && self.mode() != Mode::Exclusive {
+        if let Some(period) = self.every.filter(|time| !(MIN_PERIOD..=MAX_KEEP).contains(time)) {
+            return Err(Error::invalid(
+                format!("the period is {period:?}"),
+                "give the time from one run to the next: 1 s to 366 days (is the unit right?)",
+            ));
+        }
+        if self.is_job() && self.mode() != Mode::Exclusive {
             return Err(Error::invalid(
                 "a job that runs once needs a lock with one holder",
                 "leave shared and slots out",
             ));
         }
-        self.check_expiry()?;
-        self.check_linger()?;
-        self.check_texts()
+        if self.every.is_some() && (self.once.is_some() || self.tries_first()) {
+            return Err(Error::invalid(
+                "a periodic job can't have a tick, a fixed expiry, outage or replaces",
+                "leave them out",
+            ));
+        }
+        Ok(())
     }
 
     fn check_texts(&self) -> Result<()> {

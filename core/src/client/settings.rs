@@ -9,6 +9,7 @@ use crate::base::options::{ClientOptions, LockOptions, check_name};
 use crate::base::url::{self, Url};
 use crate::decisions::done_markers::{check_tick, job_lock_name, mark_of};
 use crate::decisions::order::{check_count, order};
+use crate::decisions::periodic::periodic_marker_of;
 use crate::protocol::Capabilities;
 
 #[derive(Debug)]
@@ -81,6 +82,8 @@ impl Settings {
             options.check_adoption(&self.prefix, name)?;
             if options.once.is_some() {
                 self.check_name(&mark_of(name))?;
+            } else if options.every.is_some() {
+                self.check_name(&periodic_marker_of(name))?;
             }
             options.check_support(self.backend.expiries)?;
             (self.backend.check_options)(options)

@@ -101,6 +101,6 @@ pub(crate) fn marker_error(error: &Error) -> Error {
 pub(crate) fn no_job_error() -> Error {
     Error::invalid(
         "the lease does not belong to a job that runs once",
-        "acquire the lock with once",
+        "acquire the lock with once or every",
     )
 }

@@ -1,5 +1,5 @@
 //! The client's locking logic, without threads, sockets or clocks. Each module takes the time as an
-//! argument and returns what to do. `machine` combines them. `session` and `portable` execute the
+//! argument and returns what to do. `machine` combines them. `client` executes the
 //! machine's actions, and the model checker runs the same code.
 
 pub(crate) mod attempt;
@@ -11,6 +11,7 @@ pub(crate) mod linger_table;
 pub(crate) mod machine;
 pub(crate) mod order;
 pub(crate) mod outages;
+pub(crate) mod periodic;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
 pub(crate) mod urgency;

@@ -358,6 +358,8 @@ pub struct Holder {
     pub label: String,
     /// The holder's [slot](crate::Lock::slots); 0 for a lock without slots.
     pub slot: u16,
+    /// The server's time at the inspection, in µs since 1970; `None` on `ZooKeeper`.
+    pub(crate) seen_at: Option<u64>,
 }
 
 /// The error for a full queue. It is retryable, as waiters may leave.

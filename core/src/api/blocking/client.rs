@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Election, Lease, Lock, Locks, Once};
+use super::{Election, Every, Lease, Lock, Locks, Once};
 use crate::api::client::into_inspection;
+use crate::api::listing::LocksAndJobs;
 use crate::base::detached::detached_name;
 use crate::base::error::Result;
 use crate::base::options::{ClientOptions, check_name};
@@ -157,6 +158,17 @@ impl Client {
         engine::block_on(async move { client.list(&pattern, limit).await })?
     }
 
+    /// Lists all locks, and the last success of each periodic job by its name, for the exporter.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Client::list`].
+    #[doc(hidden)]
+    pub fn list_with_jobs(&self) -> Result<LocksAndJobs> {
+        let client = self.0.clone();
+        engine::block_on(async move { client.list_with_jobs().await })?
+    }
+
     /// As [`crate::Client::waiters`].
     ///
     /// # Errors
@@ -255,6 +267,11 @@ impl Client {
     /// As [`crate::Client::once`].
     pub fn once(&self, job: &str, tick: &str) -> Once {
         Once(self.0.once(job, tick))
+    }
+
+    /// As [`crate::Client::every`].
+    pub fn every(&self, job: &str, period: Duration) -> Every {
+        Every(self.0.every(job, period))
     }
 
     /// As [`crate::Client::adopt`].

@@ -14,6 +14,7 @@
 
 mod client;
 mod election;
+mod every;
 mod lease;
 mod lock;
 mod once;
@@ -21,6 +22,7 @@ mod several;
 
 pub use self::client::Client;
 pub use self::election::{Election, LeaderWatch};
+pub use self::every::Every;
 pub use self::lease::Lease;
 pub use self::lock::Lock;
 pub use self::once::Once;

@@ -54,10 +54,18 @@ impl Once {
         if lease.is_done() {
             return Ok(None);
         }
-        let value = job(&lease)?;
-        lease.mark_done_with(None)?;
-        // The job is recorded as done, so a failed release does not matter.
-        drop(lease.release());
-        Ok(Some(value))
+        run_job(lease, job).map(Some)
     }
+}
+
+/// Runs a job under its lease, marks it as done, and releases the lease.
+pub(super) fn run_job<T, E: From<Error>>(
+    lease: Lease,
+    job: impl FnOnce(&Lease) -> Result<T, E>,
+) -> Result<T, E> {
+    let value = job(&lease)?;
+    lease.mark_done_with(None)?;
+    // The job is recorded as done, so a failed release does not matter.
+    drop(lease.release());
+    Ok(value)
 }

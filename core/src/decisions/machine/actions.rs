@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
+use super::jobs::MarkerStage;
 use super::leases::Lapse;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
@@ -46,7 +47,7 @@ pub(crate) enum ReplyTo {
     /// The replication of a new lease.
     Replicate { caller: Caller, lease: LeaseId },
     /// The lookup or removal of the done marker for the job under this lease.
-    DoneMarker { caller: Caller, lease: LeaseId },
+    DoneMarker { caller: Caller, stage: MarkerStage },
     /// A request for a new range of fencing tokens for a lingering lock.
     FenceRefresh { lock: LingerId, lease: LeaseId, sent: Moment },
     /// A batch of renewals, which must reach `wanted` replicas.

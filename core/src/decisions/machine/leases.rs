@@ -1,5 +1,6 @@
 //! The machine's leases, and the host's calls on them: check, renew, release and abandon.
 
+mod job;
 mod keeping;
 mod lapsing;
 mod resumption;
@@ -10,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) use self::job::Job;
 pub(crate) use self::lapsing::Lapse;
 use self::resumption::ResumeState;
 use super::meter::{HoldTimes, Meter};
@@ -23,7 +25,6 @@ use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
-use crate::decisions::done_markers;
 use crate::decisions::lease_schedule::{
     LeaseSchedule, LeaseTimes, RenewalOutcome, renewal_timeout,
 };
@@ -117,25 +118,6 @@ pub(crate) struct LeaseInfo {
     pub(crate) confirms: bool,
 }
 
-/// The status of the `once` job that runs under a lease.
-#[derive(Clone, Debug)]
-#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-enum Job {
-    /// The lease has no such job.
-    None,
-    /// The job runs under this lease. Its `keep` time counts from `begun`.
-    ToDo { lock: Arc<Lock>, begun: Moment, is_marked: bool },
-    /// The job was already done when the lease was acquired.
-    Done,
-}
-
-impl Job {
-    /// Whether the job is recorded as done.
-    fn is_recorded(&self) -> bool {
-        matches!(self, Self::Done | Self::ToDo { is_marked: true, .. })
-    }
-}
-
 /// The leases of one client, by id.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
@@ -202,39 +184,6 @@ impl Leases {
         }
     }
 
-    /// Records whether a lease's `once` job was already done.
-    pub(super) fn set_job(
-        &mut self,
-        lease: LeaseId,
-        is_done: bool,
-        lock: &Arc<Lock>,
-        begun: Moment,
-    ) {
-        if let Some(lease) = self.all.get_mut(&lease) {
-            lease.job = if is_done {
-                Job::Done
-            } else {
-                Job::ToDo { lock: lock.clone(), begun, is_marked: false }
-            };
-        }
-    }
-
-    /// Records that the server has stored the done marker for a lease's job.
-    pub(super) fn note_marked(&mut self, lease: LeaseId) {
-        if let Some(Lease { job: Job::ToDo { is_marked, .. }, .. }) = self.all.get_mut(&lease) {
-            *is_marked = true;
-        }
-    }
-
-    /// Returns the done marker to acquire now for the job that ran under this lease.
-    pub(super) fn done_marker(&self, lease: LeaseId, now: Moment) -> Result<Lock> {
-        let Some(Lease { job: Job::ToDo { lock, begun, .. }, .. }) = self.all.get(&lease) else {
-            return Err(done_markers::no_job_error());
-        };
-        let keep = lock.options.once.unwrap_or_default();
-        Ok(lock.done_marker(done_markers::marker_ttl(keep, now.since(*begun))))
-    }
-
     /// Attaches the leases of a multi-lock acquire to the first lock's lease, and returns that
     /// lease. `taken` is in acquisition order.
     pub(super) fn join(&mut self, lock: &Lock, taken: &[LeaseId]) -> Option<LeaseId> {
@@ -293,26 +242,11 @@ impl Leases {
     ) -> Option<LeaseId> {
         let outer = self.all.get(&sublease.outer)?;
         let ends_at = lock.options.max_hold.map_or(Moment::NEVER, |time| now + time);
+        let state = LeaseState::new(Moment::NEVER, ends_at);
         let lease = Lease {
-            lock: lock.clone(),
-            claim: outer.claim.clone(),
-            grant: Granted::alone(fence),
-            state: LeaseState::new(Moment::NEVER, ends_at),
             lasts: outer.lasts,
-            renews: lock.options.renew,
-            ends_by_ttl: false,
-            maybe_in_flight: false,
-            renew_calls: Vec::new(),
-            release_call: None,
-            has_handle: true,
-            replicas: 0,
-            job: Job::None,
-            others: VecDeque::new(),
             sublease: Some(sublease),
-            is_offer: false,
-            ticket: 0,
-            resume_state: None,
-            holding: HoldTimes::since(now),
+            ..Lease::local(lock, outer.claim.clone(), fence, state, now)
         };
         let id = self.next_id();
         self.all.insert(id, lease);
@@ -369,6 +303,37 @@ impl Leases {
 }
 
 impl Lease {
+    /// A lease that the server does not know, and that is not in the schedule.
+    fn local(
+        lock: &Arc<Lock>,
+        claim: Arc<Claim>,
+        fence: u64,
+        state: LeaseState,
+        now: Moment,
+    ) -> Self {
+        Self {
+            lock: lock.clone(),
+            lasts: claim.ttl(),
+            claim,
+            grant: Granted::alone(fence),
+            state,
+            renews: lock.options.renew,
+            ends_by_ttl: false,
+            maybe_in_flight: false,
+            renew_calls: Vec::new(),
+            release_call: None,
+            has_handle: true,
+            replicas: 0,
+            job: Job::None,
+            others: VecDeque::new(),
+            sublease: None,
+            is_offer: false,
+            ticket: 0,
+            resume_state: None,
+            holding: HoldTimes::since(now),
+        }
+    }
+
     fn is_held(&self) -> bool {
         self.state.phase == LeasePhase::Held
     }
@@ -448,7 +413,7 @@ impl Machine {
             grant: lease.grant,
             replicas: lease.replicas,
             waited: lease.holding.0.waited,
-            is_done: matches!(lease.job, Job::Done),
+            is_done: matches!(lease.job, Job::Done | Job::DoneWithoutLock),
             is_sublease: lease.sublease.is_some(),
             confirms: lease.lock.options.confirm_release,
         })
@@ -556,9 +521,12 @@ impl Machine {
                 Err(error) => self.fail(call, error),
             }
         } else if let Err(error) = held {
-            let is_recorded = self.leases.all.get(&lease).is_some_and(|one| one.job.is_recorded());
+            let result = match self.leases.all.get(&lease).map(|one| &one.job) {
+                Some(Job::DoneWithoutLock) => Ok(()),
+                job => ReleaseOutcome::result_after_end(error, job.is_some_and(Job::is_recorded)),
+            };
             self.release_if_lost(lease);
-            match ReleaseOutcome::result_after_end(error, is_recorded) {
+            match result {
                 Ok(()) => {
                     self.release_and_forget(lease);
                     self.done(call);

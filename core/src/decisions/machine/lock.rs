@@ -10,6 +10,7 @@ use crate::base::options::LockOptions;
 use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::mark_of;
+use crate::decisions::periodic::periodic_marker_of;
 use crate::protocol::{Claim, Mode};
 
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -49,6 +50,9 @@ impl Lock {
             if self.options.adopt.is_some() || other.options.adopt.is_some() {
                 return Err(Error::invalid("a text to adopt is for one lock", "adopt it alone"));
             }
+            if self.options.every.is_some() || other.options.every.is_some() {
+                return Err(Error::invalid("a periodic job has one lock", "acquire it alone"));
+            }
             if self.options.expiry.is_some() != other.options.expiry.is_some() {
                 let what = "only some of the locks have a fixed expiry";
                 return Err(Error::invalid(what, "give one to all of them, or to none"));
@@ -77,6 +81,7 @@ impl Lock {
     pub(super) fn wait_limit(&self, limit: WaitLimit) -> WaitLimit {
         match limit {
             _ if self.options.adopt.is_some() && limit.waits() => ONCE,
+            _ if self.options.every.is_some() && limit.waits() => ONCE,
             // Only a wait without a time limit gives up during an outage.
             WaitLimit::Forever if self.options.outlast_outage => WaitLimit::For(CENTURY),
             limit => limit,
@@ -113,7 +118,7 @@ impl Lock {
     pub(super) fn may_linger(&self) -> bool {
         let options = &self.options;
         options.min_replicas == 0
-            && options.once.is_none()
+            && !options.is_job()
             && options.replaces.is_none()
             && options.adopt.is_none()
             && options.renew
@@ -127,10 +132,23 @@ impl Lock {
         Self::single(self.name.clone(), options)
     }
 
-    /// The done marker for this lock's job, with a TTL of `keep`.
-    pub(super) fn done_marker(&self, keep: Duration) -> Self {
-        let options =
-            LockOptions { ttl: keep, renew: false, once: None, ..(*self.options).clone() };
-        Self::single(mark_of(&self.name).into(), options)
+    /// The name of the done marker for this lock's job.
+    pub(super) fn marker_name(&self) -> Arc<str> {
+        let is_periodic = self.options.every.is_some();
+        if is_periodic { periodic_marker_of(&self.name) } else { mark_of(&self.name) }.into()
+    }
+
+    /// The done marker for this lock's job.
+    pub(super) fn done_marker(&self, ttl: Duration, label: Arc<str>) -> Self {
+        let options = LockOptions {
+            ttl,
+            label,
+            renew: false,
+            max_hold: None,
+            once: None,
+            every: None,
+            ..(*self.options).clone()
+        };
+        Self::single(self.marker_name(), options)
     }
 }

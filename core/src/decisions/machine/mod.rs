@@ -16,6 +16,7 @@ mod attempts;
 mod availability;
 mod background_jobs;
 mod closing;
+mod jobs;
 mod leases;
 mod lingering;
 mod lock;
@@ -274,8 +275,8 @@ impl Machine {
             ReplyTo::Replicate { caller, lease } => {
                 self.handle_replicate_response(caller, lease, response);
             }
-            ReplyTo::DoneMarker { caller, lease } => {
-                self.handle_marker_response(caller, lease, response);
+            ReplyTo::DoneMarker { caller, stage } => {
+                self.handle_marker_response(caller, stage, response);
             }
             ReplyTo::FenceRefresh { lock, lease, sent } => {
                 self.handle_fence_refresh(lock, lease, sent, response, servers);

@@ -1,24 +1,23 @@
 //! Drives an acquire through its stages: attempt and wait (`attempts.rs`), replication, and the
-//! check for a finished job. An acquire of several locks goes through them for one lock at a time.
+//! check for a finished job (`jobs.rs`). An acquire of several locks goes through them for one lock at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
-use super::leases::Lapse;
+use super::jobs::MarkerStage;
 use super::meter::Wait;
 use super::phases::{Phase, Phases};
-use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, why};
+use super::{Event, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, LeaseId, LingerId};
-use crate::base::log_record::LogRecord;
 use crate::base::options::LockOptions;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::done_markers::{self, MarkerRetries, applies_to, marker_error};
+use crate::decisions::done_markers::MarkerRetries;
 use crate::decisions::group::{Step, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
 use crate::decisions::waiter::timed_out;
@@ -51,7 +50,7 @@ pub(super) struct PendingAcquire {
     pub(super) since: Moment,
     pub(super) is_try: bool,
     /// When acquiring a done marker, the lease of the finished job; otherwise `NONE`.
-    job: LeaseId,
+    pub(super) job: LeaseId,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
     /// Set if the acquire is more than one attempt or one wait for each lock.
@@ -59,10 +58,10 @@ pub(super) struct PendingAcquire {
     pub(super) stage: AcquireStage,
     /// The backoff for acquiring the current lock again after it reached too few replicas.
     replica_backoff: ReplicaBackoff,
-    /// Why the last request about the done marker failed.
-    error: Option<Error>,
+    /// Why the last request about the done marker failed, or the wait for a job's lock.
+    pub(super) error: Option<Error>,
     /// Set while the requests about the current lock's done marker fail.
-    marker_retries: Option<MarkerRetries>,
+    pub(super) marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
     pub(super) wait: Unhashed<Option<Wait>>,
 }
@@ -79,10 +78,8 @@ pub(super) enum AcquireStage {
     Replicating(LeaseId),
     /// The acquire is retried after a delay.
     Delayed,
-    /// This lease is granted, and its job's done marker is being looked up.
-    CheckingMarker(LeaseId),
-    /// This lease is granted, and an earlier job's done marker is being removed.
-    RemovingMarker(LeaseId),
+    /// A request about a job's done marker is in flight, or waits for its retry.
+    Marker(MarkerStage),
 }
 
 impl PendingAcquire {
@@ -115,11 +112,10 @@ impl PendingAcquire {
     }
 
     /// The current lock's lease, if it is granted but not yet in `taken`.
-    fn lease(&self) -> Option<LeaseId> {
+    pub(super) fn lease(&self) -> Option<LeaseId> {
         match self.stage {
-            AcquireStage::Replicating(lease)
-            | AcquireStage::CheckingMarker(lease)
-            | AcquireStage::RemovingMarker(lease) => Some(lease),
+            AcquireStage::Replicating(lease) => Some(lease),
+            AcquireStage::Marker(stage) => stage.lease(),
             AcquireStage::Acquiring | AcquireStage::WaitingLocally(..) | AcquireStage::Delayed => {
                 None
             }
@@ -145,24 +141,6 @@ impl Machine {
         );
     }
 
-    /// Marks a lease's job as done, so that no other client runs it again. The call ends with
-    /// [`Event::Done`] or [`Event::Failed`].
-    pub(crate) fn mark_done(&mut self, lease: LeaseId, call: CallId, now: Moment) {
-        let held = self.check(lease, now);
-        self.now = now;
-        match held.and_then(|()| self.leases.done_marker(lease, now)) {
-            Ok(marker) => {
-                let acquire = PendingAcquire::new(
-                    Arc::new(marker),
-                    AcquireParams::new(ONCE, true, now),
-                    lease,
-                );
-                self.start_acquire(Caller::DoneMarker(call), acquire);
-            }
-            Err(error) => self.fail(call, error),
-        }
-    }
-
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
     pub(crate) fn give_up(&mut self, call: CallId, now: Moment) {
         self.now = now;
@@ -181,7 +159,11 @@ impl Machine {
         }
         let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
             .then(|| (acquire.lock.clone(), acquire.wait_limit));
+        let marker_stage = self.first_marker_stage(&acquire);
         self.pending_acquires.insert(caller, acquire);
+        if let Some(stage) = marker_stage {
+            return self.begin_marker_stage(caller, stage);
+        }
         match (caller, lingers) {
             (Caller::Call(call), Some((lock, wait_limit)))
                 if self.acquire_lingering(call, &lock, wait_limit, self.now) => {}
@@ -259,7 +241,7 @@ impl Machine {
             }
             Ok(Some(lease)) => self.check_done_marker(caller, lease),
             Ok(None) if self.wait_after_attempt(caller) => {}
-            Ok(None) => self.finish_acquire(caller, Ok(None)),
+            Ok(None) => self.finish_without_lock(caller, None),
             Err(error) if self.retry_after_error(caller, &error) => {}
             Err(error) => self.handle_lock_failure(caller, error),
         }
@@ -270,6 +252,8 @@ impl Machine {
         let is_marker = matches!(caller, Caller::DoneMarker(_));
         if is_marker && error.is_retryable() {
             self.schedule_marker_retry(caller, AcquireStage::Delayed, error);
+        } else if error.kind() == ErrorKind::AcquireTimeout {
+            self.finish_without_lock(caller, Some(error));
         } else {
             self.finish_acquire(caller, Err(error));
         }
@@ -327,74 +311,25 @@ impl Machine {
         }
     }
 
-    /// Continues with a granted lease. For a `once` job, looks up the done marker first.
+    /// Continues with a granted lease. For a job, looks up the done marker first.
     fn check_done_marker(&mut self, caller: Caller, lease: LeaseId) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        // The fast path avoids the `Arc` clone in `current_lock`.
-        if acquire.lock.count() == 1 && acquire.lock.options.once.is_none() {
-            let (since, wait) = (acquire.since, acquire.wait.0);
-            if let Caller::Call(_) = caller {
-                self.note_acquired(lease, since, wait);
-            }
-            return self.finish_acquire(caller, Ok(Some(lease)));
+        if acquire.current_options().is_job() {
+            return self.begin_marker_stage(caller, MarkerStage::Checking(lease));
         }
-        let lock = acquire.current_lock();
-        if lock.options.once.is_none() {
+        if acquire.lock.count() > 1 {
             acquire.replica_backoff = ReplicaBackoff::default();
             return self.add_lease(caller, lease);
         }
-        acquire.stage = AcquireStage::CheckingMarker(lease);
-        let request = Request::Inspect { name: done_markers::mark_of(&lock.name).into() };
-        self.send_marker_request(caller, lease, request);
-    }
-
-    fn send_marker_request(&mut self, caller: Caller, lease: LeaseId, request: Request) {
-        let deadline = self.now + self.response_timeout;
-        self.send_request(ReplyTo::DoneMarker { caller, lease }, request, deadline);
-    }
-
-    /// Handles the response to the lookup or the removal of a done marker.
-    pub(super) fn handle_marker_response(
-        &mut self,
-        caller: Caller,
-        lease: LeaseId,
-        response: Result<Response>,
-    ) {
-        let now = self.now;
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        if acquire.lease() != Some(lease) {
-            return;
+        let (since, wait) = (acquire.since, acquire.wait.0);
+        if let Caller::Call(_) = caller {
+            self.note_acquired(lease, since, wait);
         }
-        let (lock, stage, wanted_for) =
-            (acquire.current_lock(), acquire.stage, now.since(acquire.since));
-        let keep = lock.options.once.unwrap_or_default();
-        let is_done = match response {
-            Ok(Response::Inspection(seen)) => {
-                let is_done =
-                    seen.holders.iter().any(|marker| applies_to(wanted_for, marker, keep));
-                if !is_done && !seen.holders.is_empty() {
-                    // An earlier job's marker would block the one for this job, so remove it.
-                    acquire.stage = AcquireStage::RemovingMarker(lease);
-                    let request =
-                        Request::ForceRelease { name: done_markers::mark_of(&lock.name).into() };
-                    return self.send_marker_request(caller, lease, request);
-                }
-                is_done
-            }
-            response => match release_outcome(response) {
-                Ok(_) => false,
-                Err(error) if error.is_retryable() => {
-                    return self.schedule_marker_retry(caller, stage, error);
-                }
-                Err(error) => return self.release_and_fail(caller, lease, error),
-            },
-        };
-        self.leases.set_job(lease, is_done, &lock, now);
-        self.add_lease(caller, lease);
+        self.finish_acquire(caller, Ok(Some(lease)));
     }
 
     /// Adds the current lock's lease to the acquire, and continues with the next lock.
-    fn add_lease(&mut self, caller: Caller, lease: LeaseId) {
+    pub(super) fn add_lease(&mut self, caller: Caller, lease: LeaseId) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
         acquire.marker_retries = None;
@@ -403,76 +338,20 @@ impl Machine {
         self.acquire_next(caller);
     }
 
-    fn release_and_fail(&mut self, caller: Caller, lease: LeaseId, error: Error) {
-        self.release_and_forget(lease);
-        self.finish_acquire(caller, Err(error));
-    }
-
-    /// Schedules a retry of a request about a done marker.
-    fn schedule_marker_retry(&mut self, caller: Caller, stage: AcquireStage, error: Error) {
-        let now = self.now;
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        let (lock, until) = (acquire.current_lock(), acquire.wait_limit.until(acquire.since));
-        let retries = acquire.marker_retries.get_or_insert(MarkerRetries::new(now));
-        if retries.is_worth_logging() {
-            let text =
-                format!("a request about a job's done marker fails, and is retried: {error}");
-            self.log_records.push_back(LogRecord::warning(text).of(&lock.name));
-        }
-        let at = now + retries.next_delay(&error, now);
-        let at = if now < until { at.min(until) } else { at };
-        (acquire.stage, acquire.error) = (stage, Some(error));
-        self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
-    }
-
     /// Continues an acquire after a delay.
     pub(super) fn continue_acquire(&mut self, caller: Caller) {
+        if self.give_up_on_marker(caller) {
+            return;
+        }
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        let (lease, stage, error) = (acquire.lease(), acquire.stage, acquire.error.take());
-        let (lock, job_lease) = (acquire.current_lock(), lease.unwrap_or(acquire.job));
-        // The marker may fail for long while the job's lease is renewed: it may be on another
-        // server, or only its requests may be refused.
-        let has_ended =
-            |patience| acquire.marker_retries.is_some_and(|it| it.has_ended(patience, self.now));
-        let is_late = if lease.is_none() {
-            // The job has run, so its marker is retried through any outage that its lease outlasts.
-            let job = self.leases.claim_and_expiry(job_lease);
-            has_ended(job.map_or(Duration::ZERO, |(claim, _)| claim.ttl()))
-        } else if acquire.has_time_left(self.now) {
-            acquire.wait_limit.until(acquire.since) == Moment::NEVER && has_ended(Duration::ZERO)
-        } else {
-            self.now.since(acquire.since) >= self.response_timeout
-        };
-        if let Some(error) = error
-            && (is_late || !self.is_held(job_lease, self.now))
-        {
-            if let Some(lease) = lease {
-                self.release_unreturned(lease);
-            }
-            return self.finish_acquire(caller, Err(error));
+        if acquire.stage != AcquireStage::Delayed {
+            return self.send_marker_request(caller);
         }
-        let name = || done_markers::mark_of(&lock.name).into();
-        match stage {
-            AcquireStage::Delayed => {
-                if let Caller::DoneMarker(_) = caller {
-                    // Each attempt gets a full response timeout.
-                    let now = self.now;
-                    update_acquire(&mut self.pending_acquires, caller, |acquire| {
-                        acquire.since = now;
-                    });
-                }
-                self.acquire_next(caller);
-            }
-            AcquireStage::CheckingMarker(lease) => {
-                self.send_marker_request(caller, lease, Request::Inspect { name: name() });
-            }
-            AcquireStage::RemovingMarker(lease) => {
-                self.send_marker_request(caller, lease, Request::ForceRelease { name: name() });
-            }
-            AcquireStage::Acquiring
-            | AcquireStage::WaitingLocally(..)
-            | AcquireStage::Replicating(_) => {}
+        if let Caller::DoneMarker(_) = caller {
+            // Each attempt gets a full response timeout.
+            acquire.since = self.now;
         }
+        self.acquire_next(caller);
     }
 
     /// Starts to release the locks that a timed-out acquire already has, and returns whether there
@@ -507,24 +386,7 @@ impl Machine {
     ) {
         let call = match caller {
             Caller::Call(call) => call,
-            Caller::DoneMarker(call) => {
-                if outcome.is_ok() {
-                    self.leases.note_marked(acquire.job);
-                }
-                match outcome {
-                    Ok(Some(marker)) => self.let_lapse(marker, Some(call), Lapse::AtExpiry),
-                    // The marker exists: an earlier holder lost the lock but still finished the
-                    // job.
-                    Ok(None) => self.done(call),
-                    Err(error) => {
-                        let error = marker_error(&error);
-                        let error =
-                            error.at(self.leases.name(acquire.job).as_deref().unwrap_or_default());
-                        self.fail(call, error);
-                    }
-                }
-                return;
-            }
+            Caller::DoneMarker(call) => return self.finish_marking(call, acquire.job, outcome),
             Caller::Outer(_) => return,
         };
         let outcome = match outcome {

@@ -44,6 +44,7 @@ fn holder(record: &Record, time: Duration) -> Option<Holder> {
         held: record.acquired.filter(|_| is_ours).and_then(|at| elapsed(micros(at), micros(time))),
         label: if is_ours { record.label.clone() } else { identity.to_owned() },
         slot: 0,
+        seen_at: Some(micros(time)),
     })
 }
 

@@ -136,6 +136,9 @@ fn check_options(options: &LockOptions) -> Result<()> {
     } else if options.once.is_some_and(|keep| keep.as_secs() < 60) {
         let advice = "give a longer time, as a finished job is remembered for 10 s longer";
         unsupported("a job's keep below a minute (--once-every below two)", advice)
+    } else if options.every.is_some_and(|period| period.as_secs() < 5) {
+        let advice = "give a longer period, as the API server tells its time only in seconds";
+        unsupported("a period below 5 s", advice)
     } else if options.expiry.is_some() {
         unsupported("a fixed expiry", "use a lease with a TTL: the API server ends no lock itself")
     } else {

@@ -241,6 +241,7 @@ impl Client {
             held: seen.held,
             label: seen.label,
             slot: seen.granted.slot,
+            seen_at: Some(seen.seen_at),
         });
         Ok(Inspection::new(name.to_owned(), holders.collect(), waiters))
     }

@@ -305,6 +305,7 @@ impl<'a, E: TransactionError> Ledger<'a, E> {
             ttl_ms: unsigned(lease.ttl_ms),
             remaining: unsigned(lease.until - self.now),
             held: self.age_of(lease.fence),
+            seen_at: unsigned(self.micros),
             label: lease.label,
             process: lease.process,
         });

@@ -87,6 +87,8 @@ pub struct HolderRecord {
     pub remaining: u64,
     /// The time since the lock was granted, if it is known.
     pub held: Option<std::time::Duration>,
+    /// The time of the inspection, in µs since 1970.
+    pub seen_at: u64,
     /// The holder's label.
     pub label: String,
     /// The holder's process.

@@ -137,6 +137,7 @@ pub(super) fn read_inspect(name: &str, rows: &[Row]) -> Result<Inspection> {
             held: elapsed(fence, now?.parse().ok()?),
             label: unescaped(label?),
             slot: slot?.parse().ok()?,
+            seen_at: now?.parse().ok(),
         })
     };
     let waiters = rows.first().and_then(|row| row.first()?.as_ref()?.parse().ok());

@@ -29,6 +29,7 @@ fn read_holder(holder: &Reply) -> Option<Holder> {
         held: fence.unsigned().zip(now.unsigned()).and_then(|(fence, now)| elapsed(fence, now)),
         label: String::from_utf8_lossy(label).into_owned(),
         slot: u16::try_from(slot.unsigned()?).ok()?,
+        seen_at: now.unsigned(),
     })
 }
 

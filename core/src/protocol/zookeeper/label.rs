@@ -56,6 +56,7 @@ pub(super) fn holder(node: &str, data: &[u8], stat: &Stat, now: Duration) -> Hol
         held: ours.as_ref().and_then(|_| age(stat.written_ms, now)),
         label: ours.map_or(&*text, |label| label.given).to_owned(),
         slot: 0,
+        seen_at: None,
     }
 }
 

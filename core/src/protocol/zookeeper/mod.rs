@@ -86,11 +86,11 @@ impl Service for EnsembleClient {
 }
 
 fn check_options(options: &LockOptions) -> Result<()> {
-    if options.once.is_none() {
+    if !options.is_job() {
         return Ok(());
     }
     Err(unsupported(
-        "`once` does not work on ZooKeeper, which forgets a finished job when its client closes",
+        "`once` and `every` don't work on ZooKeeper, which forgets a finished job when its client closes",
         "run such jobs with locks on another backend, such as Redis or PostgreSQL",
     ))
 }

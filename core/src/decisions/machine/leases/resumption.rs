@@ -2,7 +2,7 @@
 //! blocked and a process stopped. So the caller accepts its lease when it runs again. If the lease
 //! is only an offer, or has ended meanwhile, the caller resumes the acquire instead.
 
-use super::{Error, Lease, Leases, Machine, Moment, PlantedBug, planted_bug};
+use super::{Error, Job, Lease, Leases, Machine, Moment, PlantedBug, planted_bug};
 use crate::base::expiry::Expiry;
 use crate::base::ids::{CallId, LeaseId};
 use crate::base::unhashed::Unhashed;
@@ -46,7 +46,8 @@ impl Leases {
         lease: LeaseId,
         acquire: &PendingAcquire,
     ) {
-        let Some(lease) = self.all.get_mut(&lease) else { return };
+        let may_resume = |lease: &&mut Lease| lease.job != Job::DoneWithoutLock;
+        let Some(lease) = self.all.get_mut(&lease).filter(may_resume) else { return };
         let PendingAcquire { wait_limit, since, is_try, .. } = *acquire;
         let is_last = acquire.phases.as_ref().is_some_and(|phases| phases.is_last);
         let wait = Unhashed(acquire.wait.0.filter(|_| lease.is_offer));

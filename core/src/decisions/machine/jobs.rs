@@ -1,0 +1,267 @@
+//! Looks up, removes and writes the done markers of `once` and `every`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::attempts::Caller;
+use super::background_jobs::BackgroundJob;
+use super::leases::{Job, Lapse};
+use super::pending_acquires::{AcquireParams, AcquireStage, ONCE, PendingAcquire};
+use super::{Machine, ReplyTo, Request, Response, release_outcome, why};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::ids::{CallId, LeaseId};
+use crate::base::log_record::LogRecord;
+use crate::decisions::done_markers::{MarkerRetries, applies_to, marker_error};
+use crate::decisions::periodic::Turn;
+use crate::protocol::Holder;
+
+/// The purpose of an acquire's request about a done marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum MarkerStage {
+    /// Asks whether a periodic job is due, before its lock is tried. So a skip is one request.
+    BeforeAttempt,
+    /// Asks whether the job is done, now that this lease is granted.
+    Checking(LeaseId),
+    /// Removes the marker of an earlier `once` job, which would block the one for this lease's job.
+    Removing(LeaseId),
+    /// Asks whether a `once` job is done, as its lock was taken. Its holder may only be checking.
+    AfterBusy,
+    /// Removes the marker of a periodic job's last run, before the new one is acquired.
+    Replacing,
+}
+
+impl MarkerStage {
+    /// The granted lease that waits for the response.
+    pub(super) fn lease(self) -> Option<LeaseId> {
+        match self {
+            Self::Checking(lease) | Self::Removing(lease) => Some(lease),
+            Self::BeforeAttempt | Self::AfterBusy | Self::Replacing => None,
+        }
+    }
+}
+
+impl Machine {
+    /// Marks a lease's job as done, so that no other client runs it again. The call ends with
+    /// [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).
+    pub(crate) fn mark_done(&mut self, lease: LeaseId, call: CallId, now: Moment) {
+        let held = self.check(lease, now);
+        self.now = now;
+        match held.and_then(|()| self.leases.done_marker(lease, now)) {
+            Ok(Some(marker)) => {
+                let params = AcquireParams::new(ONCE, true, now);
+                let acquire = PendingAcquire::new(Arc::new(marker), params, lease);
+                self.start_acquire(Caller::DoneMarker(call), acquire);
+            }
+            Ok(None) => self.done(call),
+            Err(error) => self.fail(call, error),
+        }
+    }
+
+    /// Ends a `mark_done` call with the outcome of acquiring the marker.
+    pub(super) fn finish_marking(
+        &mut self,
+        call: CallId,
+        job: LeaseId,
+        outcome: Result<Option<LeaseId>>,
+    ) {
+        if outcome.is_ok() {
+            self.leases.set_job(job, Job::Marked);
+        }
+        match outcome {
+            Ok(Some(marker)) => self.let_lapse(marker, Some(call), Lapse::AtExpiry),
+            // The marker exists: an earlier holder lost the lock but still finished the job.
+            Ok(None) => self.done(call),
+            Err(error) => {
+                let name = self.leases.name(job);
+                self.fail(call, marker_error(&error).at(name.as_deref().unwrap_or_default()));
+            }
+        }
+    }
+
+    /// The request about a done marker that precedes this acquire's first attempt, if any.
+    pub(super) fn first_marker_stage(&self, acquire: &PendingAcquire) -> Option<MarkerStage> {
+        if acquire.job == LeaseId::NONE {
+            acquire.lock.options.every.map(|_| MarkerStage::BeforeAttempt)
+        } else {
+            self.leases.last_marker(acquire.job).map(|_| MarkerStage::Replacing)
+        }
+    }
+
+    /// Ends an acquire whose lock is taken; `timeout` is the error of its wait, if it has waited.
+    pub(super) fn finish_without_lock(&mut self, caller: Caller, timeout: Option<Error>) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        if acquire.lock.options.once.is_none() || acquire.lock.count() > 1 {
+            return self.finish_acquire(caller, timeout.map_or(Ok(None), Err));
+        }
+        acquire.error = timeout;
+        self.begin_marker_stage(caller, MarkerStage::AfterBusy);
+    }
+
+    pub(super) fn begin_marker_stage(&mut self, caller: Caller, stage: MarkerStage) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        acquire.stage = AcquireStage::Marker(stage);
+        self.send_marker_request(caller);
+    }
+
+    /// Sends the request of the acquire's marker stage, if it is in one.
+    pub(super) fn send_marker_request(&mut self, caller: Caller) {
+        let Some(acquire) = self.pending_acquires.get(&caller) else { return };
+        let AcquireStage::Marker(stage) = acquire.stage else { return };
+        let lock = acquire.current_lock();
+        let request = match stage {
+            MarkerStage::Removing(_) => Request::ForceRelease { name: lock.marker_name() },
+            // The id keeps a late request from removing a newer marker.
+            MarkerStage::Replacing => {
+                let holder = self.leases.last_marker(acquire.job).unwrap_or_default();
+                Request::ReleaseHolder { name: lock.name.clone(), holder }
+            }
+            _ => Request::Inspect { name: lock.marker_name() },
+        };
+        let deadline = match stage {
+            MarkerStage::BeforeAttempt => {
+                acquire.wait_limit.deadline(acquire.since, self.now, self.response_timeout)
+            }
+            _ => self.now + self.response_timeout,
+        };
+        self.send_request(ReplyTo::DoneMarker { caller, stage }, request, deadline);
+    }
+
+    /// Handles the response to the lookup or the removal of a done marker.
+    pub(super) fn handle_marker_response(
+        &mut self,
+        caller: Caller,
+        stage: MarkerStage,
+        response: Result<Response>,
+    ) {
+        let current = AcquireStage::Marker(stage);
+        if self.pending_acquires.get(&caller).is_none_or(|acquire| acquire.stage != current) {
+            return;
+        }
+        let markers = match (stage, response) {
+            (MarkerStage::Removing(_) | MarkerStage::Replacing, response) => {
+                release_outcome(response).map(|_| Vec::new())
+            }
+            (_, Ok(Response::Inspection(seen))) => Ok(seen.holders),
+            (_, response) => Err(why(response)),
+        };
+        // A caller without a lease has asked for a quick answer, or has used up its time.
+        let is_retried = !matches!(stage, MarkerStage::BeforeAttempt | MarkerStage::AfterBusy);
+        match markers {
+            Ok(markers) => self.continue_after_marker(caller, stage, markers.first()),
+            Err(error) if is_retried && error.is_retryable() => {
+                self.schedule_marker_retry(caller, current, error);
+            }
+            Err(error) => self.end_marker_stage(caller, Err(error)),
+        }
+    }
+
+    fn continue_after_marker(
+        &mut self,
+        caller: Caller,
+        stage: MarkerStage,
+        marker: Option<&Holder>,
+    ) {
+        let now = self.now;
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let (lock, wanted_for) = (acquire.current_lock(), now.since(acquire.since));
+        let keep = lock.options.once.unwrap_or_default();
+        let is_done = marker.is_some_and(|marker| applies_to(wanted_for, marker, keep));
+        let (lease, job) = match (stage, lock.options.every) {
+            (MarkerStage::BeforeAttempt, Some(period)) if Turn::of(period, marker, 0).is_none() => {
+                return self.finish_acquire(caller, Ok(None));
+            }
+            (MarkerStage::BeforeAttempt, _) => return self.acquire_next(caller),
+            (MarkerStage::Replacing, _) => {
+                // The marker's attempt gets a full response timeout.
+                acquire.since = now;
+                return self.acquire_next(caller);
+            }
+            (MarkerStage::Checking(lease), Some(period)) => {
+                let fence = self.leases.grant(lease).map_or(0, |grant| grant.fence);
+                let Some(turn) = Turn::of(period, marker, fence) else {
+                    return self.end_marker_stage(caller, Ok(None));
+                };
+                (lease, Job::Periodic(Box::new(turn)))
+            }
+            (MarkerStage::Checking(lease), None) if is_done => (lease, Job::Done),
+            (MarkerStage::Checking(lease), None) if marker.is_some() => {
+                return self.begin_marker_stage(caller, MarkerStage::Removing(lease));
+            }
+            (MarkerStage::Checking(lease) | MarkerStage::Removing(lease), _) => {
+                (lease, Job::Once { begun: now })
+            }
+            (MarkerStage::AfterBusy, _) if is_done => {
+                let claim = self.next_token(caller).map(|it| lock.claim(it, &self.default_label));
+                let lease = claim.map(|claim| self.leases.create_for_done_job(&lock, claim, now));
+                return match lease {
+                    Ok(lease) => self.add_lease(caller, lease),
+                    Err(error) => self.finish_acquire(caller, Err(error)),
+                };
+            }
+            (MarkerStage::AfterBusy, _) => {
+                let timeout = acquire.error.take();
+                return self.finish_acquire(caller, timeout.map_or(Ok(None), Err));
+            }
+        };
+        self.leases.set_job(lease, job);
+        self.add_lease(caller, lease);
+    }
+
+    /// Ends an acquire without a lease, and releases the one that waited for the marker.
+    fn end_marker_stage(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
+        if let Some(lease) = self.pending_acquires.get(&caller).and_then(PendingAcquire::lease) {
+            self.drop_unreturned(lease);
+        }
+        self.finish_acquire(caller, outcome);
+    }
+
+    /// Schedules a retry of a request about a done marker.
+    pub(super) fn schedule_marker_retry(
+        &mut self,
+        caller: Caller,
+        stage: AcquireStage,
+        error: Error,
+    ) {
+        let now = self.now;
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let (lock, until) = (acquire.current_lock(), acquire.wait_limit.until(acquire.since));
+        let retries = acquire.marker_retries.get_or_insert(MarkerRetries::new(now));
+        if retries.is_worth_logging() {
+            let text =
+                format!("a request about a job's done marker fails, and is retried: {error}");
+            self.log_records.push_back(LogRecord::warning(text).of(&lock.name));
+        }
+        let at = now + retries.next_delay(&error, now);
+        let at = if now < until { at.min(until) } else { at };
+        (acquire.stage, acquire.error) = (stage, Some(error));
+        self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
+    }
+
+    /// Fails an acquire whose request about a done marker is due for a retry, if it is too late
+    /// for one. Returns whether it has.
+    pub(super) fn give_up_on_marker(&mut self, caller: Caller) -> bool {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
+        let Some(error) = acquire.error.take() else { return false };
+        let lease = acquire.lease();
+        let job_lease = lease.unwrap_or(acquire.job);
+        // The marker may fail for long while the job's lease is renewed: it may be on another
+        // server, or only its requests may be refused.
+        let has_ended =
+            |patience| acquire.marker_retries.is_some_and(|it| it.has_ended(patience, self.now));
+        let is_late = if lease.is_none() {
+            // The job has run, so its marker is retried through any outage that its lease outlasts.
+            let job = self.leases.claim_and_expiry(job_lease);
+            has_ended(job.map_or(Duration::ZERO, |(claim, _)| claim.ttl()))
+        } else if acquire.has_time_left(self.now) {
+            acquire.wait_limit.until(acquire.since) == Moment::NEVER && has_ended(Duration::ZERO)
+        } else {
+            self.now.since(acquire.since) >= self.response_timeout
+        };
+        let gives_up = is_late || !self.is_held(job_lease, self.now);
+        if gives_up {
+            self.end_marker_stage(caller, Err(error));
+        }
+        gives_up
+    }
+}

@@ -1,0 +1,107 @@
+//! Decides whose turn it is to run a periodic job.
+//!
+//! A job has a due time, by the server's clock. A caller may run it from half a period before that
+//! time, and a success moves the due time on by one period. An early run thus keeps the schedule,
+//! and a late one shifts it. This is the rate limiter GCRA.
+//!
+//! The due time is in the label of one long-lived done marker, which each success replaces.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::options::whole_ms;
+use crate::protocol::Holder;
+
+/// The suffix of the marker's name. It differs from that of `--once-every`, whose callers would skip
+/// the job for as long as this marker lasts.
+pub(crate) const MARKER_SUFFIX: &str = ":every:done";
+
+/// How long a marker outlasts its job's next two periods, so that an operator can see that the job
+/// has stopped.
+const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The name of the done marker for the periodic job with this name.
+pub fn periodic_marker_of(job: &str) -> String {
+    format!("{job}{MARKER_SUFFIX}")
+}
+
+/// A marker's label: `every=60000 due=1767225660000 host`. Times are in ms.
+struct Label<'a> {
+    period: u64,
+    due: u64,
+    host: &'a str,
+}
+
+impl<'a> Label<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (period, rest) = text.strip_prefix("every=")?.split_once(" due=")?;
+        let (due, host) = rest.split_once(' ').unwrap_or((rest, ""));
+        Some(Self { period: period.parse().ok()?, due: due.parse().ok()?, host })
+    }
+}
+
+/// A caller's right to run the job, and what its success records.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Turn {
+    period: Duration,
+    /// When the next run is due, in ms since 1970.
+    next_due: u64,
+    /// The id of the last run's marker.
+    pub(crate) replaces: Option<Arc<str>>,
+}
+
+impl Turn {
+    /// Returns the caller's turn, or `None` if the job is not due yet.
+    ///
+    /// Without a marker, only the `fence` of the caller's lease tells the server's time.
+    pub(crate) fn of(period: Duration, marker: Option<&Holder>, fence: u64) -> Option<Self> {
+        let now = marker.and_then(|marker| marker.seen_at).unwrap_or(fence) / 1000;
+        let length = whole_ms(period);
+        let due = marker.and_then(|marker| Label::parse(&marker.label)).map(|label| label.due);
+        // No run leaves the due time two periods ahead. The period has been shortened since, or
+        // the server's clock set back.
+        let due = due.filter(|&due| due <= now + 2 * length).unwrap_or(now);
+        let replaces = marker.map(|marker| marker.id.as_str().into());
+        (due <= now + length / 2).then(|| Self {
+            period,
+            next_due: due.max(now) + length,
+            replaces,
+        })
+    }
+
+    /// The label of the marker for a run by `host`.
+    pub(crate) fn marker_label(&self, host: &str) -> String {
+        format!("every={} due={} {host}", whole_ms(self.period), self.next_due)
+    }
+
+    pub(crate) fn marker_ttl(&self) -> Duration {
+        RETENTION + 2 * self.period
+    }
+}
+
+/// The last success of a periodic job, for the command's `show` and exporter.
+#[derive(Clone, Debug)]
+pub struct LastSuccess {
+    /// The label of the caller that ran the job.
+    pub host: String,
+    /// The period that this caller gave.
+    pub period: Duration,
+    /// When the run ended: the time since 1970, by the server's clock.
+    pub at: Duration,
+    /// The time since the run ended.
+    pub age: Duration,
+}
+
+impl LastSuccess {
+    /// Reads a job's done marker; `None` if the holder is something else.
+    #[must_use]
+    pub fn of(marker: &Holder) -> Option<Self> {
+        let Label { period, host, .. } = Label::parse(&marker.label)?;
+        let age = marker.held.or_else(|| Some(marker.ttl?.saturating_sub(marker.remaining?)))?;
+        let at = Duration::from_micros(marker.seen_at?).saturating_sub(age);
+        Some(Self { host: host.to_owned(), period: Duration::from_millis(period), at, age })
+    }
+}
+
+#[cfg(test)]
+mod tests;
