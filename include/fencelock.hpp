@@ -290,6 +290,12 @@ public:
     return set(
         [&](auto error) { return fencelock_options_set_outlast_outage(handle(), outlast, error); });
   }
+  /// The period of a job, for Client::every: 1 s to 366 days.
+  Options &every(std::chrono::milliseconds period) {
+    return set([&](auto error) {
+      return fencelock_options_set_every_ms(handle(), detail::ms(period), error);
+    });
+  }
   /// The token that ends waits with these options.
   Options &cancel(const CancelToken &token) {
     return set(
@@ -747,6 +753,23 @@ public:
   std::optional<Lease> try_acquire(std::string_view name, const Options &options,
                                    std::error_code &code) {
     return attempt(name, options.handle(), code);
+  }
+
+  /// Calls `job(lease)` if it is this host's turn, and returns whether it has. Call this on each
+  /// host from a timer with this period: the job then runs once in each period, and runs never
+  /// overlap. If the job throws, or its host dies, the next caller runs it. An outage throws.
+  template <class Job>
+  bool every(std::string_view name, std::chrono::milliseconds period, Job &&job) {
+    return every(name, Options().every(period), std::forward<Job>(job));
+  }
+  /// The same with further options, which must have the period: `Options().every(1h).ttl(1min)`.
+  template <class Job> bool every(std::string_view name, const Options &options, Job &&job) {
+    std::optional<Lease> lease = try_acquire(name, options);
+    if (!lease)
+      return false;
+    std::forward<Job>(job)(*lease);
+    detail::throwing([&](auto error) { return fencelock_lease_mark_done(lease->handle(), error); });
+    return true;
   }
 
   /// Takes over the lease that Lease::detach has turned into this text. Throws errc::lost if that

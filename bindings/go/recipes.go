@@ -78,22 +78,47 @@ func (c *Client) Once(
 	if err != nil {
 		return false, err
 	}
+	if lease.engine.IsDone() {
+		return false, lease.leaveScopeAfter(ctx, nil)
+	}
+	return true, lease.runJob(ctx, job)
+}
+
+// Every runs a periodic job if it is this host's turn, and reports whether the job ran here. It starts no timer: call it
+// on each host from a [time.Ticker] with this period, which is 1 s to 366 days, and on Kubernetes 5 s or more.
+//
+// The job then runs once in each period, and runs never overlap. If the job is not due, or runs elsewhere, Every returns
+// false at once. A caller may come up to half a period early, so timers that jitter by less than that skip no tick.
+// Missed periods are not made up. If the job fails, or its host dies, the next caller runs it.
+//
+// An outage gives [ErrUnavailable], and ZooKeeper [ErrUnsupported]. The job's context, the other errors and the record of
+// a finished job are as in [Client.Once].
+func (c *Client) Every(
+	ctx context.Context, name string, period time.Duration, job func(context.Context, *Lease) error, options ...LockOption,
+) (ran bool, err error) {
+	every := LockOption{named: engine.TimeOption("every", period)}
+	lease, isDue, err := c.TryLock(ctx, name, append(append([]LockOption{}, options...), every)...)
+	if !isDue {
+		return false, err
+	}
+	return true, lease.runJob(ctx, job)
+}
+
+// runJob runs a job, records it as done if it succeeds, and releases the lease, even if the job panics.
+func (l *Lease) runJob(ctx context.Context, job func(context.Context, *Lease) error) (err error) {
 	isFinished := false
 	defer func() {
 		if isFinished {
-			err = lease.finishJob(ctx)
+			err = l.finishJob(ctx)
 		} else {
-			err = lease.leaveScopeAfter(ctx, err)
+			err = l.leaveScopeAfter(ctx, err)
 		}
 	}()
-	if lease.engine.IsDone() {
-		return false, nil
-	}
-	held, cancel := lease.contextWithin(ctx)
+	held, cancel := l.contextWithin(ctx)
 	defer cancel(nil)
-	err = job(held, lease)
+	err = job(held, l)
 	isFinished = err == nil
-	return true, err
+	return err
 }
 
 // finishJob records that the job is done, and only then releases the lock, or the next host would run the job again.

@@ -210,13 +210,23 @@ static int32_t once(const struct request *request, struct text *out, fencelock_e
   const struct field *name = field(request, "name"), *tick = field(request, "tick");
   fencelock_options *options = build_options(request);
   fencelock_lease *lease = NULL;
-  int32_t is_done = 0, failed = 0;
-  fencelock_options_set_once(options, tick->value, tick->length, 0, NULL);
-  int32_t status = fencelock_acquire(get(&clients, value(request, "client"), 0), name->value,
-                                     name->length, timeout_ms(request), options, &lease, error);
+  int32_t status = FENCELOCK_OK, is_done = 0, failed = 0;
+  fencelock_client *client = get(&clients, value(request, "client"), 0);
+  if (tick == NULL) {
+    fencelock_options_set_every_ms(options, number(request, "every"), NULL);
+    status = fencelock_try_acquire(client, name->value, name->length, options, &lease, error);
+  } else {
+    fencelock_options_set_once(options, tick->value, tick->length, 0, NULL);
+    status = fencelock_acquire(client, name->value, name->length, timeout_ms(request), options,
+                               &lease, error);
+  }
   fencelock_options_free(options);
   if (status != FENCELOCK_OK)
     return status;
+  if (lease == NULL) {
+    append(out, "ok ran=0");
+    return status;
+  }
   fencelock_lease_is_done(lease, &is_done, NULL);
   if (!is_done) {
     failed = run_job(request, lease);

@@ -171,8 +171,8 @@ const OPERATIONS = {
         storeLease(args.other, other);
         return ok({ waited: waited(lease) });
     },
-    async once({ client, name, tick, ttl, lease: number }) {
-        const ran = await clients.get(client).once(name, tick, { ttl: ms(ttl) }, async ({ fence }) => {
+    async once({ client, name, tick, every, ttl, timeout, lease: number }) {
+        const job = async ({ fence }) => {
             const failed = await new Promise((end) => {
                 jobs.set(number, end);
                 writeLine(`! working lease=${number} fence=${fence}`);
@@ -180,7 +180,10 @@ const OPERATIONS = {
             if (failed) {
                 throw new Error("the job has failed");
             }
-        });
+        };
+        const ran = await (every === undefined
+            ? clients.get(client).once(name, tick, { ttl: ms(ttl), timeout: ms(timeout) }, job)
+            : clients.get(client).every(name, ms(every), { ttl: ms(ttl) }, job));
         return ok({ ran: Number(ran) });
     },
     async finish({ lease, failed }) {

@@ -160,7 +160,11 @@ async def once(args: Fields) -> str:
         if await jobs[number].get():
             raise ValueError("the job has failed")
 
-    ran = await clients[args["client"]].once(args["name"], args["tick"], job, **given_ttl(args))
+    client, name, options = clients[args["client"]], args["name"], given_ttl(args)
+    if "every" in args:
+        ran = await client.every(name, int(args["every"]) / 1000, job, **options)
+    else:
+        ran = await client.once(name, args["tick"], job, timeout=timeout_seconds(args), **options)
     return ok(ran=int(ran))
 
 

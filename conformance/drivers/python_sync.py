@@ -172,9 +172,12 @@ def once(args: Fields) -> str:
         if jobs[number].get():
             raise ValueError("the job has failed")
 
-    return ok(
-        ran=int(clients[args["client"]].once(args["name"], args["tick"], job, **given_ttl(args)))
-    )
+    client, name, options = clients[args["client"]], args["name"], given_ttl(args)
+    if "every" in args:
+        ran = client.every(name, int(args["every"]) / 1000, job, **options)
+    else:
+        ran = client.once(name, args["tick"], job, timeout=timeout_seconds(args), **options)
+    return ok(ran=int(ran))
 
 
 def finish(args: Fields) -> str:

@@ -124,12 +124,16 @@ class Request
 
   def once
     number = @args[:lease]
-    ran = client.once(@args[:name], @args[:tick], ttl: seconds(:ttl)) do |lease|
+    job = lambda do |lease|
       JOBS[number] = Thread::Queue.new
       say "! working lease=#{number} fence=#{lease.fence}"
       raise "the job has failed" if JOBS[number].pop
     end
-    "ran=#{digit(ran)}"
+    name = @args[:name]
+    ttl = seconds(:ttl)
+    return "ran=#{digit(client.every(name, seconds(:every), ttl:, &job))}" if @args.key?(:every)
+
+    "ran=#{digit(client.once(name, @args[:tick], ttl:, timeout: seconds(:timeout), &job))}"
   end
 
   def detach = fields(at: now, text: lease.detach(keep: seconds(:keep)))

@@ -29,6 +29,7 @@ export type {
     ConnectOptions,
     DetachOptions,
     ElectionOptions,
+    EveryOptions,
     FencedOptions,
     FencedTarget,
     LockOptions,

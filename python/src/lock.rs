@@ -107,6 +107,15 @@ impl Lock {
         Ok(Self { inner })
     }
 
+    /// Makes the lock of a job that runs once in each `period` of seconds.
+    #[pyo3(signature = (period, /))]
+    fn every(&self, py: Python<'_>, period: f64) -> PyResult<Self> {
+        let every = Some(from_seconds(py, period)?);
+        let inner = self.inner.clone().settings(&LockSettings { every, ..LockSettings::default() });
+        inner.check().map_err(|error| to_exception(py, &error))?;
+        Ok(Self { inner })
+    }
+
     #[getter]
     fn name(&self) -> &str {
         self.inner.name()

@@ -192,7 +192,7 @@ pub unsafe extern "C" fn fencelock_lease_next(
 }
 
 /// Whether the job of this lease (`fencelock_options_set_once`) was done before: 1 or 0. If so,
-/// only release the lease. Any thread.
+/// only release the lease, which may not hold the lock. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -208,9 +208,9 @@ pub unsafe extern "C" fn fencelock_lease_is_done(
     })
 }
 
-/// Marks the job of this lease as done, so that no host does it again for this tick. Call it before
-/// you release the lease. Blocks for a round trip; if the server does not answer, for as long as
-/// the lease lasts. Any thread.
+/// Marks the job of this lease as done, so that no host does it again for this tick or period.
+/// Call it before you release the lease. Blocks until the server has confirmed it; if the server
+/// does not answer, for as long as the lease lasts. Any thread.
 ///
 /// Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`; `FENCELOCK_UNAVAILABLE` if the job could not be
 /// marked, and another host may do it again; `FENCELOCK_INVALID_ARGUMENT`, also for a lease without

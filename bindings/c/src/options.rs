@@ -489,6 +489,24 @@ pub unsafe extern "C" fn fencelock_options_set_once(
     })
 }
 
+/// Makes the lock that of a job which runs on one host of many, once in each `period_ms`: 1 s to
+/// 366 days. Call `fencelock_try_acquire` on each host from a timer with this period. It gives no
+/// lease if the job is not due, or runs elsewhere. With a lease, do the job, call
+/// `fencelock_lease_mark_done` if it has succeeded, and release the lease. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_every_ms(
+    options: *mut fencelock_options,
+    period_ms: u64,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    update_options("fencelock_options_set_every_ms", options, error, |settings: &mut Settings| {
+        settings.lock.every = Some(Duration::from_millis(period_ms));
+        Ok(())
+    })
+}
+
 /// Sets the token that ends waits with these options; NULL for none. The token may be freed after
 /// the call. Any thread.
 ///

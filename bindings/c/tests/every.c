@@ -151,6 +151,7 @@ CALL(options_set_token, handle, "x", 1, where)
 CALL(options_set_outage_ms, handle, 1000, where)
 CALL(options_set_replaces, handle, "x", 1, where)
 CALL(options_add_lock, handle, NULL, "x", 1, NULL, where)
+CALL(options_set_every_ms, handle, 1000, where)
 CALL(options_set_once, handle, "x", 1, 0, where)
 CALL(options_set_cancel, handle, NULL, where)
 CALL(options_free, handle)
@@ -306,6 +307,7 @@ static const struct export EXPORTS[] = {
     EXPORT(options_set_outage_ms, OPTIONS, 0),
     EXPORT(options_set_replaces, OPTIONS, 0),
     EXPORT(options_add_lock, OPTIONS, 0),
+    EXPORT(options_set_every_ms, OPTIONS, 0),
     EXPORT(options_set_once, OPTIONS, 0),
     EXPORT(options_set_cancel, OPTIONS, 0),
     EXPORT(options_free, OPTIONS, 1),

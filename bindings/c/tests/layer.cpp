@@ -105,6 +105,18 @@ static void a_detached_lease_outlives_its_scope(fencelock::Client &client) {
   CHECK(thrown([&] { (void)client.adopt(text); }).loss() == fencelock::loss::refused);
 }
 
+static void a_periodic_job_runs_until_it_succeeds(fencelock::Client &client) {
+  int runs = 0;
+  const auto job = [&](fencelock::Lease &lease) {
+    CHECK(lease.is_held());
+    if (++runs == 1)
+      throw fencelock::error(FENCELOCK_CANCELLED, "the job has failed");
+  };
+  CHECK(thrown([&] { client.every("p", 1h, job); }).code() == errc::cancelled);
+  CHECK(client.every("p", fencelock::Options().every(1h).label("L"), job));
+  CHECK(!client.every("p", 1h, job) && runs == 2);
+}
+
 static void a_watch_is_a_range(fencelock::Client &client) {
   fencelock::Lease lead;
   std::string seen;
@@ -165,6 +177,7 @@ int main() {
   a_token_cancels(client);
   a_wait_is_measured(client);
   a_detached_lease_outlives_its_scope(client);
+  a_periodic_job_runs_until_it_succeeds(client);
   a_watch_is_a_range(client);
   writes_are_fenced(client);
   credentials_come_from_a_function();

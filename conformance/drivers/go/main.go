@@ -206,16 +206,24 @@ func (r request) together() (string, error) {
 }
 
 func (r request) once() (string, error) {
-	ran, err := r.client().Once(r.ctx, r.args["name"], r.args["tick"],
-		func(_ context.Context, lease *fencelock.Lease) error {
-			end := make(chan bool)
-			jobs.Store(r.args["lease"], end)
-			writeLine(fmt.Sprintf("! working lease=%s fence=%d", r.args["lease"], lease.Fence()))
-			if <-end {
-				return errors.New("the job has failed")
-			}
-			return nil
-		}, r.ttl()...)
+	job := func(_ context.Context, lease *fencelock.Lease) error {
+		end := make(chan bool)
+		jobs.Store(r.args["lease"], end)
+		writeLine(fmt.Sprintf("! working lease=%s fence=%d", r.args["lease"], lease.Fence()))
+		if <-end {
+			return errors.New("the job has failed")
+		}
+		return nil
+	}
+	options := r.ttl()
+	if _, has := r.args["every"]; has {
+		ran, err := r.client().Every(r.ctx, r.args["name"], r.millis("every", 0), job, options...)
+		return fmt.Sprintf("ran=%d", digit(ran)), err
+	}
+	if _, has := r.args["timeout"]; has {
+		options = append(options, fencelock.WaitAtMost(r.millis("timeout", 0)))
+	}
+	ran, err := r.client().Once(r.ctx, r.args["name"], r.args["tick"], job, options...)
 	return fmt.Sprintf("ran=%d", digit(ran)), err
 }
 

@@ -22,12 +22,14 @@ import {
     checkText,
     connectParts,
     type ElectionOptions,
+    type EveryOptions,
     type LockOptions,
     type NamedOption,
     namedOptions,
     type OnceOptions,
+    periodicOptions,
 } from "./options.js";
-import { Election, Locks, runOnce } from "./recipes.js";
+import { Election, Locks, runIfDue, runOnce } from "./recipes.js";
 
 /** The environment variable with the default URL. */
 export const URL_VARIABLE = "FENCELOCK_URL";
@@ -312,6 +314,53 @@ export class Client implements AsyncDisposable {
         checkText(tick, "the tick");
         const { ttl, label, group, keep, ...waiting } = options;
         return runOnce(this.lock(name, { ttl, label, group }).once(tick, keep), waiting, job);
+    }
+
+    /**
+     * Runs a periodic job if it is this host's turn.
+     *
+     * This starts no timer: call it on each host from a timer with this period. The job then runs once in each period, and runs never
+     * overlap. A caller may come up to half a period early, so timers that jitter by less than that skip no tick. Missed periods are
+     * not made up. If the job throws, or its host dies, the next caller runs it.
+     *
+     * @example
+     * ```ts
+     * import { connect } from "fencelock";
+     *
+     * await using client = await connect();
+     * const cleanUp = async () => console.log("cleaning"); // prints: cleaning
+     *
+     * console.log(await client.every("cleanup", 600_000, cleanUp)); // prints: true
+     * console.log(await client.every("cleanup", 600_000, cleanUp)); // prints: false
+     * ```
+     *
+     * @param name The job's name, which is also that of its lock.
+     * @param period The ms from one run to the next: 1 s to 366 days, on Kubernetes 5 s or more.
+     * @param options The options of the job's lock.
+     * @param job A function that gets the lease of this run.
+     * @returns Whether the job ran here. False comes at once, if the job is not due or runs elsewhere.
+     * @throws {UnavailableError} The server can't be reached. With `ambiguous`, the job may have run.
+     * @throws {LockLostError} The lease was lost while the job ran. Another host may run it again.
+     * @throws {UnsupportedError} The locks are on ZooKeeper.
+     * @throws The errors of {@link Lock.tryAcquire} and of the job.
+     */
+    every(name: string, period: number, options: EveryOptions, job: Body<unknown>): Promise<boolean>;
+    /** Runs a periodic job if it is this host's turn, with the default options. */
+    every(name: string, period: number, job: Body<unknown>): Promise<boolean>;
+    async every(
+        name: string,
+        period: number,
+        ...given: [EveryOptions, Body<unknown>] | [Body<unknown>]
+    ): Promise<boolean> {
+        const [options, job] = given.length === 2 ? given : [{}, given[0]];
+        if (typeof job !== "function") {
+            throw new InvalidArgumentError(
+                "every() has no function to run; give it last: every(name, 60_000, async () => …)",
+            );
+        }
+        checkText(name, "the name");
+        const handle = this.#handles.get(name, periodicOptions(period, options));
+        return await runIfDue(Lock.of(handle, name, this, options), job);
     }
 
     /**

@@ -123,6 +123,12 @@ export interface OnceOptions extends AcquireOptions {
     keep?: number | undefined;
 }
 
+/** Options of `Client.every`. */
+export interface EveryOptions extends Pick<OnceOptions, "ttl" | "label" | "group"> {
+    /** After how many ms a run loses its lease, so that one that hangs does not stop the job for good. Default: no limit. */
+    maxHold?: number | undefined;
+}
+
 /** How to campaign in an election. */
 export interface ElectionOptions {
     /** A description of this candidate that `leader()` returns, such as its address. Default: host and process id. */
@@ -214,6 +220,13 @@ const ONCE_VALIDATORS: Record<keyof OnceOptions, OptionValidator> = {
     label: checkText,
     group: checkText,
     keep: checkMs,
+};
+
+const EVERY_VALIDATORS: Record<keyof EveryOptions, OptionValidator> = {
+    ttl: checkMs,
+    label: checkText,
+    group: checkText,
+    maxHold: checkMs,
 };
 
 const ELECTION_VALIDATORS: Record<keyof ElectionOptions, OptionValidator> = {
@@ -460,6 +473,13 @@ export function checkAcquire(options: AcquireOptions, where = "acquire()"): void
 /** @internal */
 export function checkOnce(options: OnceOptions): void {
     checkOptions(options, ONCE_VALIDATORS, "once()", {});
+}
+
+/** Validates the arguments of `every`, and returns them as the engine's options. @internal */
+export function periodicOptions(period: number, options: EveryOptions): NamedOption[] {
+    checkMs(period, "the period");
+    checkOptions(options, EVERY_VALIDATORS, "every()", { timeout: "it never waits for the lock" });
+    return [...namedOptions(options), ["every", period]];
 }
 
 /** @internal */

@@ -1,4 +1,4 @@
-/** Patterns built on locks: several locks at once, a leader election, and a job that runs once. */
+/** Patterns built on locks: several locks at once, a leader election, and jobs that run on one host. */
 
 import { InvalidArgumentError } from "../base/error.js";
 import type { Body } from "../scopes/scope.js";
@@ -170,11 +170,23 @@ export class Election {
 }
 
 /** Runs a job, unless it is already done. Returns whether the job ran here. @internal */
-export function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
-    return lock.using(waiting, async (lease) => {
-        if (lease.isDone) {
-            return false;
-        }
+export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
+    const lease = await lock.acquire(waiting);
+    if (lease.isDone) {
+        await lease.end();
+        return false;
+    }
+    return await runJob(lock, lease, job);
+}
+
+/** Runs a periodic job if it is this caller's turn. Returns whether the job ran here. @internal */
+export async function runIfDue(lock: Lock, job: Body<unknown>): Promise<boolean> {
+    const lease = await lock.tryAcquire();
+    return lease !== null && (await runJob(lock, lease, job));
+}
+
+function runJob(lock: Lock, lease: Lease, job: Body<unknown>): Promise<boolean> {
+    return lock.run(lease, async () => {
         await job(lease);
         await lease.markDone();
         return true;

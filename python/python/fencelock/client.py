@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Never
+from typing import TYPE_CHECKING, Any, Never, overload
 
 from fencelock import _native
 from fencelock._api import _servers
@@ -23,6 +23,7 @@ from fencelock._arguments._options import (
     tls_parts,
     to_seconds,
 )
+from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
 from fencelock._locked import LockName, P, R, locked
 from fencelock._pickles import keep_setstate
 from fencelock._process import _greenlets
@@ -442,6 +443,83 @@ class Client(ClientBase):
         """
         lock = once_lock(self.lock(name, label=label, group=group, ttl=ttl), tick, keep)
         return run_once(lock, job, timeout)
+
+    @overload
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        job: Job,
+        *,
+        label: str = ...,
+        group: str = ...,
+        ttl: Duration = ...,
+        max_hold: Duration | None = ...,
+    ) -> bool: ...
+
+    @overload
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        *,
+        label: str = ...,
+        group: str = ...,
+        ttl: Duration = ...,
+        max_hold: Duration | None = ...,
+    ) -> Decorator: ...
+
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        job: Job = NO_JOB,
+        *,
+        label: str = "",
+        group: str = DEFAULT_GROUP,
+        ttl: Duration = DEFAULT_TTL,
+        max_hold: Duration | None = None,
+    ) -> bool | Decorator:
+        """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
+
+        This starts no timer: call it on each host from a timer with this period. The job then runs
+        once in each period, and runs never overlap. A caller may come up to half a period early, so
+        timers that jitter by less than that skip no tick. Missed periods are not made up. If the
+        job raises, or its host dies, the next caller runs it.
+
+        A decorated function keeps its arguments, and returns whether it ran. A parameter named
+        `lease` gets the lease.
+
+        Args:
+            name: The job's name, which is also that of its lock.
+            period: The seconds from one run to the next: 1 s to 366 days. Kubernetes needs 5 s.
+            job: A function. If it has a parameter, it gets the lease, for its fencing token.
+            label: A description of the running host that `fencelock show` prints.
+            group: The group under which the lock's metrics are reported, as in `lock`.
+            ttl: How many seconds a dead host keeps the others from the job, as in `lock`.
+            max_hold: After how many seconds a run loses its lease, so that one that hangs does not
+                stop the job for good. Default: no limit.
+
+        Returns:
+            Whether the job ran here. False comes at once, if the job is not due or runs elsewhere.
+
+        Raises:
+            UnavailableError: The server can't be reached. With `ambiguous`, the job may have run.
+            LockLostError: The lease was lost while the job ran. Another host may run it again.
+            UnsupportedError: The locks are on ZooKeeper.
+            FencelockError: The same errors as `Lock.try_acquire`.
+
+        Examples:
+            >>> with connect() as client:
+            ...     print(client.every("cleanup", 600, lambda: print("cleaned")))
+            ...     print(client.every("cleanup", 600, lambda: print("cleaned")))
+            cleaned
+            True
+            False
+        """
+        lock = self.lock(name, label=label, group=group, ttl=ttl, max_hold=max_hold)
+        lock = periodic_lock(lock, period)
+        return decorator(lock) if job is NO_JOB else run_if_due(lock, job)
 
     def inspect(self, name: str) -> Inspection:
         """Returns the holders of a lock and the number of waiters. It does not change the lock.

@@ -300,7 +300,7 @@ class Election:
 
 
 Job = Callable[[], object] | Callable[[Lease], object]
-"""The job of `Client.once`: a function that takes the lease, or no argument."""
+"""The job of `once` or `every`: a function that takes the lease, or no argument."""
 
 
 def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
@@ -327,12 +327,17 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     with lock as lease:
         if lease._native.is_done:
             return False
-        if (transaction := open_transaction()) is not None:
-            transaction.watch(lease)
-        with CommitGuard(lease):
-            refuse_deferred_work(job, job(*job_arguments(job, lease)))
-        _mark_done(lease._native)
+        run_job(job, lease)
     return True
+
+
+def run_job(job: Job, lease: Lease) -> None:
+    """Runs a job in the scope of its lease, and marks it as done."""
+    if (transaction := open_transaction()) is not None:
+        transaction.watch(lease)
+    with CommitGuard(lease):
+        refuse_deferred_work(job, job(*job_arguments(job, lease)))
+    _mark_done(lease._native)
 
 
 def _mark_done(lease: _native.Lease) -> None:

@@ -1557,7 +1557,7 @@ int32_t fencelock_lease_next(fencelock_lease *lease,
 
 /**
  * Whether the job of this lease (`fencelock_options_set_once`) was done before: 1 or 0. If so,
- * only release the lease. Any thread.
+ * only release the lease, which may not hold the lock. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1566,9 +1566,9 @@ int32_t fencelock_lease_is_done(const fencelock_lease *lease,
                                 fencelock_error **error);
 
 /**
- * Marks the job of this lease as done, so that no host does it again for this tick. Call it before
- * you release the lease. Blocks for a round trip; if the server does not answer, for as long as
- * the lease lasts. Any thread.
+ * Marks the job of this lease as done, so that no host does it again for this tick or period.
+ * Call it before you release the lease. Blocks until the server has confirmed it; if the server
+ * does not answer, for as long as the lease lasts. Any thread.
  *
  * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`; `FENCELOCK_UNAVAILABLE` if the job could not be
  * marked, and another host may do it again; `FENCELOCK_INVALID_ARGUMENT`, also for a lease without
@@ -2065,6 +2065,18 @@ int32_t fencelock_options_set_once(fencelock_options *options,
                                    size_t tick_len,
                                    uint64_t keep_ms,
                                    fencelock_error **error);
+
+/**
+ * Makes the lock that of a job which runs on one host of many, once in each `period_ms`: 1 s to
+ * 366 days. Call `fencelock_try_acquire` on each host from a timer with this period. It gives no
+ * lease if the job is not due, or runs elsewhere. With a lease, do the job, call
+ * `fencelock_lease_mark_done` if it has succeeded, and release the lease. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_every_ms(fencelock_options *options,
+                                       uint64_t period_ms,
+                                       fencelock_error **error);
 
 /**
  * Sets the token that ends waits with these options; NULL for none. The token may be freed after

@@ -155,6 +155,23 @@ module Fencelock
       Once.run(lock(name, **options).once(Fencelock.utf8(tick), keep), timeout, job)
     end
 
+    # Runs the block, a periodic job, if it is this host's turn. Returns whether the job ran here; false comes at once.
+    #
+    #   client.every("cleanup", 60) { |lease| clean_up(lease.fence) }
+    #
+    # This starts no timer: call it on each host from a timer with this period, which is 1 second to 366 days, and on
+    # Kubernetes 5 seconds or more. The job then runs once in each period, and runs never overlap. A caller may come up
+    # to half a period early, so timers that jitter by less than that skip no tick. Missed periods are not made up. If
+    # the block raises, or its host dies, the next caller runs the job. The options are those of {#lock}.
+    #
+    # Raises {UnavailableError} in an outage, and {UnsupportedError} on ZooKeeper. Raises {LockLostError} if the lease
+    # was lost. Another host may then run the job again.
+    def every(name, period, **options, &job)
+      raise ArgumentError, "every needs a block that does the job" unless job
+
+      Once.run_if_due(lock(name, **options).every(Fencelock.millis(:period, period)), job)
+    end
+
     # Returns the holders of a lock and the number of waiters as an {Inspection}, without changing the lock. Use it for
     # diagnostics only, as the result may be out of date when it arrives.
     def inspect_lock(name) = inspection(Fencelock.call_uniffi { FencelockCalls.inspect(handle, name) })

@@ -41,6 +41,12 @@ module Fencelock
       end
     end
 
+    # Makes the lock of a job that runs once in each `period` of ms.
+    # @api private
+    def every(period)
+      configured { |options| Native.checked(:fencelock_options_set_every_ms, options, period) }
+    end
+
     # Returns a lock whose acquire replaces the {Holder} with this id, if that one still holds the lock. No other client
     # can get the lock in between. Nil replaces no holder.
     # @api private

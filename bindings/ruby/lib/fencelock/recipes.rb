@@ -89,7 +89,7 @@ module Fencelock
     def inspect = "#<Fencelock::Election #{@lock.name.inspect}>"
   end
 
-  # A job that runs once for each tick.
+  # A job that runs once for each tick or period.
   # @api private
   module Once
     def self.run(lock, timeout, job)
@@ -100,6 +100,17 @@ module Fencelock
         lease.mark_done
         true
       end
+    end
+
+    def self.run_if_due(lock, job)
+      has_begun = false
+      run(lock, 0, lambda { |lease|
+        has_begun = true
+        job.call(lease)
+      })
+    rescue AcquireTimeoutError
+      # The job's own timeout, on another lock, is a failure and not a skip.
+      has_begun && raise
     end
   end
   private_constant :Once

@@ -41,6 +41,6 @@ impl Every {
         &self,
         job: impl FnOnce(&Lease) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        Lock(self.0.0.clone()).try_acquire()?.map(|lease| run_job(lease, job)).transpose()
+        Lock(self.0.0.clone()).try_acquire()?.map(|lease| run_job(&lease, job)).transpose()
     }
 }

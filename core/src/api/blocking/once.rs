@@ -54,16 +54,16 @@ impl Once {
         if lease.is_done() {
             return Ok(None);
         }
-        run_job(lease, job).map(Some)
+        run_job(&lease, job).map(Some)
     }
 }
 
 /// Runs a job under its lease, marks it as done, and releases the lease.
 pub(super) fn run_job<T, E: From<Error>>(
-    lease: Lease,
+    lease: &Lease,
     job: impl FnOnce(&Lease) -> Result<T, E>,
 ) -> Result<T, E> {
-    let value = job(&lease)?;
+    let value = job(lease)?;
     lease.mark_done_with(None)?;
     // The job is recorded as done, so a failed release does not matter.
     drop(lease.release());

@@ -21,6 +21,7 @@ from fencelock._arguments._options import (
     tls_parts,
     to_seconds,
 )
+from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, periodic_lock
 from fencelock._locked import LockName, P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
@@ -29,7 +30,7 @@ from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss, check_on_loss
-from fencelock.aio.recipes import Election, Job, Locks, run_once
+from fencelock.aio.recipes import Election, Job, Locks, run_if_due, run_once
 from fencelock.client import Inspection, to_inspection
 from fencelock.recipes import once_lock
 
@@ -362,6 +363,65 @@ class Client(ClientBase):
         """
         lock = once_lock(self.lock(name, label=label, group=group, ttl=ttl), tick, keep)
         return await run_once(lock, job, timeout)
+
+    @overload
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        job: Job,
+        *,
+        label: str = ...,
+        group: str = ...,
+        ttl: Duration = ...,
+        max_hold: Duration | None = ...,
+    ) -> Coroutine[Any, Any, bool]: ...
+
+    @overload
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        *,
+        label: str = ...,
+        group: str = ...,
+        ttl: Duration = ...,
+        max_hold: Duration | None = ...,
+    ) -> AsyncDecorator: ...
+
+    def every(
+        self,
+        name: str,
+        period: Duration,
+        job: Job = NO_JOB,
+        *,
+        label: str = "",
+        group: str = DEFAULT_GROUP,
+        ttl: Duration = DEFAULT_TTL,
+        max_hold: Duration | None = None,
+    ) -> Coroutine[Any, Any, bool] | AsyncDecorator:
+        """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
+
+        Await the result, which says whether the job ran here. The arguments and errors are those of
+        `fencelock.Client.every`, except that the job may be a coroutine function. A lost lease
+        cancels the job. If the call is cancelled during the job, the next caller runs it.
+
+        Examples:
+            >>> import asyncio
+            >>> async def clean() -> None:
+            ...     print("cleaned")
+            >>> async def main() -> None:
+            ...     async with connect() as client:
+            ...         print(await client.every("tidy", 600, clean))
+            ...         print(await client.every("tidy", 600, clean))
+            >>> asyncio.run(main())
+            cleaned
+            True
+            False
+        """
+        lock = self.lock(name, label=label, group=group, ttl=ttl, max_hold=max_hold)
+        lock = periodic_lock(lock, period)
+        return async_decorator(lock, run_if_due) if job is NO_JOB else run_if_due(lock, job)
 
     async def inspect(self, name: str) -> Inspection:
         """Returns the holders of a lock and the number of waiters. It does not change the lock.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
@@ -26,6 +26,7 @@ from fencelock.aio._port import current_task, run_operation
 from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
+from fencelock.errors import FencelockError
 from fencelock.recipes import LocksBase, job_arguments
 
 if TYPE_CHECKING:
@@ -237,19 +238,39 @@ class Election:
 
 
 Job = Callable[[], object] | Callable[[Lease], object]
-"""The job of `Client.once`: a plain or async function that takes the lease, or no argument."""
+"""The job of `once` or `every`: a plain or async function that takes the lease, or no argument."""
 
 
 async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     """Runs a job under its lock, unless it is already done. Returns whether the job ran here."""
     check_callback(job, "the job", allow="a coroutine function")
-    async with lock.acquire(timeout) as lease:
-        if lease._native.is_done:
-            return False
-        with CommitGuard(lease):
-            result = job(*job_arguments(job, lease))
-            if inspect.isawaitable(result):
-                result = await result
-        refuse_deferred_work(job, result)
-        await run_operation(lease._native.begin_mark_done)
+    lease = await lock.acquire(timeout)
+    if lease._native.is_done:
+        # This lease may not hold the lock, so it can't be entered. A failed release is retried.
+        with suppress(FencelockError):
+            await lease.release()
+        return False
+    async with lease:
+        await _run_job(job, lease)
     return True
+
+
+async def run_if_due(lock: Lock, job: Job) -> bool:
+    """Runs a periodic job if it is this caller's turn. Returns whether the job ran here."""
+    check_callback(job, "the job", allow="a coroutine function")
+    lease = await lock.try_acquire()
+    if lease is None:
+        return False
+    async with lease:
+        await _run_job(job, lease)
+    return True
+
+
+async def _run_job(job: Job, lease: Lease) -> None:
+    """Runs a job in the scope of its lease, and marks it as done."""
+    with CommitGuard(lease):
+        result = job(*job_arguments(job, lease))
+        if inspect.isawaitable(result):
+            result = await result
+    refuse_deferred_work(job, result)
+    await run_operation(lease._native.begin_mark_done)

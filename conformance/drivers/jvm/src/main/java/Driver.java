@@ -2,11 +2,13 @@ import io.github.fencelock.Client;
 import io.github.fencelock.ClientOptions;
 import io.github.fencelock.Credentials;
 import io.github.fencelock.Election;
+import io.github.fencelock.Every;
 import io.github.fencelock.FencedFile;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.Holder;
 import io.github.fencelock.Inspection;
+import io.github.fencelock.Job;
 import io.github.fencelock.LeaderWatch;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Leases;
@@ -208,19 +210,24 @@ final class Driver {
 
   private String once() throws Exception {
     String name = args.get("lease");
+    Job job =
+        lease -> {
+          CompletableFuture<Boolean> end = new CompletableFuture<>();
+          JOBS.put(name, end);
+          writeLine(String.format("! working lease=%s fence=%d", name, lease.getFence()));
+          if (end.get()) {
+            throw new IllegalStateException("the job has failed");
+          }
+        };
+    if (args.containsKey("every")) {
+      Every every = client().every(args.get("name"), millis("every", 0));
+      every = args.containsKey("ttl") ? every.ttl(millis("ttl", 0)) : every;
+      return "ran=" + digit(every.run(job));
+    }
     Once once = client().once(args.get("name"), args.get("tick"));
     once = args.containsKey("ttl") ? once.ttl(millis("ttl", 0)) : once;
-    boolean ran =
-        once.run(
-            lease -> {
-              CompletableFuture<Boolean> end = new CompletableFuture<>();
-              JOBS.put(name, end);
-              writeLine(String.format("! working lease=%s fence=%d", name, lease.getFence()));
-              if (end.get()) {
-                throw new IllegalStateException("the job has failed");
-              }
-            });
-    return "ran=" + digit(ran);
+    once = args.containsKey("timeout") ? once.timeout(millis("timeout", 0)) : once;
+    return "ran=" + digit(once.run(job));
   }
 
   private ClientOptions clientOptions() {

@@ -8,6 +8,7 @@ import java.lang.ref.Cleaner
 import java.time.Duration
 import java.util.Optional
 import java.util.function.UnaryOperator
+import kotlin.time.toJavaDuration
 import io.github.fencelock.generated.close as closeClient
 import io.github.fencelock.generated.connect as connectClient
 import io.github.fencelock.generated.defaultTtl as defaultTtlOf
@@ -245,6 +246,16 @@ public open class Client internal constructor(internal val handle: Long, interna
      * the scheduled time of the run. All hosts may call [Once.run], at any time.
      */
     public fun once(job: String, tick: String): Once = Once(lock(job), tick)
+
+    /**
+     * Describes a job that runs on one host of many, once in each period: 1 s to 366 days, on Kubernetes 5 s or more.
+     * It starts no timer: call [Every.run] on each host from a timer with this period.
+     */
+    public fun every(job: String, period: Duration): Every = Every(lock(job), period)
+
+    /** Describes a periodic job, with Kotlin's duration. */
+    @JvmSynthetic
+    public fun every(job: String, period: KotlinDuration): Every = every(job, period.toJavaDuration())
 
     /**
      * Returns the holders of a lock and the number of waiters, without changing the lock. Use it for diagnostics only,

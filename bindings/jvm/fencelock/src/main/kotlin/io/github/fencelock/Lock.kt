@@ -203,6 +203,13 @@ public class Lock private constructor(
         }
     }
 
+    /** Returns the lock of a job that runs once in each period. */
+    internal fun every(period: Duration): Lock = Lock(client, name, options) {
+        NativeOptions(options).set { handle, error ->
+            Native.fencelock_options_set_every_ms(handle, wholeMillis(period), error)
+        }
+    }
+
     /**
      * Acquires the lock, and waits in the queue if it is taken: without limit, or up to the timeout. Zero makes one
      * attempt. If the coroutine is cancelled, it leaves the queue.

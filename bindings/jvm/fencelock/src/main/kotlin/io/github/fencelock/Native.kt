@@ -132,6 +132,8 @@ internal object Native {
         error: LongArray,
     ): Int
 
+    external fun fencelock_options_set_every_ms(options: Long, period: Long, error: LongArray): Int
+
     external fun fencelock_options_set_expiry_ms(options: Long, expiry: Long, error: LongArray): Int
 
     external fun fencelock_options_set_outage_ms(options: Long, outage: Long, error: LongArray): Int

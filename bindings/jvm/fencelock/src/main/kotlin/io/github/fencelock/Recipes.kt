@@ -141,7 +141,7 @@ public class Election internal constructor(private val client: Client, private v
         Optional.ofNullable(client.inspectBlocking(lock.name).holders.firstOrNull())
 }
 
-/** The job that [Once] runs. */
+/** The job that [Once] or [Every] runs. */
 public fun interface Job {
     /** Runs the job, with the lease of this run. */
     @Throws(Exception::class)
@@ -187,9 +187,7 @@ public class Once internal constructor(
         val lock = jobLock()
         return lock.runWithLease(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
             if (it.isDone) return@runWithLease false
-            job(it)
-            runInterruptible(Dispatchers.IO) { it.markDone() }
-            true
+            runJob(it, job)
         }
     }
 
@@ -199,10 +197,64 @@ public class Once internal constructor(
     public fun runBlocking(job: Job): Boolean {
         val lock = jobLock()
         return (if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)).use {
-            if (it.isDone) return false
-            job.run(it)
-            it.markDone()
-            true
+            !it.isDone && runJob(it, job)
         }
     }
+}
+
+/**
+ * A job that runs on one host of many, once in each period. [Client.every] creates it.
+ *
+ * Runs never overlap. A caller may come up to half a period early, so timers that jitter by less than that skip no
+ * tick. Missed periods are not made up. If the job fails, or its host dies, the next caller runs it.
+ */
+public class Every internal constructor(private val lock: Lock, private val period: Duration) {
+    private val jobLock = lock.every(period)
+
+    /** A text about the running host that `fencelock show` prints. */
+    public fun label(label: String): Every = Every(lock.label(label), period)
+
+    /** The name under which the job appears in metrics: see [Lock.group]. */
+    public fun group(group: String): Every = Every(lock.group(group), period)
+
+    /** How long a crashed host blocks the job for the others. Default 10 s, on Kubernetes 30 s. */
+    public fun ttl(ttl: Duration): Every = Every(lock.ttl(ttl), period)
+
+    /** The time after which a run loses its lease, so that one that hangs does not stop the job. Default: no limit. */
+    public fun maxHold(limit: Duration): Every = Every(lock.maxHold(limit), period)
+
+    /**
+     * Runs the job if it is due and no other host runs it. Returns whether the job ran here; false comes at once. A
+     * lost lease cancels the job.
+     *
+     * @throws UnavailableException if the server can't be reached
+     * @throws LockLostException if the lease was lost. Another host may run the job again
+     * @throws UnsupportedException on ZooKeeper
+     */
+    @JvmSynthetic
+    public suspend fun run(job: suspend (Lease) -> Unit): Boolean {
+        val lease = jobLock.tryAcquire() ?: return false
+        return jobLock.runWithLease(lease) { runJob(it, job) }
+    }
+
+    /** Runs the job as [run], and blocks the thread. A lost lease does not stop the job. */
+    @JvmName("run")
+    @Throws(Exception::class)
+    public fun runBlocking(job: Job): Boolean {
+        val lease = jobLock.tryAcquireBlocking().orElse(null) ?: return false
+        return lease.use { runJob(it, job) }
+    }
+}
+
+/** Runs a job, marks it as done, and returns true. */
+private suspend fun runJob(lease: Lease, job: suspend (Lease) -> Unit): Boolean {
+    job(lease)
+    runInterruptible(Dispatchers.IO) { lease.markDone() }
+    return true
+}
+
+private fun runJob(lease: Lease, job: Job): Boolean {
+    job.run(lease)
+    lease.markDone()
+    return true
 }

@@ -1,0 +1,100 @@
+"""The Python-specific behaviour of `every`."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+import fencelock
+import fencelock.aio
+from conftest import Run
+
+HOUR = 3600
+
+
+async def coroutine() -> None:
+    raise AssertionError
+
+
+@pytest.mark.parametrize("job", [coroutine, None])
+def test_a_job_that_a_call_would_not_run_is_refused(
+    client: fencelock.Client, name: str, job: Any
+) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match="the job is"):
+        client.every(name, HOUR, job)
+    with pytest.raises(fencelock.InvalidArgumentError, match="the job is"):
+        client.every(name, HOUR)(job)
+    assert client.every(name, timedelta(hours=1), lambda: None)
+
+
+def test_a_decorator_checks_its_period_before_the_first_call(client: fencelock.Client) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match="the period is"):
+        client.every("cleanup", 0)
+
+
+def test_a_decorated_function_keeps_its_arguments_and_gets_the_lease(
+    client: fencelock.Client, name: str
+) -> None:
+    calls = []
+
+    @client.every(name, HOUR)
+    def clean(table: str, lease: fencelock.Lease, days: int = 30, *more: int) -> None:
+        """Cleans."""
+        calls.append((table, lease.is_held(), days, more))
+
+    assert (clean.__name__, clean.__doc__) == ("clean", "Cleans.")
+    assert list(inspect.signature(clean).parameters) == ["table", "days", "more"]
+    assert [clean("orders", 7, 1), clean(table="carts")] == [True, False]
+    assert calls == [("orders", True, 7, (1,))]
+    with pytest.raises(TypeError, match="table"):
+        clean()
+
+
+def test_a_method_can_be_decorated(client: fencelock.Client, name: str) -> None:
+    class Janitor:
+        runs = 0
+
+        @client.every(name, HOUR)
+        def clean(self) -> None:
+            self.runs += 1
+
+    janitor = Janitor()
+    assert [janitor.clean(), janitor.clean(), janitor.runs] == [True, False, 1]
+
+
+def test_the_jobs_own_timeout_is_not_a_skip(client: fencelock.Client, name: str) -> None:
+    with client.lock(f"{name}-inner").acquire(), pytest.raises(fencelock.AcquireTimeoutError):
+        client.every(name, HOUR, lambda: client.lock(f"{name}-inner").acquire(timeout=0))
+    assert client.every(name, HOUR, lambda: None)
+
+
+def test_a_cancelled_or_lost_job_is_run_by_the_next_caller(run: Run, url: str, name: str) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as client:
+            started = asyncio.Event()
+
+            async def hang() -> None:
+                started.set()
+                await asyncio.Event().wait()
+
+            task = asyncio.create_task(client.every(name, HOUR, hang))
+            await started.wait()
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            with pytest.raises(fencelock.LockLostError):
+                await client.every(name, HOUR, hang, max_hold=1)
+            await (await client.lock(name).acquire()).release()
+
+            @client.every(name, HOUR)
+            async def clean(lease: fencelock.aio.Lease) -> None:
+                lease.check()
+
+            assert inspect.iscoroutinefunction(clean)
+            assert [await clean(), await clean()] == [True, False]
+
+    run(main())
