@@ -73,6 +73,7 @@ def running(*command: str) -> Iterator[subprocess.Popen[bytes]]:
 def quick_rules() -> str:
     """The shipped rules, with seconds for their minutes and hours."""
     rules = re.sub(r"for: \d+m", "for: 2s", (SHIPPED / "rules.yml").read_text())
+    rules = re.sub(r"\+ 600$", f"+ {LIMIT}", rules, flags=re.M)
     return re.sub(r"> (60|(\d+ \* )?3600)$", f"> {LIMIT}", rules, flags=re.M)
 
 

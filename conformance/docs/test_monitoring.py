@@ -173,6 +173,7 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         return [rust_program("fencelock"), "run", lock, *options, *command]
 
     subprocess.run(job("report", "report", "true"), check=True)
+    assert client.every("cleanup", 1, lambda: None)
     with (
         redis.Redis.from_url(url) as admin,
         running(*job("import", "import", "sleep", "3600")),
@@ -184,6 +185,7 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         expect(on, "LongWait", 'fencelock_lock="order-0", fencelock_group="orders"')
         expect(on, "AcquiresFail", 'fencelock_group="orders", fencelock_outcome="acquire_timeout"')
         expect(on, "LongHold", 'fencelock_lock="import"')
+        expect(on, "PeriodicJobOverdue", 'fencelock_lock="cleanup"')
         expect(on, "JobHangs", 'fencelock_job="import"')
         expect(on, "JobWithoutSuccess", 'fencelock_job="report"')
         assert subprocess.run(job("import", "import", "-n", "true")).returncode == 75

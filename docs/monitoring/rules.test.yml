@@ -40,6 +40,25 @@ tests:
               summary: A client has held deploy for 1h 1m 0s.
               description: "`fencelock top` shows the holder. If it hangs, end it, and set max_hold."
 
+  - name: a periodic job that has stopped, one that runs, and a daily one
+    interval: 1m
+    input_series:
+      - { series: 'fencelock_job_last_success_timestamp_seconds{fencelock_lock="a"}', values: 0x20 }
+      - { series: 'fencelock_job_last_success_timestamp_seconds{fencelock_lock="b"}', values: 0+60x20 }
+      - { series: 'fencelock_job_last_success_timestamp_seconds{fencelock_lock="c"}', values: 0x20 }
+      - { series: 'fencelock_job_period_seconds{fencelock_lock="a"}', values: 60x20 }
+      - { series: 'fencelock_job_period_seconds{fencelock_lock="b"}', values: 60x20 }
+      - { series: 'fencelock_job_period_seconds{fencelock_lock="c"}', values: 86400x20 }
+    alert_rule_test:
+      - { alertname: FencelockPeriodicJobOverdue, eval_time: 16m }
+      - alertname: FencelockPeriodicJobOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, fencelock_lock: a }
+            exp_annotations:
+              summary: The job a has had no success for 20m 0s.
+              description: "`fencelock show` has its last host, and a run that hangs. To retire the job, release NAME:every:done."
+
   - name: a server that evicts, one that is away, and an exporter that is away
     interval: 1m
     input_series:

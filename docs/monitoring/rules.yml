@@ -25,6 +25,17 @@ groups:
           summary: "A client has held {{ or $labels.fencelock_lock $labels.fencelock_group }} for {{ $value | humanizeDuration }}."
           description: "`fencelock top` shows the holder. If it hangs, end it, and set max_hold."
 
+      - alert: FencelockPeriodicJobOverdue
+        # Raise the ten minutes for a job that may take longer than that and its period.
+        expr: |
+          time() - fencelock_job_last_success_timestamp_seconds
+            > 1.5 * fencelock_job_period_seconds + 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The job {{ $labels.fencelock_lock }} has had no success for {{ $value | humanizeDuration }}."
+          description: "`fencelock show` has its last host, and a run that hangs. To retire the job, release NAME:every:done."
+
       - alert: FencelockServerMayEvict
         expr: fencelock_server_may_evict == 1
         for: 5m

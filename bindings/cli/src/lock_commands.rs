@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use fencelock::blocking::Client;
-use fencelock::{Error, Holder, Inspection, Waiter};
+use fencelock::{Error, ErrorKind, Holder, Inspection, LastSuccess, Waiter};
 use serde_json::{Value, json};
 
 use crate::conditions::{ConditionWatcher, Conditions, Transaction};
@@ -71,6 +71,7 @@ impl Show {
             print_notice("show takes the name of one lock; for a pattern, use fencelock ls");
         }
         let conditions = ConditionWatcher::new().settle(&client);
+        let last_success = last_success(&client, &self.name)?;
         let unlisted_holders = wording::describe_unlisted_holders(&seen.holders);
         let unlisted_waiters = seen.waiters.saturating_sub(queue.len() as u64);
         if self.json {
@@ -80,6 +81,11 @@ impl Show {
             if unlisted_waiters > 0 {
                 print_notice(&format!("only the first {} waiters are listed", queue.len()));
                 lock["queue_truncated"] = true.into();
+            }
+            if let Some(LastSuccess { host, period, at, age }) = last_success {
+                let [period, time, age] = [period, at, age].map(|time| time.as_secs_f64());
+                lock["last_success"] =
+                    json!({"label": host, "period": period, "time": time, "age": age});
             }
             print_json(&lock);
             return Ok(0);
@@ -105,8 +111,23 @@ impl Show {
         if unlisted_waiters > 0 {
             print(&format!("      {}", wording::and_more(unlisted_waiters)));
         }
+        if let Some(last) = &last_success {
+            print(&wording::describe_success(last));
+        }
         conditions.notes().iter().for_each(|note| print_notice(note));
         Ok(0)
+    }
+}
+
+/// Returns the last success of the periodic job with this name, if there is one.
+fn last_success(client: &Client, name: &str) -> Result<Option<LastSuccess>, Error> {
+    match client.inspect(&fencelock::periodic_marker_of(name)) {
+        Ok(marker) => Ok(marker.holders.first().and_then(LastSuccess::of)),
+        // The lock's name may be too long for a marker, or the only one that the user may read.
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidArgument | ErrorKind::Denied) => {
+            Ok(None)
+        }
+        Err(error) => Err(error),
     }
 }
 

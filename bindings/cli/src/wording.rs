@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Holder, Inspection, Waiter};
+use fencelock::{Holder, Inspection, LastSuccess, Waiter};
 
 use crate::conditions::Transaction;
 use crate::duration;
@@ -119,6 +119,12 @@ pub(crate) fn describe_hold(holder: &Holder) -> String {
 pub(crate) fn describe_holder(holder: &Holder) -> String {
     let fence = holder.fence.map(|fence| format!(", fencing token {fence}")).unwrap_or_default();
     describe_hold(holder) + &fence
+}
+
+pub(crate) fn describe_success(last: &LastSuccess) -> String {
+    let [age, period] = [last.age, last.period].map(duration::format_duration);
+    let host = escape_controls(&last.host);
+    format!("the job last succeeded on {host}, {age} ago; it is due every {period}")
 }
 
 /// Formats the number of waiters. Scripts search for the word "wait", so [`describe_waiter`] avoids

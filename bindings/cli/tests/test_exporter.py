@@ -111,6 +111,27 @@ def test_holders_and_waiters_are_counted_by_group(backend: None, start: Start) -
 
 @pytest.mark.ci
 @pytest.mark.parametrize("backend", ["file", "redis", "postgres"], indirect=True)
+def test_a_periodic_job_has_its_last_success(backend: None) -> None:
+    before = time.time()
+    assert fencelock("run", "report", "--every", "1h", "--", "true").returncode == 0
+    after = time.time()
+    assert fencelock("run", "fails", "--every", "1h", "--", "false").returncode == 1
+    assert fencelock("run", "other", "--once-every", "1h", "--", "true").returncode == 0
+    with exporter("--group=jobs=rep*") as address:
+        text = page(address)
+    lint(text)
+    seen, labels = samples(text), '{fencelock_group="jobs",fencelock_lock="report"}'
+    success = seen.pop("fencelock_job_last_success_timestamp_seconds" + labels)
+    assert before - 0.01 <= success <= after + 0.01
+    assert seen.pop("fencelock_job_period_seconds" + labels) == 3600
+    assert not [name for name in seen if name.startswith("fencelock_job_")]
+    assert sum(count for name, count in seen.items() if "held_locks" in name) == 0
+    with exporter("--top", "0") as address:
+        assert "report" not in page(address)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("backend", ["file", "redis", "postgres"], indirect=True)
 def test_dead_waiters_are_neither_counted_nor_removed(backend: None, start: Start) -> None:
     def join(label: str, ttl: str) -> subprocess.Popen[str]:
         before = waiters("a")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::survey::{State, Survey};
+use super::survey::{Job, State, Survey};
 use crate::exposition::{Labels, Metric, Page, number};
 
 /// A metric, and how its value is read from a state.
@@ -17,6 +17,12 @@ const MAY_EVICT: Metric = Metric(
     "fencelock_server_may_evict",
     "Whether the server evicts locks when its memory is full; absent if it does not say.",
 );
+
+const JOB_SUCCESS: Metric = Metric(
+    "fencelock_job_last_success_timestamp_seconds",
+    "When a periodic job last succeeded, by the server's clock.",
+);
+const JOB_PERIOD: Metric = Metric("fencelock_job_period_seconds", "The period of a periodic job.");
 
 const GROUP_COLUMNS: [Column; 7] = [
     (Metric("fencelock_server_held_locks", "Locks that have a holder."), |state| {
@@ -87,5 +93,12 @@ pub(super) fn page(server: &str, survey: Option<&Survey>, took: Duration) -> Str
             page.add(*metric, series);
         }
     }
+    let labels =
+        |job: &Job| none().with("fencelock_group", &job.group).with("fencelock_lock", &job.name);
+    page.add(JOB_SUCCESS, survey.jobs.iter().map(|job| (labels(job), job.last.at.as_secs_f64())));
+    page.add(
+        JOB_PERIOD,
+        survey.jobs.iter().map(|job| (labels(job), job.last.period.as_secs_f64())),
+    );
     page.into_text()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
-use fencelock::{Error, Eviction, Inspection, eviction};
+use fencelock::{Error, Eviction, Inspection, LastSuccess, eviction};
 
 use super::groups::Groups;
 use crate::lock_commands::live_waiters;
@@ -13,6 +13,8 @@ use crate::lock_commands::live_waiters;
 /// Reading a queue costs a request. So for each group, only this many queues with the oldest
 /// holders and this many of the longest queues are read: a long wait has one of these two causes.
 const MAX_QUEUES: usize = 200;
+/// How many periodic jobs get series at most. A program may have a job for each of its customers.
+const MAX_JOBS: usize = 1000;
 /// A queue of this length gives its lock series of its own, however fast it moves.
 const LONG_QUEUE: u64 = 10;
 /// A queue of this length gives its lock series of its own once it has lasted for `--top-after`.
@@ -75,9 +77,18 @@ pub(super) struct Group {
     pub(super) top: Vec<NamedState>,
 }
 
+/// A periodic job that has succeeded at least once.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) name: String,
+    pub(super) group: String,
+    pub(super) last: LastSuccess,
+}
+
 #[derive(Debug)]
 pub(super) struct Survey {
     pub(super) groups: Vec<Group>,
+    pub(super) jobs: Vec<Job>,
     /// Whether the server may evict locks; `None` if it does not report that.
     pub(super) may_evict: Option<bool>,
 }
@@ -95,7 +106,8 @@ impl Surveyor {
     pub(super) fn survey(&mut self) -> Result<Survey, Error> {
         let mut sorted: BTreeMap<_, _> = self.groups.names().map(|name| (name, vec![])).collect();
         let (before, now) = (std::mem::take(&mut self.queued_since), Instant::now());
-        for lock in self.client.list("*", usize::MAX)? {
+        let (locks, jobs) = self.client.list_with_jobs()?;
+        for lock in locks {
             let since = before.get(&lock.name).copied().unwrap_or(now);
             if lock.waiters >= SHORT_QUEUE {
                 self.queued_since.insert(lock.name.clone(), since);
@@ -104,7 +116,17 @@ impl Surveyor {
             sorted.entry(self.groups.of(&lock.name)).or_default().push((lock.name, state));
         }
         let groups = sorted.into_iter().map(|(name, locks)| self.group(name, locks));
-        Ok(Survey { groups: groups.collect::<Result<_, _>>()?, may_evict: self.may_evict() })
+        let groups = groups.collect::<Result<_, _>>()?;
+        Ok(Survey { groups, jobs: self.most_overdue(jobs), may_evict: self.may_evict() })
+    }
+
+    /// Selects the jobs that get series. `--top 0` promises to show no names.
+    fn most_overdue(&self, mut jobs: Vec<(String, LastSuccess)>) -> Vec<Job> {
+        jobs.sort_by_key(|(_, last)| last.at.saturating_add(last.period));
+        jobs.truncate(if self.top == 0 { 0 } else { MAX_JOBS });
+        let job =
+            |(name, last): (String, _)| Job { group: self.groups.of(&name).to_owned(), name, last };
+        jobs.into_iter().map(job).collect()
     }
 
     fn group(&self, name: &str, mut locks: Vec<NamedState>) -> Result<Group, Error> {

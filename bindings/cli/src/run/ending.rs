@@ -9,7 +9,7 @@ pub(super) enum EndReason {
     Success,
     /// The command exited with a non-zero code, or could not be started.
     Failure,
-    /// The job of `--once-every` has already run.
+    /// The job of `--once-every` has already run, or `--every` has skipped it.
     Done,
     /// Another client held the lock, and the run did not wait.
     Busy,

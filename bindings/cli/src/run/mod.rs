@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 use fencelock::blocking::{Client, Lease, Lock};
-use fencelock::{Error, ErrorDetail, ErrorKind};
+use fencelock::{Error, ErrorDetail, ErrorKind, LockSettings};
 
 use self::ending::{EndReason, Ending};
 use self::metrics::Metrics;
@@ -72,9 +72,10 @@ pub(crate) struct Run {
     /// How many clients may hold the lock at the same time; by default one
     #[arg(long, value_name = "COUNT", conflicts_with = "shared")]
     slots: Option<u32>,
-    /// End with this code if another client holds the lock
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = BUSY)]
-    conflict_exit_code: u8,
+    /// End with this code if another client holds the lock, or --every skips the job. By default
+    /// 75, and with --every 0
+    #[arg(short = 'E', long, value_name = "CODE")]
+    conflict_exit_code: Option<u8>,
     /// How long a host that dies blocks the lock for the others
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
     ttl: Duration,
@@ -85,7 +86,12 @@ pub(crate) struct Run {
     /// End the command when it has held the lock for this time
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     max_hold: Option<Duration>,
-    /// Run the command once in each such period, on one host of many: for the same crontab on all hosts
+    /// Run the command on one host of many, once in each such period: for the same crontab on all
+    /// hosts. Skip it at once if it is not due, or still runs. After a failure, the next run repeats it
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["shared", "slots", "wait", "once_every"])]
+    every: Option<Duration>,
+    /// Like --every, but wait for a run that is in progress, and take it over if its host dies. For
+    /// hosts whose schedules are aligned
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["shared", "slots"])]
     once_every: Option<Duration>,
     /// With --once-every, count the job as done only if the command exits with 0, so that the next
@@ -221,6 +227,11 @@ impl Run {
         }
         let (client, lease) = match acquired {
             Ok(acquired) => acquired,
+            Err(AcquireError::Error(error))
+                if error.kind() == ErrorKind::AcquireTimeout && self.every.is_some() =>
+            {
+                return Ok(self.skip());
+            }
             // With `-n`, a taken lock is expected, as with `flock`. A message would make cron send
             // a mail.
             Err(AcquireError::Error(error)) if error.kind() == ErrorKind::AcquireTimeout => {
@@ -234,7 +245,7 @@ impl Run {
                     ));
                 }
                 let reason = if self.nonblock { EndReason::Busy } else { EndReason::Timeout };
-                return Ok(Ending::new(reason, self.conflict_exit_code));
+                return Ok(Ending::new(reason, self.busy_code()));
             }
             Err(AcquireError::Error(error)) => return Err(error.into()),
             Err(AcquireError::Nested) => return Err(self.nested_error()),
@@ -270,8 +281,23 @@ impl Run {
         Ok(Ending { reason, code: outcome.code(), signal: outcome.signal() })
     }
 
+    fn busy_code(&self) -> u8 {
+        self.conflict_exit_code.unwrap_or(BUSY)
+    }
+
+    /// Ends a run of `--every` whose turn it is not.
+    fn skip(&self) -> Ending {
+        if self.prints_notices() {
+            print_notice(&format!(
+                "the job {0:?} is not due, or still runs; to see which: fencelock show {0:?}",
+                self.name
+            ));
+        }
+        Ending::new(EndReason::Done, self.conflict_exit_code.unwrap_or(0))
+    }
+
     fn nested_error(&self) -> Failure {
-        let code = if self.wait.is_some() { self.conflict_exit_code } else { USAGE };
+        let code = if self.wait.is_some() { self.busy_code() } else { USAGE };
         let what = format!(
             "the lock {:?} is held by the fencelock run around this one, which would wait for \
              itself; take the lock once, or use two names",
@@ -311,23 +337,24 @@ impl Run {
             // A standby waits through any outage. Scheduled runs would pile up unnoticed.
             None => lock.outlast_outage(true),
         };
+        lock = lock.settings(&LockSettings { every: self.every, ..LockSettings::default() });
         lock.check()?;
         Ok(lock)
     }
 
     fn acquire(&self) -> Result<(Client, Lease), AcquireError> {
-        let waiting =
-            waiting::WaitLimit::new(if self.nonblock { Some(Duration::ZERO) } else { self.wait });
+        let waits = !self.nonblock && self.every.is_none();
+        let waiting = waiting::WaitLimit::new(if waits { self.wait } else { Some(Duration::ZERO) });
         // Call this before connecting, so that the liveness files of a `file:` store can be
         // inherited.
         drop(system::liveness_files());
         self.server.log(Shown::Outages);
         let client = waiting.connect(&self.server)?;
         let lock = self.lock(&client)?;
-        if !self.nonblock && self.is_nested(&client)? {
+        if waits && self.is_nested(&client)? {
             return Err(AcquireError::Nested);
         }
-        let _status = (!self.nonblock).then(|| status::Status::show(&client, lock.name()));
+        let _status = waits.then(|| status::Status::show(&client, lock.name()));
         let mut interrupt = || termination_signal().is_some();
         match lock.acquire_with(waiting.left(), Some(&mut interrupt)) {
             Ok(lease) => Ok((client, lease)),
@@ -361,7 +388,7 @@ impl Run {
         if let Some(foreground) = foreground {
             foreground.restore();
         }
-        if self.once_every.is_some() && self.counts_as_done(&outcome) {
+        if self.once_every.or(self.every).is_some() && self.counts_as_done(&outcome) {
             lease.mark_done_with(None)?;
         }
         match lease.release() {
@@ -378,11 +405,12 @@ impl Run {
     }
 
     /// Whether the other runs of this period skip the job. A command that was killed is always run
-    /// again. By default, one that failed by itself is not: an operator decides whether to repeat it.
+    /// again. With `--once-every` alone, one that failed by itself is not: an operator decides
+    /// whether to repeat it.
     fn counts_as_done(&self, outcome: &supervisor::Outcome) -> bool {
         let code = outcome.code();
-        let has_finished =
-            if self.done_on_success { code == 0 } else { system::is_normal_exit(code) };
+        let needs_success = self.done_on_success || self.every.is_some();
+        let has_finished = if needs_success { code == 0 } else { system::is_normal_exit(code) };
         has_finished && !outcome.was_terminated
     }
 }
