@@ -125,11 +125,14 @@ class Program:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.kill()
+        # pytest shows this if the test fails.
+        print(self.log.read_text())
+
+    def kill(self) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
-        # pytest shows this if the test fails.
-        print(self.log.read_text())
 
     def wait_for(self, condition: Callable[[], object], what: str) -> None:
         deadline = time.monotonic() + HANG_LIMIT

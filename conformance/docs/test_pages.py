@@ -13,6 +13,7 @@ import test_passing
 import test_postgres
 import test_postgres_schema
 import test_ruby
+import test_schedulers
 import test_services
 from pages import ROOT, all_examples, marked
 from programs import PYTHON, run
@@ -26,6 +27,7 @@ MODULES = [
     test_postgres,
     test_postgres_schema,
     test_ruby,
+    test_schedulers,
     test_services,
 ]
 # Examples that this suite only compares with their files.
