@@ -12,6 +12,7 @@ import test_monitoring
 import test_passing
 import test_postgres
 import test_postgres_schema
+import test_recipes
 import test_ruby
 import test_schedulers
 import test_services
@@ -26,6 +27,7 @@ MODULES = [
     test_passing,
     test_postgres,
     test_postgres_schema,
+    test_recipes,
     test_ruby,
     test_schedulers,
     test_services,

@@ -93,7 +93,7 @@ fix_python() {
 
 biome() {
     node/node_modules/.bin/biome check --config-path=scripts/lint/biome.json "$@" \
-        docs/site.{css,js} node/{lib,scripts,test} bindings/cli/npm conformance/{drivers,suites/redlock4} bench/adapters/node \
+        docs/site.{css,js} node/{lib,scripts,test} bindings/cli/npm conformance/{docs,drivers,suites/redlock4} bench/adapters/node \
         docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} scripts/test
 }
 format_node() { check biome; }
