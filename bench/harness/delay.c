@@ -11,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { DESCRIPTORS = 1024, PIECE = 1 << 16, EVENTS = 64 };
+enum { DESCRIPTORS = 4096, PIECE = 1 << 16, EVENTS = 64 };
 
 // Bytes in flight to a descriptor. An empty piece marks the end of the stream.
 struct piece {
