@@ -6,8 +6,13 @@ import (
 	"time"
 )
 
-// readerIdleDelay is how long a connection stays without a reader after a caller has read it, as another call usually follows.
+// readerIdleDelay is the pause after which calls no longer count as coming in quick succession.
 const readerIdleDelay = time.Millisecond
+
+// idleCheckInterval is how often a timer checks whether callers have stopped reading a connection. Go passes its next timer
+// to each wait for the network as a timeout. One that is due before the kernel's next tick makes the kernel reprogram the
+// hardware timer twice for each response, which on a virtual machine can take longer than all of the client's work.
+const idleCheckInterval = 10 * time.Millisecond
 
 // expiredDeadline is a read deadline in the past. Setting it interrupts a blocked reader.
 var expiredDeadline = time.Unix(1, 0)
@@ -93,14 +98,14 @@ func (c *connection) tryBecomeReader() bool {
 }
 
 // releaseReader ends a caller's reading. The background reader resumes at once if other calls are pending, and otherwise
-// after readerIdleDelay without a new call.
+// at the next idle check or timer of the module.
 func (c *connection) releaseReader() {
 	r := &c.reader
 	r.mutex.Lock()
 	r.owner = readByNobody
 	r.usedAt = time.Now()
 	if r.idle == nil {
-		r.idle = time.AfterFunc(readerIdleDelay, c.onIdleTimer)
+		r.idle = time.AfterFunc(idleCheckInterval, c.onIdleTimer)
 	}
 	r.mutex.Unlock()
 	c.session.mutex.Lock()
@@ -114,9 +119,8 @@ func (c *connection) releaseReader() {
 func (c *connection) onIdleTimer() {
 	r := &c.reader
 	r.mutex.Lock()
-	left := readerIdleDelay - time.Since(r.usedAt)
-	if r.owner == readByNobody && left > 0 {
-		r.idle.Reset(left)
+	if r.owner == readByNobody && time.Since(r.usedAt) < readerIdleDelay {
+		r.idle.Reset(idleCheckInterval)
 		r.mutex.Unlock()
 		return
 	}

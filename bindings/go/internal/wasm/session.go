@@ -272,6 +272,8 @@ func (s *session) wake() {
 	s.run(func(now float64) {
 		for _, connection := range s.connections {
 			connection.catchUp(now)
+			// No caller reads the responses to what the timers send.
+			connection.resumeBackgroundReader()
 		}
 		s.timerAt = never
 		s.module.Xwake(now)
