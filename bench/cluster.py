@@ -16,6 +16,7 @@ from harness.contenders import CONTENDERS, build
 from harness.figures import row, table_header
 from harness.participant import Participant, new_prefix, start_participant, time_hand_offs
 from harness.server import Server
+from harness.warming import warm_up
 
 SERVER_CORE, CLIENT_CORE = 0, 1
 SHARDS = 3
@@ -86,6 +87,7 @@ def main() -> None:
                 entered.append(pairs)
                 for participant in pairs:
                     stack.callback(participant.shrink, 0)
+                    warm_up(participant, *(operation for operation, _ in MEASURES.values()))
         for description, (operation, measure) in MEASURES.items():
             takes = [both for both in entered if both[0].supports(operation)]
             # Contenders take turns, so that noise affects all alike.

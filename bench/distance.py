@@ -11,16 +11,17 @@ import argparse
 import os
 import random
 import statistics
-import subprocess
 import sys
 from contextlib import ExitStack
 
 from harness import pinned
-from harness.contenders import BENCH, CC, CONTENDERS, OUT, TRIP, build, find_missing_toolchains
+from harness.contenders import CONTENDERS, TRIP, build, find_missing_toolchains
 from harness.figures import row, table_header
 from harness.measures.pair import samples
 from harness.participant import Participant
+from harness.proxy import Proxy
 from harness.server import Server
+from harness.warming import warm_up
 
 PEERS = ("floor", "rslock", "redis-py", "redis-semaphore", "redislock", "redis-rb")
 DEFAULT_CONTENDERS = [
@@ -50,26 +51,6 @@ def parse_arguments() -> argparse.Namespace:
     return args
 
 
-class Proxy:
-    """A delaying proxy between the clients and the server. Its initial delay is 0."""
-
-    def __init__(self, server: Server) -> None:
-        command = [str(OUT / "delay"), str(server.port)]
-        self._process = pinned.start(command, min(pinned.ALLOWED), sys.stderr.fileno())
-        assert self._process.stdout
-        self.url = f"redis://127.0.0.1:{int(self._process.stdout.readline())}"
-
-    def set_delay(self, ms: float) -> None:
-        assert self._process.stdin
-        assert self._process.stdout
-        self._process.stdin.write(b"%d\n" % round(ms * 1000))
-        self._process.stdin.flush()
-        self._process.stdout.readline()
-
-    def stop(self) -> None:
-        self._process.communicate()
-
-
 def measure(participants: list[Participant], args: argparse.Namespace) -> dict[Row, list[float]]:
     """Returns the median time of a section in each round, in ns."""
     turns = [
@@ -97,14 +78,13 @@ def main() -> int:
     contenders = [c for c in CONTENDERS if c.name in (TRIP, *args.only)]
     absent = find_missing_toolchains(contenders)
     failed = absent | build([c for c in contenders if c.name not in absent])
-    subprocess.run([*CC, str(BENCH / "harness/delay.c"), "-o", str(OUT / "delay")], check=True)
     contenders = [c for c in contenders if c.name not in failed]
     os.sched_setaffinity(0, {max(pinned.ALLOWED)})
     columns = []
     with ExitStack() as stack:
         server = Server("redis-server", max(pinned.ALLOWED))
         stack.callback(server.stop)
-        proxy = Proxy(server)
+        proxy = Proxy(server, min(pinned.ALLOWED))
         stack.callback(proxy.stop)
         core = max(pinned.ALLOWED)
         participants = [Participant(c, [*c.command, proxy.url], core, []) for c in contenders]
@@ -112,8 +92,9 @@ def main() -> int:
         for participant in participants:
             stack.callback(participant.shrink, 0)
             participant.grow(1)
+            warm_up(participant, "pair", "scope")
         for ms in args.ms:
-            proxy.set_delay(ms)
+            proxy.set_round_trip(ms)
             columns.append(measure(participants, args))
     print(*table_header("round trips", *(f"{ms:g} ms" for ms in args.ms)), sep="\n")
     for name, request in columns[0]:

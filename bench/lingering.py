@@ -70,6 +70,9 @@ def measure_pairs(url: str) -> None:
     print("| M8: a free lock, taken and released | µs |\n| --- | ---: |")
     for name, command in PAIRS.items():
         program = Program(command, url)
+        # The first turn warms up a JIT compiler.
+        program.send("pairs 20000")
+        program.read_reply()
         figures = []
         for _ in range(5):
             program.send("pairs 20000")

@@ -23,6 +23,7 @@ from harness.postgres import contenders, long_transaction, turns
 from harness.postgres.contenders import ADVISORY, CHECKS, FLOOR, PYTHON, RUST
 from harness.postgres.server import Postgres
 from harness.postgres.turns import PROCESSES, TTL_S, WAITERS
+from harness.warming import warm_up
 
 SERVER_CORE, CLIENT_CORE = min(pinned.ALLOWED), max(pinned.ALLOWED)
 LIMIT_S = 295
@@ -48,6 +49,7 @@ class Run:
         participant = Participant(contender, [*contender.command, url], CLIENT_CORE, [])
         self.participants[contender.name] = participant
         self.attempt(contender.name, lambda participant: participant.grow(processes))
+        self.attempt(contender.name, lambda participant: warm_up(participant, "handoff", "crowd"))
 
     def leave(self, names: Iterable[str]) -> None:
         for name in list(names):

@@ -11,15 +11,25 @@ import shutil
 import sys
 import time
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness import aims
+from harness import aims, overview
 from harness.adapter_process import ContenderError
-from harness.contenders import BASELINES, CONTENDERS, Contender, build, find_missing_toolchains
+from harness.contenders import (
+    BASELINES,
+    CONTENDERS,
+    TRIP,
+    Contender,
+    build,
+    find_missing_toolchains,
+)
 from harness.measure import Measure, Results, RoundLimits
+from harness.measures.connections import Connections
 from harness.measures.contention import Contention
 from harness.measures.cycles import Cycles
+from harness.measures.distant_pair import DistantPair
 from harness.measures.handoff import HandOff, Pause
 from harness.measures.pair import Pair
 from harness.measures.renewal import Load, Renewal
@@ -32,8 +42,11 @@ from harness.postgres.contenders import find_testserver
 from harness.postgres.server import Postgres
 from harness.report import MEASURE_TYPES, environment, publish, render, save
 from harness.server import Server
+from harness.warming import warm_up
 
 MEASURES = [measure.key for measure in MEASURE_TYPES]
+# With --tables, the other contenders take part only in M1.
+FULLY_MEASURED = {*overview.CLIENTS, *BASELINES, TRIP}
 
 
 def parse_names(text: str) -> list[str]:
@@ -58,6 +71,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--only", type=parse_names, help=f"some of: {known} ({always} always run)")
     add("--measure", type=parse_names, default=MEASURES, help=",".join(MEASURES))
     add("--aims", action="store_true", help="only the contenders and measures of the speed aims")
+    add("--tables", action="store_true", help="only what the performance page shows")
     add("--build-only", action="store_true", help="build the adapters, and measure nothing")
     add("--minutes", type=float, default=10, help="approximate duration of all measures")
     add("--rounds", type=int, default=60, help="maximum rounds per measure")
@@ -75,6 +89,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--keep-s", type=float, default=4, help="M6: minimum duration in seconds")
     add("--cycles", type=int, help="M7: number of cycles (default: as many as fit, up to 30 s)")
     add("--quick", action="store_true", help="a short run with rough figures")
+    add("--cold", action="store_true", help="skip the warm-up, to try an adapter; never published")
     add("--together", action="store_true", help="all processes on the server's core")
     published = "write bench/results and docs/performance.md, from this run or from a saved one"
     add("--publish", nargs="?", const=True, type=Path, metavar="RESULTS.JSON", help=published)
@@ -88,7 +103,13 @@ def parse_arguments() -> argparse.Namespace:
         return args
     if args.aims:
         args.only = args.only or sorted(aims.CONTENDER_NAMES)
-        args.measure = [key for key in args.measure if key in aims.MEASURE_KEYS]
+        args.measure = [key for key in args.measure if key == Pair.key]
+    if args.tables:
+        args.only = args.only or sorted({*FULLY_MEASURED, *aims.DROP_INS, *aims.DROP_INS.values()})
+        shown = {column.measure.lower() for column in overview.COLUMNS}
+        args.measure = [key for key in args.measure if key in shown]
+    if args.cold and args.publish:
+        parser.error("a cold run can't be published")
     if args.quick:
         args.minutes, args.pairs, args.handoffs, args.section_s = 0.5, 200, 5, 0.5
         args.leases, args.keep_s, args.waiters = [Load(1000, 3)], 3, 50
@@ -101,6 +122,14 @@ def parse_arguments() -> argparse.Namespace:
     if shutil.which(args.server) is None:
         parser.error(f"{args.server} is not installed")
     return args
+
+
+def select_contenders(args: argparse.Namespace) -> list[Contender]:
+    wanted = {*BASELINES, *(args.only or ())}
+    contenders = [c for c in CONTENDERS if not args.only or c.name in wanted]
+    if args.tables:
+        contenders = [c if c.name in FULLY_MEASURED else replace(c, only="m1") for c in contenders]
+    return [replace(c, warm_pairs=0) for c in contenders] if args.cold else contenders
 
 
 def start_all(
@@ -122,22 +151,24 @@ def start_all(
         )
         try:
             participant = start_participant(contender, url, client_core)
+            stack.callback(participant.shrink, 0)
+            # The warm-up would take minutes if its commits waited for the disk.
+            if contender.backend == "postgres":
+                warm_up(participant, Pair.operation)
         except ContenderError as failure:
             failed[contender.name] = str(failure)
         else:
             participants.append(participant)
-            stack.callback(participant.shrink, 0)
-    # This comes last, as Java's warm-up would take minutes if its commits waited for the disk.
     if postgres:
         postgres.make_durable()
     return participants
 
 
 def create_measures(
-    args: argparse.Namespace, server: Server, rng: random.Random
+    args: argparse.Namespace, server: Server, rng: random.Random, client_core: int
 ) -> list[Measure[Any]]:
     measures: list[Measure[Any]] = [
-        Pair(args.pairs),
+        Pair(args.pairs, server),
         HandOff(args.handoffs, Pause(rng, *args.pause), server),
         Contention(args.section_s, server),
         Throughput(args.in_flight, args.sections),
@@ -146,7 +177,12 @@ def create_measures(
         Cycles(args.cycles),
         Scope(args.pairs),
         ScopeOnOtherCore(args.pairs),
+        Connections(server),
     ]
+    if client_core != args.core:
+        measures.append(DistantPair(server, client_core))
+    elif DistantPair.key in args.measure:
+        print("M12 is not measured: its proxy needs a second core", file=sys.stderr)
     return [measure for measure in measures if measure.key in args.measure]
 
 
@@ -171,8 +207,7 @@ def measure_all(
         for participant in participants:
             participant.pin_to(measure.core)
         begun = time.monotonic()
-        wanted = [p for p in participants if not args.aims or aims.needs(measure.key, p.name)]
-        measure.run(wanted, args.rounds, seconds, rng)
+        measure.run(participants, args.rounds, seconds, rng)
         rounds = max(map(len, measure.turns.values()), default=0)
         took = time.monotonic() - begun
         print(f"took {took:.0f} s, rounds: {rounds}", file=sys.stderr)
@@ -186,8 +221,7 @@ def main() -> int:
     if isinstance(args.publish, Path):
         publish(json.loads(args.publish.read_text(encoding="utf-8")))
         return 0
-    wanted = {*BASELINES, *(args.only or ())}
-    contenders = [c for c in CONTENDERS if not args.only or c.name in wanted]
+    contenders = select_contenders(args)
     absent = find_missing_toolchains(contenders)
     failed = absent | build([c for c in contenders if c.name not in absent])
     if args.build_only:
@@ -208,7 +242,7 @@ def main() -> int:
         stack.callback(server.stop)
         run: Results = {"environment": environment(server.version, args.core)}
         participants = start_all(contenders, server, (args.core, client_core), failed, stack)
-        measures = create_measures(args, server, rng)
+        measures = create_measures(args, server, rng, client_core)
         measure_all(measures, participants, args, rng, client_core)
         for measure in measures:
             if isinstance(measure, Throughput):
@@ -225,6 +259,7 @@ def main() -> int:
     }
     run["settings"] = vars(args) | {"leases": [vars(load) for load in args.leases]}
     run["failed"] = failed
+    run["is_warm"] = not args.cold
     save(measures, run)
     print(render(run))
     if args.publish:

@@ -2,7 +2,7 @@
 
 bench/sharing.py [ROUNDS]. One process runs 1,000 readers on one lock, or 100 callers on ten slots.
 Contenders take turns, and the table has the medians. Then 100 processes, with one caller each,
-share ten slots.
+share ten slots. They are too many to warm up, so that figure is marked as cold.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ def _node(library: str) -> list[str]:
 
 READERS = "1000 10"
 SLOTS = "100 20"
+# These rounds give the JIT compilers at least 20,000 sections, and are not counted.
+WARM_ROUNDS = 10
 CONTENDERS = {
     "1,000 readers, fencelock (Java)": (_java("fencelock", "readers"), READERS),
     "1,000 readers, Redisson's RReadWriteLock": (_java("redisson", "readers"), READERS),
@@ -86,14 +88,13 @@ def main() -> None:
             for name, (command, _) in CONTENDERS.items()
         }
         figures: dict[str, list[int]] = {name: [] for name in running}
-        # The first two rounds warm up the JIT compilers.
-        for turn in range(rounds + 2):
+        for turn in range(WARM_ROUNDS + rounds):
             for name, process in running.items():
                 assert process.stdin and process.stdout
                 process.stdin.write(CONTENDERS[name][1] + "\n")
                 process.stdin.flush()
                 figure = int(process.stdout.readline())
-                if turn >= 2:
+                if turn >= WARM_ROUNDS:
                     figures[name].append(figure)
         for process in running.values():
             assert process.stdin
@@ -106,7 +107,7 @@ def main() -> None:
     with private_server("debug") as url:
         for library in ("fencelock", "redis-semaphore"):
             rate = measure_across_processes(library, url)
-            print(f"| ten slots under 100 processes, {library} | {rate:.0f} | |")
+            print(f"| ten slots under 100 cold processes, {library} | {rate:.0f} | |")
 
 
 if __name__ == "__main__":

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import random
 import shutil
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -14,10 +15,13 @@ import pytest
 import run
 from harness import overview, pinned
 from harness.connection import Connection
-from harness.contenders import Contender
-from harness.measure import Results
+from harness.contenders import CONTENDERS, Contender
+from harness.measure import Measure, Results, RoundLimits
+from harness.measures.connections import Connections
+from harness.measures.distant_pair import DistantPair
 from harness.measures.pair import Pair
 from harness.measures.renewal import Load, Renewal
+from harness.measures.scope import Scope
 from harness.participant import Participant
 from harness.server import Server
 
@@ -54,6 +58,83 @@ def test_connections_that_other_clients_close_are_not_counted() -> None:
     assert abs(kept.server_bytes) < 300_000
 
 
+@pytest.fixture
+def server() -> Iterator[Server]:
+    started = Server("redis-server", min(pinned.ALLOWED))
+    yield started
+    started.stop()
+
+
+# A pair is a PING, and each waiter opens a connection. The first 1,000 pairs of a process report
+# an hour, like code that is not compiled yet, and later ones report their real time.
+JIT_ADAPTER = """
+import socket, sys, time
+def connect():
+    return socket.create_connection(("127.0.0.1", int(sys.argv[1].rpartition(":")[2])))
+connection, done = connect(), 0
+def pair():
+    global done
+    start, done = time.monotonic_ns(), done + 1
+    connection.sendall(b"PING\\r\\n")
+    connection.recv(100)
+    return time.monotonic_ns() - start if done > 1000 else 3600 * 10**9
+for line in sys.stdin:
+    match line.split():
+        case ["hello"]:
+            print("ok ops=fresh,pair,scope,crowd", flush=True)
+        case ["fresh" | "pair" | "scope", _, count]:
+            print("ok", *(pair() for _ in range(int(count))), flush=True)
+        case ["crowd", _, waiters]:
+            waiting = [connect() for _ in range(int(waiters))]
+            print("waiting", flush=True)
+        case _:
+            print("ok", flush=True)
+"""
+COLD_NS = 3600 * 10**9
+
+
+def measure_jit_adapter(
+    measure: Measure[Any], server: Server, warm_pairs: int = 1000
+) -> dict[str, Any]:
+    """Returns the figures of one round."""
+    contender = Contender("jit", "", [sys.executable, "-c", JIT_ADAPTER], warm_pairs=warm_pairs)
+    measure.core = min(pinned.ALLOWED)
+    participant = Participant(contender, [*contender.command, server.url], measure.core, [])
+    try:
+        participant.grow(1)
+        measure.run([participant], RoundLimits(1, 1), 0, random.Random(1))
+    finally:
+        participant.shrink(0)
+    assert not measure.failed
+    return measure.figures()["jit"]
+
+
+def test_only_warm_pairs_are_timed(server: Server) -> None:
+    assert measure_jit_adapter(Pair(20, server), server, warm_pairs=0)["p50_ns"] == COLD_NS
+    figures = measure_jit_adapter(Pair(20, server), server)
+    assert figures["p99_ns"] < COLD_NS
+    assert figures["server_ns"] > 0
+    assert measure_jit_adapter(Scope(20), server)["p99_ns"] < COLD_NS
+
+
+def test_distant_pairs_are_warm_and_delayed(server: Server) -> None:
+    figures = measure_jit_adapter(DistantPair(server, max(pinned.ALLOWED)), server)
+    assert 500_000 <= figures["p50_ns"] <= figures["p99_ns"] < COLD_NS
+
+
+def test_connections_are_counted_with_one_caller_and_with_many(server: Server) -> None:
+    figures = measure_jit_adapter(Connections(server), server)
+    assert figures == {"one_caller": 1, "many_waiters": 101}
+
+
+def test_every_contender_on_a_jit_compiler_has_a_warm_up() -> None:
+    compiled = [
+        c for c in CONTENDERS if {"node", "java", "ruby"} & {Path(w).name for w in c.command}
+    ]
+    assert compiled
+    assert [c.name for c in compiled if not c.warm_pairs] == []
+
+
 Publish = Callable[[Results], tuple[str, str]]
 TIMES = {"p50_ns": 123_000, "p99_ns": 200_000, "mean_ns": 130_000, "ratio": None}
 HANDOFF = TIMES | {"per_section": {"requests": 2, "script_calls": 2}}
@@ -81,10 +162,11 @@ def results_of(commit: str, **measures: dict[str, Any]) -> Results:
     return {
         "environment": machine | moment,
         "settings": {"quick": False, "pause": [5, 30]},
-        "client_cores": {"m1": 3, "m2": 0},
+        "client_cores": {"m1": 3, "m2": 0, "m12": 3, "m13": 0},
         "methods": {"m1": Pair.method},
         "measures": measures,
         "failed": {},
+        "is_warm": True,
     }
 
 
@@ -93,12 +175,26 @@ def test_saved_results_are_published_as_page_overview_and_chart(
 ) -> None:
     go = "fencelock-go-wasm"
     page, published = publish(results_of("abc1234", m1={go: TIMES}, m2={go: HANDOFF}))
-    assert "| fencelock-go-wasm | 123.0 | 200.0 | 130.0 | - |" in page
-    assert "| **Go, default (WebAssembly)** | 123 | 0.12 |  |  |" in published
+    assert "| fencelock-go-wasm | 123.0 | 200.0 | 130.0 | - | - |" in page
+    assert "| **Go, default (WebAssembly)** | 123 | 0.12 |" in published
     assert "on 4 cores (Test CPU) with Redis 7.2.0" in published
     assert "| redis-py |" not in published, "a row of the earlier run is left"
     assert (tmp_path / "chart.png").read_bytes().startswith(b"\x89PNG")
-    assert Pair.method in published
+    assert overview.WARM in published
+
+
+def test_the_first_table_has_the_network_the_server_and_the_connections(publish: Publish) -> None:
+    _, published = publish(
+        results_of(
+            "abc1234",
+            m1={"redsync": TIMES | {"server_ns": 31_400}, "filelock": TIMES},
+            m12={"redsync": TIMES | {"p50_ns": 1_149_000}},
+            m13={"redsync": {"one_caller": 1, "many_waiters": 20}},
+        )
+    )
+    assert "| client | pair, µs | over a network, ms | server, µs | connections |" in published
+    assert "| redsync | 123 | 1.15 | 31 | 1 / 20 |" in published
+    assert "| filelock | 123 |  |  |  |" in published
 
 
 def test_aims_and_drop_ins_are_compared_round_by_round(publish: Publish) -> None:
@@ -106,16 +202,19 @@ def test_aims_and_drop_ins_are_compared_round_by_round(publish: Publish) -> None
     rounds["fencelock-go-wasm"] = [90, 360, 400]
     m1 = {name: TIMES | {"rounds": times} for name, times in rounds.items()}
     page, published = publish(results_of("abc1234", m1=m1))
-    assert "| redsync | time of a pair | 0.90 (0.90 to 2.00) | 0.95 | yes |" in page
-    assert "| redsync | 123.0 | 123.0 | 1.50 (0.50 to 2.00) | no |" in page
+    assert "| fencelock-go-wasm | redsync | 0.90 (0.90 to 2.00) | 1.35 | yes |" in page
+    assert "| redsync | 123.0 | 123.0 | 1.50 (0.50 to 2.00) |" in page
     assert "| redsync | 123 | 123 | 1.50 |" in published
+    assert page.index("## M1") < page.index("## Aims")
+    _, published = publish(results_of("later", m2={"redsync": HANDOFF}))
+    assert "| redsync | 123 | 123 | 1.50 |" in published, "the drop-ins were not kept with M1"
 
 
 def test_a_measure_that_a_run_lacks_keeps_its_figures_and_their_date(publish: Publish) -> None:
     publish(results_of("first", m2={"redsync": HANDOFF}))
     publish(results_of("second", m1={"redsync": TIMES}))
     _, published = publish(results_of("third", m1={"redsync": TIMES}))
-    assert "| redsync | 123 | 0.12 |  |  |" in published
+    assert "| redsync | 123 | 0.12 |" in published
     assert "has the lock. This was measured on 2026-01-02 at commit first." in published
 
 
@@ -128,4 +227,14 @@ def test_figures_of_another_method_are_never_published(
     with pytest.raises(SystemExit, match="M1 was measured by another method"):
         publish(old)
     _, published = publish(results_of("second", m2={"redsync": HANDOFF}))
-    assert "| redsync |  | 0.12 |  |  |" in published
+    assert "| redsync | 0.12 |" in published
+
+
+def test_cold_figures_are_neither_published_nor_kept(publish: Publish) -> None:
+    with pytest.raises(SystemExit, match="did not warm up"):
+        publish(results_of("first", m1={"redsync": TIMES}) | {"is_warm": False})
+    page, _ = publish(results_of("first", m1={"redsync": TIMES}))
+    overview.RESULTS_PAGE.write_text(page.replace(overview.WARM, ""), encoding="utf-8")
+    page, published = publish(results_of("second", m2={"redsync": HANDOFF}))
+    assert "## M1" not in page
+    assert "| redsync | 0.12 |" in published

@@ -13,11 +13,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from harness import pinned
-from harness.contenders import BENCH, build, java, python, rust
+from harness.contenders import BENCH, DISK_WARM_PAIRS, build, java, python, rust
 from harness.participant import Participant, start_participant, time_hand_offs
+from harness.warming import warm_up
 
 SERVER_CORE, CLIENT_CORE = 0, 1
 CLASS_PATH = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar"
@@ -26,7 +28,7 @@ PAIRS, HANDOFFS, WAITERS = 100, 10, 200
 CONTENDERS = [
     rust("blocking", "fencelock, Rust"),
     python("fencelock-python", "fencelock, Python", "fencelock_py.py"),
-    java("curator", "Curator's InterProcessMutex", "Serve"),
+    replace(java("curator", "Curator's InterProcessMutex", "Serve"), warm_pairs=DISK_WARM_PAIRS),
     python("kazoo", "kazoo's Lock", "kazoo_py.py"),
 ]
 
@@ -109,6 +111,8 @@ def main() -> None:
                 for contender in CONTENDERS
                 if contender.name not in failed
             ]
+            for participant in participants:
+                warm_up(participant, "handoff", "crowd")
             print("median ms       ", *(f"{participant.name:>24}" for participant in participants))
             for name, (measure, share) in MEASURES.items():
                 # Contenders take turns, so that noise affects all alike.

@@ -96,18 +96,23 @@ class Ours
 end
 
 # When acquire was called, when it returned, and when release was called.
-def section(locks, name)
+def section(locks, name, hold_s = 0)
   requested = now
-  return locks.synchronize(name) { [requested, now, now] } if locks.respond_to?(:synchronize)
+  work = lambda do
+    acquired = now
+    sleep hold_s if hold_s.positive?
+    [requested, acquired, now]
+  end
+  return locks.synchronize(name) { work.call } if locks.respond_to?(:synchronize)
 
   release = locks.acquire(name)
-  [requested, now, now].tap { release.call }
+  work.call.tap { release.call }
 end
 
 kinds = {"fencelock" => Ours, "redis" => Bare, "advisory" => Advisory, "advisory-drop-in" => AdvisoryDropIn}
 locks = kinds.fetch(ARGV[0]).new(ARGV[1])
 optional = %w[scope connections].select { |op| locks.respond_to?(op) }
-ops = (%w[fresh pair handoff flight cycle trickle] + optional).join(",")
+ops = (%w[fresh pair handoff loop flight cycle trickle] + optional).join(",")
 poll_ms = {"redis" => 10, "advisory" => 100}.fetch(ARGV[0], 0)
 held = {}
 pass = ->(name) { locks.acquire(name).call }
@@ -131,6 +136,10 @@ $stdin.each_line do |line|
       task = ->(prefix) { numbers[1].times { |number| locks.fresh("#{prefix}-#{number}") } }
       Array.new(numbers[0]) { |i| Thread.new("#{name}-#{i}", &task) }.each(&:join)
       "ok #{now - start}"
+    when "loop"
+      moments = []
+      moments.concat(section(locks, name, numbers[1] / 1e6)) while now < numbers[0]
+      "ok #{moments.join(" ")}"
     when "trickle"
       waiters = Array.new(numbers[0]) do
         sleep numbers[1] / 1e6

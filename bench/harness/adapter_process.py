@@ -7,14 +7,11 @@ import selectors
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from harness import pinned
-
-# Generous, because six processes warm up at once on cores that may be busy.
-WARM_LIMIT_S = 300.0
 
 
 class ContenderError(Exception):
@@ -24,7 +21,6 @@ class ContenderError(Exception):
 class AdapterProcess:
     def __init__(self, command: Sequence[str], core: int, limit_s: float = 60.0) -> None:
         self._limit_s = limit_s
-        self._core = core
         # A file, because stderr is only read after a failure, and a full pipe would block.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
         self._buffer = b""
@@ -37,20 +33,12 @@ class AdapterProcess:
         self._selector = selectors.DefaultSelector()
         self._selector.register(self._output, selectors.EVENT_READ)
         self.features = dict(word.split("=", 1) for word in self.request("hello"))
+        self.warm_steps: set[str] = set()
+        """The steps of a warm-up that this process has run."""
 
-    def start_warm_up(self, lock: str) -> None:
-        """Starts the warm-up on all cores, since nothing is measured meanwhile."""
-        pinned.move(self._process.pid, pinned.ALLOWED)
-        self.send(f"warm {lock}")
-
-    def finish_warm_up(self) -> None:
-        self.read_reply(limit_s=WARM_LIMIT_S)
-        pinned.move(self._process.pid, {self._core})
-
-    def move(self, core: int) -> None:
-        """Pins the process to `core`."""
-        self._core = core
-        pinned.move(self._process.pid, {core})
+    def move(self, cores: Collection[int]) -> None:
+        """Pins the process to `cores`."""
+        pinned.move(self._process.pid, cores)
 
     def resident_bytes(self) -> int:
         """Returns the process's resident set size."""

@@ -26,8 +26,12 @@ PIPELINED_OURS = "pipelined-ours"
 TRIP = "trip"
 BASELINES = (FLOOR, PUSH, PIPELINED_OURS)
 
-# Java's warm-up on PostgreSQL, where the default of 20,000 pairs would take minutes.
-POSTGRES_WARM_PAIRS = 6_000
+# The pairs after which a pair's CPU time stops falling, as the JIT compiler has finished.
+JAVA_WARM_PAIRS, NODE_WARM_PAIRS = 20_000, 10_000
+# Ruby has a JIT compiler only if it is enabled, as by RUBY_YJIT_ENABLE=1. It starts early.
+RUBY_WARM_PAIRS = 1_000
+# Java's warm-up on PostgreSQL and ZooKeeper, where the usual one would take minutes.
+DISK_WARM_PAIRS = 6_000
 
 
 @dataclass(frozen=True)
@@ -42,6 +46,8 @@ class Contender:
     """For a drop-in, the contender that runs its old library."""
     only: str | None = None
     """The key of the only measure in which it takes part, if its adapter supports more."""
+    warm_pairs: int = 0
+    """The length of its warm-up. 0 if its language has no JIT compiler."""
 
     @property
     def is_fencelock(self) -> bool:
@@ -99,7 +105,8 @@ def _node(name: str, description: str, adapter: str, *arguments: str) -> Contend
     install = ["npm", "ci", "--prefix", str(NODE), "--ignore-scripts", "--loglevel=error"]
     installed = _has_node_modules() or adapter == "fencelock.mjs"
     command = [program, str(NODE / adapter), *arguments]
-    return Contender(name, description, command, None if installed else install)
+    build = None if installed else install
+    return Contender(name, description, command, build, warm_pairs=NODE_WARM_PAIRS)
 
 
 def rust(mode: str, description: str) -> Contender:
@@ -152,14 +159,21 @@ def java(name: str, description: str, *main: str) -> Contender:
     build = ["sh", "-c", f"bindings/uniffi/build.sh release {OUT}/native && {compile_adapter}"]
     classes = f"{OUT}/java/classes:{OUT}/java/lib/*"
     command = ["java", f"-Djna.library.path={OUT}/native/linux-x86-64", "-cp", classes, *main]
-    jdk = Tool("javac", ("--version",), (17,))
-    return Contender(name, description, command, build, needs=(jdk, Tool("mvn")))
+    needs = (Tool("javac", ("--version",), (17,)), Tool("mvn"))
+    return Contender(name, description, command, build, needs=needs, warm_pairs=JAVA_WARM_PAIRS)
 
 
 def _ruby(name: str, description: str, which: str) -> Contender:
     build = [str(ROOT / "bindings/uniffi/build.sh"), "release", str(OUT / "native")]
     command = ["env", f"FENCELOCK_NATIVE={OUT}/native", "ruby", str(BENCH / "adapters/locks.rb")]
-    return Contender(name, description, [*command, which], build, needs=(Tool("ruby"),))
+    return Contender(
+        name,
+        description,
+        [*command, which],
+        build,
+        needs=(Tool("ruby"),),
+        warm_pairs=RUBY_WARM_PAIRS,
+    )
 
 
 def _on_file(name: str, description: str, same: Contender) -> Contender:
@@ -188,7 +202,7 @@ def _java_side(library: str, side: str) -> Contender:
     main = ["Serve", library if side == "old" else f"{library}-drop-in"]
     if library != "shedlock-jdbc":
         return java(library, "", *main)
-    return _on_postgres(java(library, "", f"-Dwarm.pairs={POSTGRES_WARM_PAIRS}", *main))
+    return _on_postgres(replace(java(library, "", *main), warm_pairs=DISK_WARM_PAIRS))
 
 
 def _ruby_side(library: str, side: str) -> Contender:

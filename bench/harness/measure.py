@@ -6,14 +6,18 @@ import random
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from harness.adapter_process import ContenderError
 from harness.participant import Participant
+from harness.warming import warm_up
 
 Turn = TypeVar("Turn")
 # Everything that a run found: the content of results.json.
 Results = dict[str, Any]
+# A single caller leaves the cores idle between its requests, so several contenders warm up at once.
+SINGLE_CALLER_OPERATIONS, CONCURRENT_WARM_UPS = ("fresh", "scope"), 3
 
 
 class RoundLimits(NamedTuple):
@@ -38,6 +42,8 @@ class Measure(ABC, Generic[Turn]):
     """Run even if they exceed the time budget, unless the command line asks for fewer."""
     shares_server_core: ClassVar[bool] = False
     """Whether the clients run on the server's core instead of their own."""
+    processes: ClassVar[int] = 1
+    """How many of a contender's processes are timed. 0 if each turn starts its own."""
 
     def __init__(self) -> None:
         self.turns: dict[str, list[Turn]] = {}
@@ -52,9 +58,9 @@ class Measure(ABC, Generic[Turn]):
     def figures(self) -> dict[str, dict[str, Any]]:
         """Returns the figures by contender."""
 
-    @staticmethod
+    @classmethod
     @abstractmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         """Returns the Markdown lines of the measure's section, from saved results alone."""
 
     def is_eligible(self, participant: Participant) -> bool:
@@ -72,10 +78,12 @@ class Measure(ABC, Generic[Turn]):
     ) -> None:
         """Gives each contender a short turn per round, shuffled so that noise affects all alike.
 
-        Starts no new round after `seconds`, once the minimum number of rounds has run.
+        Starts no new round after `seconds`, once the minimum number of rounds has run. The warm-up
+        counts towards that time.
         """
         order = [participant for participant in participants if self.is_eligible(participant)]
         end = time.monotonic() + seconds
+        self.prepare(order)
         minimum = min(rounds.minimum, self.min_rounds)
         for number in range(rounds.maximum):
             if number >= minimum and time.monotonic() >= end:
@@ -84,6 +92,28 @@ class Measure(ABC, Generic[Turn]):
             for participant in order:
                 if participant.name not in self.failed:
                     self._take_turn(participant)
+
+    def prepare(self, participants: Sequence[Participant]) -> None:
+        """Starts the processes that are timed, and warms them up."""
+        for participant in participants:
+            try:
+                participant.grow(self.processes)
+            except ContenderError as failure:
+                self.failed[participant.name] = str(failure)
+        started = [p for p in participants if p.name not in self.failed]
+        at_once = CONCURRENT_WARM_UPS if self.operation in SINGLE_CALLER_OPERATIONS else 1
+        # No process may be started while these threads run: see pinned.start.
+        with ThreadPoolExecutor(at_once) as pool:
+            list(pool.map(self._warm_up, started))
+        for participant in started:
+            if participant.name in self.failed:
+                participant.restart()
+
+    def _warm_up(self, participant: Participant) -> None:
+        try:
+            warm_up(participant, self.operation, children=participant.children[: self.processes])
+        except ContenderError as failure:
+            self.failed[participant.name] = f"in the warm-up: {failure}"
 
     def _take_turn(self, participant: Participant) -> None:
         try:

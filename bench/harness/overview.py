@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 PERFORMANCE_PAGE = ROOT / "docs/performance.md"
@@ -16,6 +18,8 @@ BEGIN, END = "<!-- results: bench/run.py --publish -->", "<!-- end of results --
 CHART_DESCRIPTION = "The time to acquire and release, and to hand over, beside other libraries"
 # Begins a section that was kept when a run without its measure was published.
 EARLIER_RUN = "These figures are from an earlier run."
+# A page without this sentence has figures of cold code, which no later page may keep.
+WARM = "Every JIT compiler is warmed up before each measure."
 
 # The rows of the table: a contender's name in the results, and its name for users.
 CLIENTS = {
@@ -44,21 +48,6 @@ CLIENTS = {
     "fencelock-python-file": "**Python, on a file**",
     "filelock": "filelock",
     "portalocker": "portalocker",
-}
-# The columns: the title, the measure and its column in the results, and the factor to the unit.
-COLUMNS = [
-    ("acquire and release, µs", "M1", "p50 µs", 1.0),
-    ("hand-over, ms", "M2", "p50 µs", 0.001),
-    ("longest wait, ms", "M3", "longest wait ms", 1.0),
-    ("locks per second", "M4", "pairs per s", 1.0),
-]
-LEGEND = {
-    "M1": "**Acquire and release** is the median time for a free lock. This is called a *pair*.",
-    "M2": "**Hand-over** is the median time from a release until a waiter in another process has "
-    "the lock.",
-    "M3": "**Longest wait** is that of eight processes which each hold one lock for 1 ms, again "
-    "and again.",
-    "M4": "**Locks per second** is the rate of one process that uses 1,000 locks at once.",
 }
 
 
@@ -90,7 +79,9 @@ def read_rows(page: str, measure: str) -> list[dict[str, str]]:
 def read_column(page: str, measure: str, title: str, factor: float) -> dict[str, float]:
     """Returns one column of a measure's table by contender, for the contenders in CLIENTS."""
     rows = [row for row in read_rows(page, measure) if row["contender"] in CLIENTS]
-    return {row["contender"]: float(row[title]) * factor for row in rows}
+    return {
+        row["contender"]: float(row[title]) * factor for row in rows if row.get(title, "-") != "-"
+    }
 
 
 def read_setup(page: str) -> str:
@@ -105,24 +96,72 @@ def format_figure(value: float) -> str:
     return f"{value:.0f}" if value >= 10 else f"{value:#.2g}"
 
 
+class Column(NamedTuple):
+    title: str
+    measure: str
+    sources: tuple[str, ...]
+    """The titles of the measure's columns whose figures make a cell."""
+    format: Callable[[float], str]
+    legend: str
+
+    def cells(self, page: str) -> dict[str, str]:
+        columns = [read_column(page, self.measure, source, 1.0) for source in self.sources]
+        return {
+            name: " / ".join(self.format(column[name]) for column in columns) for name in columns[0]
+        }
+
+
+COLUMNS = [
+    Column(
+        "pair, µs", "M1", ("p50 µs",), format_figure,
+        "A **pair** is the acquire and release of a free lock, with Redis on the same machine.",
+    ),
+    Column(
+        "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
+        "**Over a network** is the same pair if a round trip takes 0.5 ms. A lock adds this time "
+        "to a critical section.",
+    ),
+    Column(
+        "server, µs", "M1", ("server µs",), format_figure,
+        "**Server** is the processor time that Redis spends on a pair, if pairs come one by one.",
+    ),
+    Column(
+        "hand-over, ms", "M2", ("p50 µs",), lambda us: format_figure(us / 1000),
+        "**Hand-over** is the time from a release until a waiter in another process has the lock.",
+    ),
+    Column(
+        "longest wait, ms", "M3", ("longest wait ms",), format_figure,
+        "**Longest wait** is that of eight processes which each hold one lock for 1 ms, again and "
+        "again. A figure near 800 means that one of them never got the lock.",
+    ),
+    Column(
+        "locks per second", "M4", ("pairs per s",), format_figure,
+        "**Locks per second** is the rate of one process that uses 1,000 locks at once.",
+    ),
+    Column(
+        "connections", "M13", ("one caller", "100 waiters"), lambda count: f"{count:.0f}",
+        "**Connections** are those of one client: with one busy caller, and with 100 callers that "
+        "wait for a lock.",
+    ),
+]  # fmt: skip
+
+
 def render_overview(page: str) -> str:
-    columns = [read_column(page, measure, title, factor) for _, measure, title, factor in COLUMNS]
+    columns = {column: figures for column in COLUMNS if (figures := column.cells(page))}
     lines = [
-        read_setup(page),
+        _join(read_setup(page), WARM if WARM in page else ""),
         "",
         f"![{CHART_DESCRIPTION}](../bench/results/chart.png)",
         "",
-        "| client | " + " | ".join(title for title, *_ in COLUMNS) + " |",
-        "|---|" + "---:|" * len(COLUMNS),
+        "| client | " + " | ".join(column.title for column in columns) + " |",
+        "|---|" + "---:|" * len(columns),
     ]
     for name, client in CLIENTS.items():
-        cells = [format_figure(column[name]) if name in column else "" for column in columns]
+        cells = [column.get(name, "") for column in columns.values()]
         if any(cells):
             lines.append("| " + " | ".join([client, *cells]) + " |")
     lines.append("")
-    for measure, legend in LEGEND.items():
-        if read_section(page, measure):
-            lines.append(_join("-", legend, read_method(page, measure), _date(page, measure)))
+    lines += [_join("-", column.legend, _date(page, column.measure)) for column in columns]
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]
     if renewals:
         lines += ["", _join(_describe_renewal(renewals[0]), _date(page, "M6"))]

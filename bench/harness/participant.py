@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from harness.adapter_process import AdapterProcess, ContenderError
@@ -48,7 +48,7 @@ class Participant:
         return self.children[1]
 
     def supports(self, operation: str) -> bool:
-        return self.dropout_reason is None and operation in self.first.features["ops"].split(",")
+        return bool(self.children) and operation in self.first.features["ops"].split(",")
 
     def start(self, limit_s: float = 60.0) -> AdapterProcess:
         """Starts an extra process, which the caller has to stop."""
@@ -58,28 +58,17 @@ class Participant:
         """Pins the current and future processes to `core`."""
         self.core = core
         for child in self.children:
-            child.move(core)
+            child.move({core})
 
     def grow(self, processes: int) -> None:
-        before = len(self.children)
         while len(self.children) < processes:
             self.children.append(self.start())
-        self.warm_up(self.children[before:])
 
     def start_processes(self) -> None:
         """Starts a process, and a second one if a measure will hand the lock to it."""
         self.children.append(self.start())
         if self.contender.only is None and (self.supports("handoff") or self.supports("crowd")):
             self.children.append(self.start())
-        self.warm_up(self.children)
-
-    def warm_up(self, children: Sequence[AdapterProcess]) -> None:
-        """Warms the processes up concurrently, since part of a warm-up is waiting."""
-        if self.supports("warm"):
-            for child in children:
-                child.start_warm_up(f"{self.lock}:warm")
-            for child in children:
-                child.finish_warm_up()
 
     def shrink(self, processes: int) -> None:
         while len(self.children) > processes:

@@ -37,7 +37,7 @@ def start(
         stdin=subprocess.PIPE if pipes else subprocess.DEVNULL,
         stdout=subprocess.PIPE if pipes else subprocess.DEVNULL,
         stderr=stderr,
-        # Safe here: the runner has one thread.
+        # Safe here: the runner starts no process while it has a second thread.
         preexec_fn=_before_exec(core),
     )
 

@@ -16,8 +16,10 @@ from typing import Any
 from harness import aims, overview
 from harness.contenders import CONTENDERS, OUT, ROOT
 from harness.measure import Measure, Results
+from harness.measures.connections import Connections
 from harness.measures.contention import Contention
 from harness.measures.cycles import Cycles
+from harness.measures.distant_pair import DistantPair
 from harness.measures.handoff import HandOff
 from harness.measures.pair import Pair
 from harness.measures.renewal import Renewal
@@ -27,6 +29,7 @@ from harness.measures.waiters import ManyWaiters
 
 MEASURE_TYPES: list[type[Measure[Any]]] = [
     Pair, HandOff, Contention, Throughput, ManyWaiters, Renewal, Cycles, Scope, ScopeOnOtherCore,
+    DistantPair, Connections,
 ]  # fmt: skip
 METHOD = (
     "Contenders take short turns in a shuffled order, against one private server without "
@@ -34,6 +37,7 @@ METHOD = (
     "rounds' ratios, with their range in brackets. [The contenders](#contenders) are listed at the "
     "end, and [the method](../README.md) describes each measure."
 )
+COLD = "JIT compilers were not warmed up, so these figures can't be published."
 
 
 def environment(server_version: str, server_core: int) -> dict[str, Any]:
@@ -72,6 +76,8 @@ def publish(results: Results) -> None:
     # Imported here, so that only publishing needs matplotlib.
     from harness import chart
 
+    if not results.get("is_warm"):
+        sys.exit("this run did not warm up the JIT compilers; measure again, without --cold")
     saved_methods = results.get("methods", {})
     for measure in MEASURE_TYPES:
         is_measured = measure.key in results["measures"]
@@ -98,10 +104,11 @@ def render(results: Results, published_page: str | None = None) -> str:
     if results["settings"]["quick"]:
         setup += " This was a `--quick` run, so the figures are rough."
     load = f"The load average was {env['load_before'][0]} before and {env['load_after'][0]} after."
-    lines = ["# Benchmark results", "", setup, "", f"{METHOD} {load}"]
+    warmth = overview.WARM if results["is_warm"] else COLD
+    lines = ["# Benchmark results", "", setup, "", f"{METHOD} {warmth} {load}"]
     if published_page is not None:
         lines += ["", f"![{overview.CHART_DESCRIPTION}](chart.png)"]
-    lines += aims.section(results)
+    earlier_page = published_page if published_page and overview.WARM in published_page else ""
     for measure in MEASURE_TYPES:
         heading = f"## {measure.key.upper()}: {measure.name}"
         if figures := results["measures"].get(measure.key):
@@ -109,8 +116,9 @@ def render(results: Results, published_page: str | None = None) -> str:
             where = "the server's core" if core == env["core_of_server"] else "a separate core"
             lines += ["", heading, "", f"All clients on {where}. {measure.method}".strip()]
             lines += ["", *measure.table(figures, results)]
-        elif published_page and (kept := _earlier_section(published_page, measure)):
+        elif kept := _earlier_section(earlier_page, measure):
             lines += ["", heading, "", kept]
+    lines += _ratio_sections(results, earlier_page)
     if failed := results["failed"]:
         lines += ["", "## Not measured", ""]
         lines += [f"- {name}: {_shorten(reason)}" for name, reason in failed.items()]
@@ -118,6 +126,17 @@ def render(results: Results, published_page: str | None = None) -> str:
     measured = set(re.findall(r"^\| (\S+) \|", "\n".join(lines), flags=re.MULTILINE))
     lines += [f"- `{c.name}`: {c.description}" for c in CONTENDERS if c.name in measured]
     return "\n".join(lines) + "\n"
+
+
+def _ratio_sections(results: Results, earlier_page: str) -> list[str]:
+    """Returns the sections that derive from M1. They are kept from an earlier page if M1 is."""
+    is_kept = not results["measures"].get(Pair.key) and _earlier_section(earlier_page, Pair)
+    lines = []
+    for title, table in (("Drop-ins", aims.drop_ins_table), ("Aims", aims.aims_table)):
+        text = overview.read_section(earlier_page, title) if is_kept else "\n".join(table(results))
+        if text:
+            lines += ["", f"## {title}", "", text]
+    return lines
 
 
 def _earlier_section(page: str, measure: type[Measure[Any]]) -> str:

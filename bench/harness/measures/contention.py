@@ -40,6 +40,7 @@ class Contention(Measure[ContentionTurn]):
     name = f"{PROCESSES} processes, one lock, sections of {HOLD_US / 1000:g} ms"
     operation = "loop"
     minutes = 3
+    processes = PROCESSES
 
     def __init__(self, seconds: float, server: Server) -> None:
         super().__init__()
@@ -60,7 +61,6 @@ class Contention(Measure[ContentionTurn]):
                 participant.shrink(2)
 
     def turn(self, participant: Participant) -> ContentionTurn:
-        participant.grow(PROCESSES)
         before = self._server.counts()
         begin = time.clock_gettime_ns(time.CLOCK_MONOTONIC) + round(WARM_UP_S * 1e9)
         end = begin + round(self._seconds * 1e9)
@@ -74,8 +74,8 @@ class Contention(Measure[ContentionTurn]):
         baseline_turns = [turn.per_s for turn in push] if push else None
         return {name: summary(turns, baseline_turns) for name, turns in self.turns.items()}
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         lines = table_header(
             "contender", "sections per s", f"ratio to {PUSH}", "Jain's fairness", "wait p99 ms",
             "longest wait ms", "longest / mean wait", "requests per section",

@@ -12,6 +12,7 @@ from harness.adapter_process import AdapterProcess
 from harness.figures import row, table_header
 from harness.measure import Measure, Results, RoundLimits
 from harness.participant import Participant
+from harness.warming import warm_up
 
 # Limits of a turn's duration. The figures depend on the number of cycles, not on the time.
 MIN_TURN_S, MAX_TURN_S = 1.0, 30.0
@@ -43,6 +44,7 @@ class Cycles(Measure[Growth]):
     name = "memory and descriptors after many cycles"
     operation = "cycle"
     minutes = 1
+    processes = 0
     # Sharing the server's core fits more cycles into the time.
     shares_server_core = True
 
@@ -65,7 +67,7 @@ class Cycles(Measure[Growth]):
     def turn(self, participant: Participant) -> Growth:
         child = participant.start()
         try:
-            participant.warm_up([child])
+            warm_up(participant, self.operation, children=[child])
             return self._watch(child, participant.lock)
         finally:
             child.stop()
@@ -95,8 +97,8 @@ class Cycles(Measure[Growth]):
             for name, turns in self.turns.items()
         }
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         lines = table_header(
             "contender", "cycles", "KiB at a tenth", "KiB at the end", "bytes per cycle",
             "descriptors at a tenth", "at the end",

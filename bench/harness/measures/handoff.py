@@ -47,6 +47,7 @@ class HandOff(Measure[HandOffs]):
     name = "a hand-off from one process to another"
     operation = "handoff"
     minutes = 1.5
+    processes = 2
 
     def __init__(self, handoffs: int, pause: Pause, server: Server) -> None:
         super().__init__()
@@ -95,8 +96,8 @@ class HandOff(Measure[HandOffs]):
             for name, turns in self.turns.items()
         }
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         low, high = results["settings"]["pause"]
         lines = [f"Released {low:g} to {high:g} ms after the waiter began to wait.", ""]
         lines += table_header(

@@ -14,6 +14,7 @@ from harness.figures import row, table_header
 from harness.measure import Measure, Results, RoundLimits
 from harness.participant import Participant
 from harness.server import Server
+from harness.warming import warm_up
 
 LIMIT_S = 300.0
 # The adapter holds its leases this much longer, so that the counters are read before the release.
@@ -57,6 +58,7 @@ class Renewal(Measure[list[RenewalResult]]):
     name = "leases being renewed by one client"
     operation = "keep"
     minutes = 5
+    processes = 0
 
     def __init__(self, loads: Sequence[Load], least_s: float, server: Server) -> None:
         super().__init__()
@@ -97,7 +99,7 @@ class Renewal(Measure[list[RenewalResult]]):
         child = participant.start(LIMIT_S)
         try:
             lock = f"{participant.lock}:kept"
-            participant.warm_up([child])
+            warm_up(participant, self.operation, children=[child])
             child.request(f"pair {lock} 100")
             resident, used = child.resident_bytes(), server.memory_bytes_without(others)
             begun = time.monotonic()
@@ -134,8 +136,8 @@ class Renewal(Measure[list[RenewalResult]]):
             for name, turns in self.turns.items()
         }
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         lines = table_header(
             "contender", "leases", "TTL s", "client µs per lease and s",
             "server µs per lease and s", "client bytes per lease", "server bytes per lease",

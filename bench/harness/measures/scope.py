@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from harness.contenders import FLOOR
-from harness.measures.pair import Pair, samples
+from harness.measures.pair import TimedPairs, samples
 from harness.participant import Participant
 
 
-class Scope(Pair):
+class Scope(TimedPairs):
     key = "m10"
     name = "a scope that does not wait for its release"
-    method = ""
     operation = "scope"
     minutes = 0.5
 

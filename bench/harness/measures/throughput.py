@@ -42,8 +42,8 @@ class Throughput(Measure[float]):
             for name, turns in self.turns.items()
         }
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         lines = [f"{results['settings']['in_flight']} locks at once.", ""]
         lines += table_header("contender", "pairs per s", f"ratio to {PIPELINED_OURS}")
         for name, result in figures.items():

@@ -69,8 +69,8 @@ class ManyWaiters(Measure[WaitersTurn]):
             }
         return result
 
-    @staticmethod
-    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+    @classmethod
+    def table(cls, figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
         waiters = results["settings"]["waiters"]
         lines = [f"{waiters} waiters; from the release to the last one's acquire.", ""]
         lines += table_header(

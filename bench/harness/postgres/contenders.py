@@ -9,7 +9,15 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from harness.contenders import BENCH, CARGO_TARGET, OUT, POSTGRES_WARM_PAIRS, VENV_PYTHON, Contender
+from harness.contenders import (
+    BENCH,
+    CARGO_TARGET,
+    DISK_WARM_PAIRS,
+    OUT,
+    RUBY_WARM_PAIRS,
+    VENV_PYTHON,
+    Contender,
+)
 from harness.tools import Tool
 
 FLOOR = "empty"
@@ -65,15 +73,17 @@ def _psycopg(name: str, description: str, adapter: str, *arguments: str) -> Cont
 
 def _java(name: str, description: str, warm_pairs: int, *arguments: str) -> Contender:
     build = ["mvn", "--quiet", "--batch-mode", "--file", str(ADAPTERS / "java"), "compile"]
-    command = ["java", f"-Djna.library.path={NATIVE / PLATFORM}", f"-Dwarm.pairs={warm_pairs}"]
+    command = ["java", f"-Djna.library.path={NATIVE / PLATFORM}"]
     command += ["-cp", f"{OUT}/java/classes:{OUT}/java/lib/*", "Serve", *arguments]
     jdk = Tool("javac", ("--version",), (17,))
-    return Contender(name, description, command, build, needs=(jdk, Tool("mvn")))
+    return Contender(
+        name, description, command, build, needs=(jdk, Tool("mvn")), warm_pairs=warm_pairs
+    )
 
 
 def _ruby(name: str, description: str, which: str, setting: str) -> Contender:
     command = ["env", setting, "ruby", str(ADAPTERS / "locks.rb"), which]
-    return Contender(name, description, command, needs=(Tool("ruby"),))
+    return Contender(name, description, command, needs=(Tool("ruby"),), warm_pairs=RUBY_WARM_PAIRS)
 
 
 def _gem() -> Contender:
@@ -93,7 +103,7 @@ def locks(quick: bool) -> list[Contender]:
     (NATIVE / PLATFORM).mkdir(parents=True, exist_ok=True)
     shutil.copy(library, NATIVE / PLATFORM)
     rust, python, others = adapter.parent.name, _python_profile(), library.parent.name
-    warm_pairs = 100 if quick else POSTGRES_WARM_PAIRS
+    warm_pairs = 100 if quick else DISK_WARM_PAIRS
     return [
         _psycopg(FLOOR, "two empty statements, libpq", "empty_statements_py.py"),
         Contender(RUST, f"fencelock, Rust ({rust})", [str(adapter), "--mode", "blocking"]),

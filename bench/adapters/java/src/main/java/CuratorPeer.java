@@ -18,8 +18,6 @@ final class CuratorPeer implements Peer {
   /** The session timeout, which matches the other contenders' TTL. Curator's default is 60 s. */
   private static final int SESSION_MS = 10_000;
 
-  private static final int WARM_PAIRS = 5_000;
-
   private final CuratorFramework client;
   private final Map<String, InterProcessMutex> known = new HashMap<>();
 
@@ -38,16 +36,11 @@ final class CuratorPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=curator ops=warm,pair,handoff,loop,cycle,crowd";
+    return "name=curator ops=pair,handoff,loop,cycle,crowd";
   }
 
   private InterProcessMutex described(String name) {
     return known.computeIfAbsent(name, path -> new InterProcessMutex(client, "/" + path));
-  }
-
-  @Override
-  public void warm(String name) throws Exception {
-    pairs(name + ":" + ProcessHandle.current().pid(), WARM_PAIRS);
   }
 
   @Override

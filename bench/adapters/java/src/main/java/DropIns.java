@@ -27,7 +27,7 @@ final class DropIns {
   private record FreshPeer(String name, Consumer<String> pair, Runnable end) implements Peer {
     @Override
     public String features() {
-      return "name=" + name + " ops=warm,fresh";
+      return "name=" + name + " ops=fresh";
     }
 
     @Override

@@ -12,8 +12,6 @@ import java.util.stream.LongStream;
 
 /** fencelock, through its Java API. */
 final class FencelockPeer implements Peer {
-  private static final int WARM_WAITS = 1_000;
-
   private final Client client;
   private final Map<String, Lease> held = new HashMap<>();
 
@@ -28,23 +26,7 @@ final class FencelockPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=fencelock-jvm ops=warm,fresh,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
-  }
-
-  @Override
-  public void warm(String name) throws Exception {
-    String own = name + ":" + ProcessHandle.current().pid();
-    pairs(own, WARM_PAIRS);
-    scopes(own, WARM_PAIRS);
-    CompletableFuture<?> rival = CompletableFuture.runAsync(() -> {
-      try {
-        pairs(own, WARM_WAITS);
-      } catch (InterruptedException interrupted) {
-        throw new IllegalStateException(interrupted);
-      }
-    });
-    pairs(own, WARM_WAITS);
-    rival.join();
+    return "name=fencelock-jvm ops=fresh,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
   }
 
   @Override

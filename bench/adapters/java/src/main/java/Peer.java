@@ -1,8 +1,5 @@
 /** A lock library under measurement. Times are in ns of CLOCK_MONOTONIC. */
 interface Peer extends AutoCloseable {
-  /** After this many pairs, the CPU time per pair stops falling: HotSpot has compiled everything. */
-  int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
-
   /** Returns the name and the supported requests, for the reply to `hello`. */
   String features();
 
@@ -13,9 +10,6 @@ interface Peer extends AutoCloseable {
 
   @Override
   void close();
-
-  /** Runs the measured code, except {@link #fresh}, until HotSpot has compiled it. */
-  default void warm(String name) throws Exception {}
 
   /** Makes a lock object for a name, and acquires and releases it by its usual scope. */
   default void fresh(String name) throws Exception {

@@ -19,8 +19,9 @@ import org.redisson.config.Config;
 /** Redisson's RLock as its users take it: lock() without a lease time, renewed by its watchdog. */
 final class RedissonPeer implements Peer {
   private static final long TTL_MS = 10_000;
-  // Contended acquires, which make HotSpot compile the waiting path.
-  private static final int WARM_WAITS = 1_000;
+  // Each lock() leaves a timer that fires after a third of the TTL, and repeats for ever if a lock
+  // is held then. The warm-up's timers must expire, so that they don't affect the results.
+  private static final long SETTLE_MS = TTL_MS / 3 + 500;
   private static final int AT_ONCE = 1000;
 
   private final String url;
@@ -53,25 +54,11 @@ final class RedissonPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=redisson ops=warm,fresh,pair,handoff,loop,flight,cycle,crowd,keep";
+    return "name=redisson ops=fresh,pair,handoff,loop,flight,cycle,crowd,keep settle_ms=" + SETTLE_MS;
   }
 
   private RLock described(String name) {
     return known.computeIfAbsent(name, client::getLock);
-  }
-
-  @Override
-  public void warm(String name) throws InterruptedException {
-    // Each process has a lock of its own to warm up with.
-    RLock lock = client.getLock(name + ":" + ProcessHandle.current().pid());
-    pairs(lock, WARM_PAIRS);
-    Thread rival = new Thread(() -> pairs(lock, WARM_WAITS));
-    rival.start();
-    pairs(lock, WARM_WAITS);
-    rival.join();
-    // Each lock() leaves a timer that fires after a third of the TTL, and repeats for ever if a
-    // lock is held then. Let the warm-up's timers expire, so that they don't affect the results.
-    Thread.sleep(TTL_MS / 3 + 500);
   }
 
   @Override

@@ -44,12 +44,6 @@ public final class Serve {
     switch (words[0]) {
       case "hello":
         return "ok " + peer.features() + " poll_ms=" + peer.pollMs();
-      case "warm":
-        if (peer.features().contains(",fresh")) {
-          freshPairs(words[1] + ":" + ProcessHandle.current().pid(), Peer.WARM_PAIRS);
-        }
-        peer.warm(words[1]);
-        return "ok";
       case "fresh":
         return listed(freshPairs(words[1], (int) numbers[0]));
       case "pair":

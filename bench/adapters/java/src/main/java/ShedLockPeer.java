@@ -52,7 +52,7 @@ final class ShedLockPeer implements Peer {
 
   @Override
   public String features() {
-    return "name=shedlock ops=warm,pair,handoff,crowd,trickle";
+    return "name=shedlock ops=pair,handoff,crowd,trickle";
   }
 
   @Override
@@ -69,11 +69,6 @@ final class ShedLockPeer implements Peer {
       }
       Thread.sleep(POLL_MS);
     }
-  }
-
-  @Override
-  public void warm(String name) throws InterruptedException {
-    pairs(name + ":" + ProcessHandle.current().pid(), WARM_PAIRS);
   }
 
   @Override
