@@ -10,7 +10,7 @@ import (
 const readerIdleDelay = time.Millisecond
 
 // idleCheckInterval is how often a timer checks whether callers have stopped reading a connection. Go passes its next timer
-// to each wait for the network as a timeout. One that is due before the kernel's next tick makes the kernel reprogram the
+// to each wait for the network as a timeout. A timeout before the kernel's next tick makes the kernel reprogram the
 // hardware timer twice for each response, which on a virtual machine can take longer than all of the client's work.
 const idleCheckInterval = 10 * time.Millisecond
 
