@@ -43,6 +43,21 @@ test("lock() refuses invalid arguments at once, with advice", () => {
     client.lock("a", { ttl: undefined, renew: undefined, maxHold: undefined, label: undefined });
 });
 
+test("a time that is not finite is refused with what its option means when it is left out", async () => {
+    const [usual, unlimited] = [refusal(/leave it out for the default$/), refusal(/leave it out for no limit$/)];
+    const lock = client.lock("times");
+    for (const ms of [Number.NaN, Number.POSITIVE_INFINITY, -1]) {
+        assert.throws(() => client.lock("times", { ttl: ms }), usual);
+        assert.throws(() => client.lock("times", { linger: ms }), usual);
+        assert.throws(() => new DistributedLock("times", { client, timeout: ms }), usual);
+        await assert.rejects(connect(server.url, { responseTimeout: ms }), usual);
+        await assert.rejects(lock.tryAcquire({ within: ms }), usual);
+        await assert.rejects(client.close({ grace: ms }), usual);
+        assert.throws(() => client.lock("times", { maxHold: ms }), unlimited);
+        await assert.rejects(lock.acquire({ timeout: ms }), unlimited);
+    }
+});
+
 test("acquire() refuses invalid arguments, and sends nothing", async () => {
     const lock = client.lock("b");
     const acquire = (options: Any) => lock.acquire(options);

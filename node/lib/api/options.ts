@@ -201,7 +201,7 @@ const CONNECT_VALIDATORS: Record<keyof ConnectOptions, OptionValidator> = {
 const LOCK_VALIDATORS: Record<keyof LockOptions, OptionValidator> = {
     ttl: checkMs,
     renew: checkBoolean,
-    maxHold: checkMs,
+    maxHold: checkLimit,
     label: checkText,
     minReplicas: checkInteger,
     shared: checkBoolean,
@@ -212,7 +212,7 @@ const LOCK_VALIDATORS: Record<keyof LockOptions, OptionValidator> = {
     outlastOutage: checkBoolean,
 };
 
-const ACQUIRE_VALIDATORS: Record<keyof AcquireOptions, OptionValidator> = { timeout: checkMs, signal: checkSignal };
+const ACQUIRE_VALIDATORS: Record<keyof AcquireOptions, OptionValidator> = { timeout: checkLimit, signal: checkSignal };
 
 const ONCE_VALIDATORS: Record<keyof OnceOptions, OptionValidator> = {
     ...ACQUIRE_VALIDATORS,
@@ -290,13 +290,18 @@ export function checkText(value: unknown, what: string): asserts value is string
 }
 
 /** Throws unless the value is a finite, non-negative number of ms. @internal */
-export function checkMs(value: unknown, what: string): asserts value is number {
+export function checkMs(value: unknown, what: string, withoutIt = "the default"): asserts value is number {
     if (typeof value !== "number") {
         throwInvalid(`${what} is ${describeValue(value)}; give ms as a number`);
     }
     if (!(value >= 0 && value < Number.POSITIVE_INFINITY)) {
-        throwInvalid(`${what} is ${value}; give a finite time of 0 or more ms, or leave it out for no limit`);
+        throwInvalid(`${what} is ${value}; give a finite time of 0 or more ms, or leave it out for ${withoutIt}`);
     }
+}
+
+/** Like `checkMs`, for an option whose default is no limit. */
+function checkLimit(value: unknown, what: string): void {
+    checkMs(value, what, "no limit");
 }
 
 function checkBoolean(value: unknown, what: string): void {
