@@ -105,19 +105,52 @@ interface VisibleHistory {
     readonly lifetime: object;
 }
 
-type HistoryByLock = ReadonlyMap<object, VisibleHistory>;
+/** The histories by the locks' numbers. A context may last for ever, so it must not refer to the locks themselves. */
+type HistoryByLock = ReadonlyMap<number, VisibleHistory>;
 
 // All locks share one storage, as each storage slows down every promise of the process in Node 20 and 22.
 const storage = new AsyncLocalStorage<HistoryByLock>();
 
+/** The key under which Node 20 and 22 keep the steps on promises, sockets and timers. Node 24 and other runtimes have none. */
+const { kResourceStore: resourceKey } = storage as unknown as { kResourceStore?: symbol };
+
+/** The number of each lock that has taken a step. */
+const lockNumbers = new WeakMap<object, number>();
+let lastLockNumber = 0;
+let liveLockCount = 0;
+
+/**
+ * Turns Node's promise hooks off when the last of those locks is garbage-collected. The next step turns them on again. A release is
+ * too early for that: contexts would lose the steps by which the lock's next `release()` recognizes its caller.
+ */
+const collectedLocks = new FinalizationRegistry(() => {
+    liveLockCount -= 1;
+    if (liveLockCount === 0 && resourceKey !== undefined) {
+        storage.disable();
+    }
+});
+
+function registerLock(lock: object): number {
+    lastLockNumber += 1;
+    liveLockCount += 1;
+    lockNumbers.set(lock, lastLockNumber);
+    collectedLocks.register(lock, undefined);
+    return lastLockNumber;
+}
+
+function visibleHistory(lock: object): VisibleHistory | undefined {
+    const number = lockNumbers.get(lock);
+    return number === undefined ? undefined : storage.getStore()?.get(number);
+}
+
 /** Returns the last step on this lock that is visible to the running function. */
 export function lastStep(lock: object): Step | undefined {
-    return storage.getStore()?.get(lock)?.last;
+    return visibleHistory(lock)?.last;
 }
 
 /** Returns an object that is garbage-collected once no function sees a step of the running function's history of this lock. */
 export function historyLifetime(lock: object): object | undefined {
-    return storage.getStore()?.get(lock)?.lifetime;
+    return visibleHistory(lock)?.lifetime;
 }
 
 /** Returns the held leases that are visible to the running function: its own, its callers', and those of parallel work. */
@@ -141,24 +174,24 @@ let restoreScheduledFor: object | undefined;
 
 /** Makes this the last step of the running function, and of the functions that it calls. */
 function setLastStep(lock: object, step: Step): Step {
+    const number = lockNumbers.get(lock) ?? registerLock(lock);
     const earlier = storage.getStore();
     const steps = new Map(earlier);
     // Deleting first moves the lock to the end of the map, so that the first key is the least recently used.
-    steps.delete(lock);
-    steps.set(lock, { last: step, lifetime: earlier?.get(lock)?.lifetime ?? {} });
+    steps.delete(number);
+    steps.set(number, { last: step, lifetime: earlier?.get(number)?.lifetime ?? {} });
     const [oldest] = steps.keys();
     if (steps.size > MAX_LOCKS) {
-        steps.delete(oldest as object);
+        steps.delete(oldest as number);
     }
     storage.enterWith(steps);
     // Node 20 and 22 store the steps on this event's socket or timer, where its next event would find them. Node 24 does not.
-    const { kResourceStore: key } = storage as unknown as { kResourceStore?: symbol };
     const resource = executionAsyncResource() as Record<symbol, unknown>;
-    if (key !== undefined && restoreScheduledFor !== resource) {
+    if (resourceKey !== undefined && restoreScheduledFor !== resource) {
         restoreScheduledFor = resource;
         Promise.resolve().then(() => {
             restoreScheduledFor = undefined;
-            resource[key] = earlier;
+            resource[resourceKey] = earlier;
         });
     }
     return step;
