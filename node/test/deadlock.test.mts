@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import {
@@ -11,7 +12,7 @@ import {
     LockLostError,
     WouldDeadlockError,
 } from "fencelock";
-import { aborted, block, client, LONG_WAIT, serve, server } from "./server.mjs";
+import { aborted, block, client, eventually, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
 
 serve();
 const outside = AsyncLocalStorage.snapshot();
@@ -113,6 +114,59 @@ test("a deadlock is found if the call is awaited later, or together with others"
         await assertDeadlock(client.lockAll([client.lock("m"), client.lock("l")]).acquire());
         await assertDeadlock(client.lock("m").using(() => client.lock("l").acquire()));
     });
+});
+
+test("a nested wait is refused for a lock that lingers, and for a semaphore without room", async () => {
+    for (const options of [{ linger: 20 }, { slots: 1 }]) {
+        const lock = client.lock(`kinds:${Object.keys(options)}`, { ttl: LONG_TTL, ...options });
+        await lock.using(() => assertDeadlock(lock.using(() => undefined)));
+        assert.equal(await lock.using(() => "free"), "free");
+    }
+});
+
+test("callers that no holder awaits are served in order, also inside the using() of another lock", async () => {
+    const lock = client.lock("unrelated", { ttl: LONG_TTL });
+    const letGo = new EventEmitter();
+    const holder = lock.using(() => once(letGo, "now"));
+    await eventually(() => letGo.listenerCount("now") === 1, "the holder");
+    const served: number[] = [];
+    const waiters = [0, 1, 2].map((turn) => lock.using(() => served.push(turn)));
+    await eventually(async () => (await client.inspect("unrelated")).waiters > 0, "the queued waiters");
+    waiters.push(client.lock("unrelated:outer").using(() => lock.using(() => served.push(3))));
+    // This timer fires after the waiters' first repeated check.
+    await pause(50);
+    letGo.emit("now");
+    await Promise.all([holder, ...waiters]);
+    assert.deepEqual(served, [0, 1, 2, 3]);
+});
+
+test("a body that outlives its lost lease is not taken for a later body", async () => {
+    const [lock, events] = [memory.lock("outlived", { ttl: LONG_TTL }), new EventEmitter()];
+    const lost = lock.using(async () => {
+        await memory.forceRelease("outlived");
+        await once(events, "held again");
+        await lock.acquire({ timeout: 30 }).catch((error) => events.emit("failed", error));
+    });
+    await assert.rejects(lost, LockLostError);
+    await eventually(() => events.listenerCount("held again") === 1, "the first body");
+    const [error] = await lock.using(() => {
+        events.emit("held again");
+        return once(events, "failed");
+    });
+    assert.equal(error.name, "AcquireTimeoutError");
+});
+
+test("a body of another copy of the package is not taken for one of this copy", async () => {
+    const program = `import { createRequire } from "node:module";
+        const require = createRequire(process.cwd() + "/");
+        const first = await require("fencelock").connect();
+        for (const file of Object.keys(require.cache)) if (file.endsWith(".js")) delete require.cache[file];
+        const second = await require("fencelock").connect();
+        await new Promise((held) => second.lock("b").using(() => new Promise(held)));
+        const waited = first.lock("a").using(() => second.lock("b").acquire({ timeout: 30 }));
+        console.log(await waited.catch((error) => error.name));`;
+    const result = await run("memory:", program);
+    assert.equal(result.output, "AcquireTimeoutError\n", result.errors);
 });
 
 test("a deadlock error is also an AcquireTimeoutError if the wait had a timeout", async () => {

@@ -34,6 +34,13 @@ test("the stack of an error of acquire, using or DistributedLock shows the calle
     await lease.release();
 });
 
+test("the stack of a timeout shows the caller if a using() of this thread holds the lock", async () => {
+    const lock = memory.lock("held");
+    const letGo = await new Promise<() => void>((held) => lock.using(() => new Promise<void>(held)));
+    await assertStackShowsCaller(() => lock.acquire({ timeout: 30 }));
+    letGo();
+});
+
 test("the stack of an error of a lost or released lease shows the caller", async () => {
     const lock = client.lock("b", { ttl: 60, renew: false });
     await assertStackShowsCaller(() => lock.using(() => new Promise(() => undefined)));

@@ -1,15 +1,14 @@
 /** `Lock`: a lock's name and options, and the ways to acquire it. */
 
 import { native } from "#binary";
-import { onAbort, reasonOf } from "../base/abort.js";
-import { AcquireTimeoutError, InvalidArgumentError, markAsTimeout, unwrap } from "../base/error.js";
-import { clearTimeout, setTimeout } from "../base/globals.js";
+import { reasonOf } from "../base/abort.js";
+import { InvalidArgumentError, unwrap } from "../base/error.js";
 import { quoted } from "../base/text.js";
-import { warn } from "../engine/log.js";
 import { abortableOutcome, numbers, outcome, port } from "../engine/port.js";
 import type { Lock as Native } from "../native.js";
-import { prepareStackCheck } from "../scopes/async-stack.js";
-import { type Body, findDeadlock, isInScope, mayDeadlock, runBody } from "../scopes/scope.js";
+import { letCallersAwait } from "../scopes/async-stack.js";
+import { awaitUnlessNested, deadlockError, findNesting, type Wait } from "../scopes/deadlock.js";
+import { type Body, isHeldByAnyBody, runBody } from "../scopes/scope.js";
 import type { Client } from "./client.js";
 import { isObserved, observe } from "./diagnostics.js";
 import { Lease } from "./lease.js";
@@ -20,9 +19,6 @@ import {
     type LockOptions,
     type TryAcquireOptions,
 } from "./options.js";
-
-/** The longest interval in ms between two deadlock checks of a wait. */
-const MAX_CHECK_INTERVAL_MS = 10_000;
 
 /** A lease that the engine has delivered, and that its caller has not accepted yet. */
 interface Grant {
@@ -75,9 +71,10 @@ export class Lock {
     readonly #native: Native;
     /** The name to pass to a handle that may be shared. */
     #nameForHandle: string | undefined;
-    /** Whether a lease lasts until its release: it is renewed, and has no `maxHold`. */
-    readonly #lastsUntilRelease: boolean;
-    readonly #allowsSeveralHolders: boolean;
+    /** Whether a lease lasts until its release: it is renewed, and has no `maxHold`. Only then can a body wait for itself. @internal */
+    readonly lastsUntilRelease: boolean;
+    /** @internal */
+    readonly allowsSeveralHolders: boolean;
     /** Whether the client may keep the lock between its callers. An acquire may then succeed without a round trip. @internal */
     readonly lingers: boolean;
     /** Whether the end of a `using` may skip the wait for the server, because of `linger` or `confirmRelease: false`. @internal */
@@ -97,8 +94,8 @@ export class Lock {
         this.#native = handle;
         this.name = name;
         this.client = client;
-        this.#lastsUntilRelease = renew && maxHold === undefined;
-        this.#allowsSeveralHolders = shared || slots !== undefined;
+        this.lastsUntilRelease = renew && maxHold === undefined;
+        this.allowsSeveralHolders = shared || slots !== undefined;
         this.lingers = options.linger !== undefined;
         this.mayLeaveAtOnce = this.lingers || options.confirmRelease === false;
     }
@@ -129,10 +126,14 @@ export class Lock {
         return new Lock(handle, handle.name, this.client, this.#options);
     }
 
+    /** The lock's name with the client's prefix. @internal */
+    get key(): string {
+        return this.client.prefix + this.name;
+    }
+
     /** Whether this lock and the other one exclude each other. @internal */
-    excludes({ client, name }: Lock): boolean {
-        const { server, prefix } = this.client;
-        return prefix + this.name === client.prefix + name && server === client.server;
+    excludes(other: Lock): boolean {
+        return this.key === other.key && this.client.server === other.client.server;
     }
 
     /**
@@ -154,8 +155,8 @@ export class Lock {
         if (isObserved()) {
             return this.#acquireObserved(options ?? {});
         }
-        // The fast path: most calls have no options and no enclosing `using`, and need no checks.
-        if (options === undefined && !isInScope()) {
+        // The fast path: most calls have no options, and need no checks, as no `using` of this thread holds the lock.
+        if (options === undefined && !isHeldByAnyBody(this.#allLocks)) {
             return this.#waitInQueue();
         }
         return this.#acquire(options ?? {});
@@ -177,58 +178,36 @@ export class Lock {
         if (signal?.aborted) {
             throw reasonOf(signal);
         }
-        return timeout !== 0 && mayDeadlock(this.#allLocks)
-            ? this.#acquireInScope(options)
+        return timeout !== 0 && isHeldByAnyBody(this.#allLocks)
+            ? this.#acquireUnlessNested({ locks: this.#allLocks, timeout, signal })
             : this.#waitInQueue(timeout, signal);
     }
 
-    #waitInQueue(timeout?: number, signal?: AbortSignal): Promise<Lease> {
+    /** @param checked The wait, if it has to be checked for a deadlock while it lasts. */
+    #waitInQueue(timeout?: number, signal?: AbortSignal, checked?: Wait): Promise<Lease> {
         const lease = this.#takeLingering();
-        return lease
-            ? Promise.resolve(lease)
-            : (this.#awaitGrant(this.#native.beginAcquire(timeout, this.#nameForHandle), signal) as Promise<Lease>);
+        if (lease) {
+            return Promise.resolve(lease);
+        }
+        const number = this.#native.beginAcquire(timeout, this.#nameForHandle);
+        return this.#awaitGrant(number, signal, checked) as Promise<Lease>;
     }
 
-    /**
-     * Waits in the context of a `using` that holds the lock. If its body awaits this call, the wait is a deadlock. If the body, or a
-     * queue of jobs, only started the call, the wait ends with the body.
-     */
-    async #acquireInScope({ timeout, signal }: AcquireOptions): Promise<Lease> {
-        // A shared lock or a semaphore may have room for another holder, unless an exclusive waiter is queued.
-        const free = this.#allowsSeveralHolders ? await this.#attemptOnce() : null;
-        if (free) {
-            return free;
-        }
-        const bodyLocation = await prepareStackCheck();
-        const controller = new AbortController();
-        const removeListener = signal && onAbort(signal, () => controller.abort(reasonOf(signal)));
-        let waiting: Promise<Lease> | undefined;
-        // The body may await this call only later, so the check is repeated.
-        for (let pause = 10; ; pause = Math.min(pause * 10, MAX_CHECK_INTERVAL_MS)) {
-            const deadlock = findDeadlock(this.#allLocks, bodyLocation);
-            if (deadlock !== undefined) {
-                waiting?.catch(() => undefined);
-                controller.abort(deadlock);
-                throw timeout === undefined ? deadlock : markAsTimeout(deadlock);
-            }
-            waiting ??= this.#waitInQueue(timeout, controller.signal).finally(removeListener);
-            if (await settlesWithin(waiting, pause)) {
-                return waiting.catch((error) => this.#addDeadlockHint(error));
-            }
-            if (pause === MAX_CHECK_INTERVAL_MS / 10) {
-                warn(`a call inside a using() waits for the same lock; if the body awaits that call, neither ends`, {
-                    lock: this.name,
-                });
+    /** Acquires a lock that the body of some `using` holds. Most such callers are unrelated to that body, and wait as usual. */
+    async #acquireUnlessNested(wait: Wait): Promise<Lease> {
+        // Reading the stack takes longer than a lingering lock's hand-over, so only the later checks apply to such a lock.
+        if (!this.lingers) {
+            await letCallersAwait();
+            const nesting = findNesting(wait);
+            if (nesting !== undefined) {
+                const lease = nesting.mayHaveRoom ? await this.#attemptOnce() : null;
+                if (lease === null) {
+                    throw deadlockError(nesting.lock, wait);
+                }
+                return lease;
             }
         }
-    }
-
-    #addDeadlockHint(error: unknown): never {
-        if (error instanceof AcquireTimeoutError && mayDeadlock(this.#allLocks)) {
-            const why = "it may have waited for itself, as the using() that started this call still holds the lock";
-            throw new AcquireTimeoutError(`${error.message}; ${why}`, error);
-        }
-        throw error;
+        return await this.#waitInQueue(wait.timeout, wait.signal, wait);
     }
 
     /** Returns a lease if the lock lingers in this client and no caller holds it. */
@@ -241,9 +220,10 @@ export class Lock {
      * Awaits the outcome of an acquire. The event loop may have been blocked since the grant, so the engine decides only now whether
      * the caller gets that lease, or the acquire continues.
      */
-    async #awaitGrant(number: number, signal?: AbortSignal): Promise<Lease | null> {
+    async #awaitGrant(number: number, signal?: AbortSignal, checked?: Wait): Promise<Lease | null> {
         for (let next = number; ; ) {
-            const grant = await (signal ? abortableOutcome(next, signal, toGrant) : outcome(next, toGrant));
+            const pending = signal ? abortableOutcome(next, signal, toGrant) : outcome(next, toGrant);
+            const grant = await (checked ? awaitUnlessNested(next, pending, checked) : pending);
             if (grant === null) {
                 return null;
             }
@@ -314,18 +294,6 @@ export class Lock {
 
     /** Runs the body of a `using`, and releases the lock. @internal */
     run<T>(lease: Lease, body: Body<T>): Promise<T> {
-        return runBody(lease, body, this.#lastsUntilRelease);
+        return runBody(lease, body);
     }
-}
-
-/** Whether a promise settles within `ms`. */
-function settlesWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
-    return new Promise((resolve) => {
-        const timer = setTimeout(resolve, ms, false);
-        const ended = () => {
-            clearTimeout(timer);
-            resolve(true);
-        };
-        work.then(ended, ended);
-    });
 }

@@ -127,6 +127,12 @@ export function abortableOutcome<T>(number: number, signal: AbortSignal, decode?
     });
 }
 
+/** Cancels an operation and rejects its promise, unless its outcome was delivered. @internal */
+export function abort(number: number, error: Error): void {
+    port.cancel(number);
+    takeReceiver(number)?.resolve(Promise.reject(error));
+}
+
 /** Calls a function when a lease is lost, unless `unwatch` is called before. @internal */
 export function watch(lease: number, lost: () => void): void {
     // Leases and operations never share a number.

@@ -1,59 +1,86 @@
-/** Runs the body of a `using`, and detects deadlocks: if the body waits for the same lock, neither can end. */
+/** Runs the body of a `using`, and knows which locks the running bodies hold. */
 
-import { AsyncLocalStorage } from "node:async_hooks";
 import { inspect } from "node:util";
 import type { Lease } from "../api/lease.js";
 import type { Lock } from "../api/lock.js";
-import { LockLostError, lossWithCause, WouldDeadlockError } from "../base/error.js";
-import { quoted } from "../base/text.js";
+import { LockLostError, lossWithCause } from "../base/error.js";
 import { warn } from "../engine/log.js";
-import { countAwaitingBodies, runAwaited } from "./async-stack.js";
+import { awaitingFunctions } from "./async-stack.js";
 
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
 
-/** A running `using`, linked to the enclosing one. */
+/** Runs one body at a time. Its function has a unique name, which identifies the body in an async stack. */
 interface Scope {
-    readonly lease: Lease;
-    readonly outer: Scope | undefined;
+    readonly name: string;
+    readonly run: <T>(body: Body<T>, lease: Lease) => Promise<T>;
+    /** The running body's lease. A body that only waits for the loss would otherwise be garbage-collected with its lease. */
+    lease: Lease | undefined;
 }
 
-const scopes = new AsyncLocalStorage<Scope>();
+/** How many scopes are kept for reuse, as V8 is slow to make a function with a computed name. */
+const MAX_IDLE_SCOPES = 1024;
+/** The key of the last number in a scope's name. All copies of this package share it, so that none takes another's body for its own. */
+const LAST_SCOPE = Symbol.for("fencelock.lastScope");
 
-/** Returns the innermost scope, from this one outwards, that still holds its lock. */
-function nearestHeldScope(scope: Scope | undefined): Scope | undefined {
-    let at = scope;
-    while (at !== undefined && !at.lease.isHeld()) {
-        at = at.outer;
+const scopesByName = new Map<string, Scope>();
+const idleScopes: Scope[] = [];
+/** How many running bodies hold the lock with each key. */
+const bodiesByKey = new Map<string, number>();
+
+function createScope(): Scope {
+    const shared = process as unknown as Record<symbol, number | undefined>;
+    shared[LAST_SCOPE] = (shared[LAST_SCOPE] ?? 0) + 1;
+    const name = `fencelock-using-${shared[LAST_SCOPE]}`;
+    // The `await` puts the function on the async stack.
+    const { [name]: run } = { [name]: async <T>(body: Body<T>, lease: Lease) => await body(lease) };
+    const scope = { name, run: run as Scope["run"], lease: undefined };
+    scopesByName.set(name, scope);
+    return scope;
+}
+
+function countBodies({ key }: Lock, change: 1 | -1): void {
+    const count = (bodiesByKey.get(key) ?? 0) + change;
+    if (count === 0) {
+        bodiesByKey.delete(key);
+    } else {
+        bodiesByKey.set(key, count);
     }
-    return at;
 }
 
-/** Keeps the leases of running bodies from being garbage-collected. A body that only waits for the loss is otherwise unreachable. */
-const running = new Set<Lease>();
+function enterScope(lease: Lease): Scope {
+    const scope = idleScopes.pop() ?? createScope();
+    scope.lease = lease;
+    countBodies(lease.lock, 1);
+    return scope;
+}
 
-/**
- * Runs the body of a `using` until it is done or the lease is lost, and releases the lock.
- *
- * @param lastsUntilRelease Whether the lease lasts until the body has ended. Only then can the body deadlock on its own lock.
- * @internal
- */
-export async function runBody<T>(lease: Lease, body: Body<T>, lastsUntilRelease: boolean): Promise<T> {
+function leaveScope(scope: Scope, lease: Lease): void {
+    scope.lease = undefined;
+    countBodies(lease.lock, -1);
+    // After a loss the body may still run under the scope's name, and would pass for the scope's next body.
+    if (lease.loss === undefined && idleScopes.length < MAX_IDLE_SCOPES) {
+        idleScopes.push(scope);
+    } else {
+        scopesByName.delete(scope.name);
+    }
+}
+
+/** Runs the body of a `using` until it is done or the lease is lost, and releases the lock. @internal */
+export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
     const lost = new Promise<never>((_, reject) => lease.onLost(reject));
     // The loss may arrive after the last use of this promise.
     lost.catch(() => undefined);
+    const scope = enterScope(lease);
     let work: Promise<T> | undefined;
     let outcome: T;
     try {
         // The loop may have been blocked since the grant. The body must not begin without the lock.
         lease.check();
-        const scope = { lease, outer: nearestHeldScope(scopes.getStore()) };
-        work = lastsUntilRelease ? runAwaited(() => scopes.run(scope, body, lease)) : (async () => body(lease))();
-        running.add(lease);
+        work = scope.run(body, lease);
         outcome = await Promise.race([work, lost]);
-        running.delete(lease);
     } catch (error) {
-        running.delete(lease);
+        leaveScope(scope, lease);
         const loss = await lease.end();
         if (loss === undefined) {
             throw error;
@@ -65,6 +92,7 @@ export async function runBody<T>(lease: Lease, body: Body<T>, lastsUntilRelease:
         }
         throw isLossOf(error, lease) ? error : lossWithCause(loss, error);
     }
+    leaveScope(scope, lease);
     const loss = await lease.end();
     if (loss !== undefined) {
         throw loss;
@@ -86,44 +114,15 @@ function logLateError(lease: Lease, error: unknown): void {
     }
 }
 
-/** Whether the caller runs in the context of any `using`. @internal */
-export function isInScope(): boolean {
-    return scopes.getStore() !== undefined;
+/** Whether any running body may hold one of these locks. This is much cheaper than `locksOfAwaitingBodies`. @internal */
+export function isHeldByAnyBody(locks: readonly Lock[]): boolean {
+    return bodiesByKey.size > 0 && locks.some(({ key }) => bodiesByKey.has(key));
 }
 
-/** Returns the depth of the nearest scope that holds this lock, where 1 is the innermost; 0 if none holds it. */
-function depthOf(lock: Lock): number {
-    let depth = 1;
-    for (let scope = nearestHeldScope(scopes.getStore()); scope !== undefined; scope = nearestHeldScope(scope.outer)) {
-        if (scope.lease.lock.excludes(lock)) {
-            return depth;
-        }
-        depth += 1;
-    }
-    return 0;
-}
-
-/** Whether the caller is in the context of a `using` that holds one of these locks. Its body need not await the caller. @internal */
-export function mayDeadlock(locks: readonly Lock[]): boolean {
-    return isInScope() && locks.some((lock) => depthOf(lock) > 0);
-}
-
-/**
- * Returns a deadlock error if the body of a `using` that holds one of these locks awaits the caller. A body that only started the
- * wait can still end, so that is not a deadlock.
- *
- * @param bodyLocation The result of `prepareStackCheck`.
- * @internal
- */
-export function findDeadlock(locks: readonly Lock[], bodyLocation: string | undefined): WouldDeadlockError | undefined {
-    const bodies = countAwaitingBodies(bodyLocation);
-    const lock = locks.find((each) => depthOf(each) > 0 && depthOf(each) <= bodies);
-    return (
-        lock &&
-        new WouldDeadlockError(
-            `lock ${quoted(lock.name)}: the using() around this call holds it, and the call would wait for itself; use the ` +
-                "lease that the body got, or begin the wait outside of the body",
-            { lock: lock.name },
-        )
-    );
+/** Returns the locks that are held by the bodies that await the running function. @internal */
+export function locksOfAwaitingBodies(): Lock[] {
+    return awaitingFunctions().flatMap((name) => {
+        const lease = scopesByName.get(name)?.lease;
+        return lease?.isHeld() ? [lease.lock] : [];
+    });
 }
