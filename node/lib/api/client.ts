@@ -195,9 +195,9 @@ export class Client implements AsyncDisposable {
      * @param options The TTL (ms; default 10,000, on Kubernetes 30,000), renewal, the longest hold (ms), a label and more.
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
-    lock(name: string, options: LockOptions = {}): Lock {
+    lock(name: string, options?: LockOptions): Lock {
         checkText(name, "the name");
-        return this.#createLock(name, namedOptions(options), options);
+        return this.#createLock(name, options === undefined ? [] : namedOptions(options), options ?? {});
     }
 
     /** Creates the lock of a drop-in, which has further options. @internal */

@@ -68,17 +68,18 @@ function leaveScope(scope: Scope, lease: Lease): void {
 
 /** Runs the body of a `using` until it is done or the lease is lost, and releases the lock. @internal */
 export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
-    const lost = new Promise<never>((_, reject) => lease.onLost(reject));
-    // The loss may arrive after the last use of this promise.
-    lost.catch(() => undefined);
     const scope = enterScope(lease);
     let work: Promise<T> | undefined;
     let outcome: T;
     try {
-        // The loop may have been blocked since the grant. The body must not begin without the lock.
-        lease.check();
-        work = scope.run(body, lease);
-        outcome = await Promise.race([work, lost]);
+        // This is `Promise.race` with the loss, without its extra promises.
+        outcome = await new Promise<T>((resolve, reject) => {
+            // The loop may have been blocked since the grant. The body must not begin without the lock.
+            lease.check();
+            lease.onLost(reject);
+            work = scope.run(body, lease);
+            work.then(resolve, reject);
+        });
     } catch (error) {
         leaveScope(scope, lease);
         const loss = await lease.end();
