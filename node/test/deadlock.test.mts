@@ -132,7 +132,7 @@ test("callers that no holder awaits are served in order, also inside the using()
     const served: number[] = [];
     const waiters = [0, 1, 2].map((turn) => lock.using(() => served.push(turn)));
     await eventually(async () => (await client.inspect("unrelated")).waiters > 0, "the queued waiters");
-    waiters.push(client.lock("unrelated:outer").using(() => lock.using(() => served.push(3))));
+    waiters.push(client.lock("unrelated:outer", { ttl: LONG_TTL }).using(() => lock.using(() => served.push(3))));
     // This timer fires after the waiters' first repeated check.
     await pause(50);
     letGo.emit("now");
@@ -162,8 +162,9 @@ test("a body of another copy of the package is not taken for one of this copy", 
         const first = await require("fencelock").connect();
         for (const file of Object.keys(require.cache)) if (file.endsWith(".js")) delete require.cache[file];
         const second = await require("fencelock").connect();
-        await new Promise((held) => second.lock("b").using(() => new Promise(held)));
-        const waited = first.lock("a").using(() => second.lock("b").acquire({ timeout: 30 }));
+        await new Promise((held) => second.lock("b", { ttl: ${LONG_TTL} }).using(() => new Promise(held)));
+        const outer = first.lock("a", { ttl: ${LONG_TTL} });
+        const waited = outer.using(() => second.lock("b").acquire({ timeout: 30 }));
         console.log(await waited.catch((error) => error.name));`;
     const result = await run("memory:", program);
     assert.equal(result.output, "AcquireTimeoutError\n", result.errors);

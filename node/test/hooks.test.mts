@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { HANG_LIMIT, run, serve, server } from "./server.mjs";
+import { HANG_LIMIT, LONG_TTL, LONG_WAIT, PATIENT, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -27,13 +27,13 @@ test("no body of a using(), a recipe or a drop-in runs with promise hooks, nor d
         import { Mutex } from "fencelock/redis-semaphore";
         import Redlock from "fencelock/redlock";
         import Redlock4 from "fencelock/redlock4";
-        const client = await connect();
-        const [a, b] = [client.lock("a"), client.lock("b")];
+        const client = await connect(undefined, ${JSON.stringify(PATIENT)});
+        const [a, b] = ["a", "b"].map((name) => client.lock(name, { ttl: ${LONG_TTL} }));
         const show = async () => console.log(await areHooksOn());
         await a.using(show);
         await a.using(() => a.using(show)).catch(({ name }) => console.log(name));
         await client.lockAll([a, b]).using(show);
-        await client.once("job", "tick", show);
+        await client.once("job", "tick", { ttl: ${LONG_TTL} }, show);
         await new Redlock([client]).using(["c"], 300_000, show);
         await (await new Redlock4([client]).lock("d", 300_000)).unlock();
         await new Mutex(client, "e").acquire();
@@ -46,9 +46,10 @@ test("no body of a using(), a recipe or a drop-in runs with promise hooks, nor d
 
 test("promise hooks end with the last DistributedLock, and a later one still knows its holder", async () => {
     const program = `import { setImmediate as turn } from "node:timers/promises";
-        import { DistributedLock } from "fencelock";
+        import { connect, DistributedLock } from "fencelock";
+        const client = await connect(undefined, ${JSON.stringify(PATIENT)});
         async function job() {
-            const lock = new DistributedLock("f");
+            const lock = new DistributedLock("f", { client, ttl: ${LONG_TTL}, timeout: ${LONG_WAIT} });
             for (const _ of ["first", "second"]) {
                 await lock.acquire();
                 for (let round = 0; round < 3; round++) await turn(gc());

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { connect, DistributedLock } from "fencelock";
-import { client, closedPort, memory, serve } from "./server.mjs";
+import { client, closedPort, LONG_TTL, memory, serve } from "./server.mjs";
 
 serve();
 
@@ -35,7 +35,7 @@ test("the stack of an error of acquire, using or DistributedLock shows the calle
 });
 
 test("the stack of a timeout shows the caller if a using() of this thread holds the lock", async () => {
-    const lock = memory.lock("held");
+    const lock = memory.lock("held", { ttl: LONG_TTL });
     const letGo = await new Promise<() => void>((held) => lock.using(() => new Promise<void>(held)));
     await assertStackShowsCaller(() => lock.acquire({ timeout: 30 }));
     letGo();
