@@ -116,6 +116,15 @@ test("the status is understood if a client returns numbers as strings", async (t
     }
 });
 
+test("a refusal leaves an `await using` as one error, not as a SuppressedError", async (t) => {
+    const redis = closing(t, new Redis(server.url));
+    await assert.rejects(async () => {
+        await using lease = await client.lock("scoped", { ttl: LONG_TTL }).acquire();
+        assert.equal(await server.command("DEL scoped"), ":1");
+        await fenced(redis, lease).run(["SET", "late", 1]);
+    }, REFUSED);
+});
+
 test("a refusal has the server confirm the lease, which reports the loss", async (t) => {
     await using locks = await connect(server.url, { prefix: "shop:" });
     const lease = await locks.lock("deleted", { ttl: 3_600_000 }).acquire();

@@ -2,7 +2,7 @@
 
 import { native } from "#binary";
 import { InvalidArgumentError, unwrap } from "../base/error.js";
-import type { FencedFile as Native } from "../native.js";
+import type { Failure, FencedFile as Native } from "../native.js";
 import { Lease } from "./lease.js";
 import { checkBytes, checkFileFence, checkText } from "./options.js";
 
@@ -33,12 +33,15 @@ export class FencedFile {
     readonly path: string;
 
     readonly #native: Native;
+    /** Weak, as an open file must not keep a lease alive that the program has dropped. */
+    readonly #lease: WeakRef<Lease> | undefined;
 
-    private constructor(handle: Native) {
+    private constructor(handle: Native, lease?: Lease) {
         if (!(handle instanceof native.FencedFile)) {
             throw new InvalidArgumentError("a FencedFile is made by open(): await FencedFile.open(path, lease)");
         }
         this.#native = handle;
+        this.#lease = lease && new WeakRef(lease);
         this.path = handle.path;
     }
 
@@ -60,8 +63,9 @@ export class FencedFile {
         } else {
             checkFileFence(holder);
         }
-        const lock = holder instanceof Lease ? holder.name : undefined;
-        return new FencedFile(unwrap(await native.FencedFile.open(path, holder.fence, lock)));
+        const lease = holder instanceof Lease ? holder : undefined;
+        const opened = await native.FencedFile.open(path, holder.fence, lease?.name);
+        return new FencedFile(unwrapFor(lease, opened), lease);
     }
 
     /**
@@ -72,7 +76,7 @@ export class FencedFile {
      * @throws {BackendError} The file system has failed in another way.
      */
     async read(): Promise<Bytes | null> {
-        return unwrap(await this.#native.read()) as Bytes | null;
+        return unwrapFor(this.#lease?.deref(), await this.#native.read()) as Bytes | null;
     }
 
     /**
@@ -82,6 +86,15 @@ export class FencedFile {
      */
     async replace(content: string | Uint8Array): Promise<void> {
         checkBytes(content, "the content");
-        unwrap(await this.#native.replace(content));
+        unwrapFor(this.#lease?.deref(), await this.#native.replace(content));
+    }
+}
+
+/** As `unwrap`, for a call under this lease. */
+function unwrapFor<T>(lease: Lease | undefined, result: T | Failure): T {
+    try {
+        return unwrap(result);
+    } catch (error) {
+        throw lease?.noteThrown(error) ?? error;
     }
 }

@@ -104,7 +104,8 @@ export class Fenced {
         }
         const failure = status > 0 ? null : native.fencedStatus(lock, status, status < 0 ? String(reply[-status]) : "");
         if (failure) {
-            throw Object.assign(toError(failure), status < 0 && { replies });
+            const error = Object.assign(toError(failure), status < 0 && { replies });
+            throw this.#lease?.noteThrown(error) ?? error;
         }
         return replies;
     }

@@ -71,7 +71,7 @@ export class Lease implements AsyncDisposable {
     #isReleased = false;
     /** Whether `giveUp` has ended the lease. The engine does not know about that loss. */
     #isGivenUp = false;
-    /** Whether `check()` has thrown the loss. */
+    /** Whether `check()` or a fenced write has thrown the loss. */
     #hasThrownLoss = false;
     /** Whether a loss still has to be published on the channel `fencelock:loss`. */
     #mustPublishLoss = false;
@@ -188,9 +188,14 @@ export class Lease implements AsyncDisposable {
     check(): void {
         const failure = this.#errorIfNotHeld();
         if (failure) {
-            this.#hasThrownLoss = failure instanceof LockLostError;
-            throw failure;
+            throw this.noteThrown(failure);
         }
+    }
+
+    /** Returns an error that a call on this lease throws. If it is a loss, the end of the scope does not throw another. @internal */
+    noteThrown<E>(error: E): E {
+        this.#hasThrownLoss ||= error instanceof LockLostError;
+        return error;
     }
 
     /**
@@ -344,8 +349,8 @@ export class Lease implements AsyncDisposable {
      * Releases the lease at the end of an `await using` scope, unless it is already released. The release waits up to 1 s for the
      * server's response, unless `confirmRelease` is off. Without a response, it logs a warning.
      *
-     * @throws {LockLostError} The lease was lost, and {@link check} has not thrown that loss. Throwing it twice would give the caller
-     *   a `SuppressedError`.
+     * @throws {LockLostError} The lease was lost, and neither {@link check} nor a fenced write has thrown that loss. Throwing it twice
+     *   would give the caller a `SuppressedError`.
      */
     async [Symbol.asyncDispose](): Promise<void> {
         const loss = await this.end();
