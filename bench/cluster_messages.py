@@ -4,7 +4,7 @@
     bench/cluster_messages.py --nodes 3,6 --server redis-server
 
 Prints the CPU time of the publishing node and of each other node, and whether the scripts' mode S
-hands a lock over there (docs/design.md).
+hands a lock over there (docs/internals/design.md).
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--cycles", type=int, help="M7: number of cycles (default: as many as fit, up to 30 s)")
     add("--quick", action="store_true", help="a short run with rough figures")
     add("--together", action="store_true", help="all processes on the server's core")
-    published = "write bench/results and docs/performance.md, from this run or from a saved one"
+    published = "write bench/results and the performance page, from this run or from a saved one"
     add("--publish", nargs="?", const=True, type=Path, metavar="RESULTS.JSON", help=published)
     add("--core", type=int, default=max(os.sched_getaffinity(0)), help="the server's core")
     add("--seed", type=int, default=random.randrange(1 << 32))

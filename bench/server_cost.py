@@ -5,7 +5,8 @@
     bench/server_cost.py --server redis-server --calls 100 --rounds 3
 
 Prints a table, and writes it with all figures to bench/out/server_cost.md and server_cost.json,
-from which bench/clients.py makes its predictions. docs/operations.md says what follows from them.
+from which bench/clients.py makes its predictions.
+docs/stores/redis-operations.md says what follows from them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A Python drop-in, or the library that it replaces: drop_ins.py LIBRARY old|drop-in URL.
 
-Both sides run the same code, except for the lines that docs/migrating-python.md changes. Imports
+Both sides run the same code, except for the lines that docs/migrate/python.md changes. Imports
 are local, so that a process has only its own library's objects for the garbage collector to scan.
 """
 

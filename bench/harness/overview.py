@@ -1,4 +1,4 @@
-"""Derives the overview in docs/performance.md from the results page.
+"""Derives the overview in docs/reference/performance.md from the results page.
 
 Run as a program, it checks that the published overview matches the published results page.
 """
@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PERFORMANCE_PAGE = ROOT / "docs/performance.md"
+PERFORMANCE_PAGE = ROOT / "docs/reference/performance.md"
 RESULTS_PAGE = ROOT / "bench/results/results.md"
 BEGIN, END = "<!-- results: bench/run.py --publish -->", "<!-- end of results -->"
 CHART_DESCRIPTION = "The time to acquire and release, and to hand over, beside other libraries"
@@ -110,7 +110,7 @@ def render_overview(page: str) -> str:
     lines = [
         read_setup(page),
         "",
-        f"![{CHART_DESCRIPTION}](../bench/results/chart.png)",
+        f"![{CHART_DESCRIPTION}](../../bench/results/chart.png)",
         "",
         "| client | " + " | ".join(title for title, *_ in COLUMNS) + " |",
         "|---|" + "---:|" * len(COLUMNS),
@@ -142,7 +142,8 @@ def _drop_in_table(page: str) -> list[str]:
     rows = read_rows(page, "Drop-ins")
     if not rows:
         return []
-    lines = ["", "A pair by [a drop-in](migrating.md), and by the library that it replaces:", ""]
+    title = "A pair by [a drop-in](../migrate/index.md), and by the library that it replaces:"
+    lines = ["", title, ""]
     lines += ["| library | its own, µs | drop-in, µs | ratio |", "|---|---:|---:|---:|"]
     for row in rows:
         times = [format_figure(float(row[title])) for title in ("old µs", "drop-in µs")]
@@ -163,7 +164,7 @@ def _describe_renewal(row: dict[str, str]) -> str:
 
 
 def updated_performance_page(page: str) -> str:
-    """Returns the text of docs/performance.md with the overview of the results page `page`."""
+    """Returns the text of the performance page with the overview of the results page `page`."""
     before, rest = PERFORMANCE_PAGE.read_text(encoding="utf-8").split(BEGIN)
     return f"{before}{BEGIN}\n{render_overview(page)}\n{END}{rest.split(END, 1)[1]}"
 
@@ -171,4 +172,4 @@ def updated_performance_page(page: str) -> str:
 if __name__ == "__main__":
     expected = updated_performance_page(RESULTS_PAGE.read_text(encoding="utf-8"))
     if PERFORMANCE_PAGE.read_text(encoding="utf-8") != expected:
-        sys.exit("docs/performance.md differs from bench/results; run bench/run.py --publish")
+        sys.exit(f"{PERFORMANCE_PAGE} differs from bench/results; run bench/run.py --publish")

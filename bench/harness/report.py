@@ -68,7 +68,7 @@ def save(measures: Sequence[Measure[Any]], results: Results) -> None:
 
 
 def publish(results: Results) -> None:
-    """Writes the results page, its chart, and the overview in docs/performance.md."""
+    """Writes the results page, its chart, and the overview in docs/reference/performance.md."""
     # Imported here, so that only publishing needs matplotlib.
     from harness import chart
 

@@ -1,6 +1,6 @@
 package fencelock_test
 
-// These tests run the excerpts in docs/go.md.
+// These tests run the excerpts in docs/languages/go.md.
 
 import (
 	"context"

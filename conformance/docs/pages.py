@@ -46,7 +46,7 @@ def examples_of(page: str) -> list[Example]:
 @cache
 def all_examples() -> list[Example]:
     """The examples of the pages at the top and in docs/."""
-    pages = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")])
+    pages = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*/*.md")])
     return [one for page in pages for one in examples_of(page.relative_to(ROOT).as_posix())]
 
 

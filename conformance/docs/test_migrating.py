@@ -1,4 +1,4 @@
-"""Checks what docs/migrating*.md say: their examples, and the test suites of other libraries.
+"""Checks what docs/migrate says: its examples, and the test suites of other libraries.
 
 An example is a project in docs/examples/migrating. Its script `run` tests it `before` and `after`
 its `change.diff`, whose changed lines stand in the docs.
@@ -25,7 +25,7 @@ from pages import all_examples
 from private_server import ROOT, TARGET
 from programs import run, server
 
-PAGE = "docs/migrating.md"
+PAGE = "docs/migrate/index.md"
 # A script's first run also downloads.
 TIMEOUT_S = 1200
 MANIFEST = re.compile(r"\+\+\+ \S*(requirements.txt|package.json|go.mod|pom.xml|Cargo.toml)")

@@ -1,4 +1,4 @@
-"""The job of docs/passing.md under a real Celery worker, with retries, kills and a slow queue."""
+"""The job of docs/guides/passing.md in a real Celery worker, with retries, kills and delays."""
 
 from __future__ import annotations
 

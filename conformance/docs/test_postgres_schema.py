@@ -1,4 +1,4 @@
-"""Installs the schema by each migration tool of docs/postgres-schema.md, on a private PostgreSQL.
+"""Installs the schema by each migration tool of docs/stores/postgres-schema.md, on a real server.
 
 Rails and Flyway are long: Rails needs `setup.sh rails`, and Flyway is downloaded.
 """

@@ -206,8 +206,8 @@ pub use {
 
 // The examples in the manual run as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/rust.md")]
-#[doc = include_str!("../../docs/testing.md")]
+#[doc = include_str!("../../docs/languages/rust.md")]
+#[doc = include_str!("../../docs/guides/testing.md")]
 struct ManualDoctests;
 
 /// The time after which a unit test counts as hung.

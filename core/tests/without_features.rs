@@ -1,4 +1,4 @@
-//! A program that turns off every feature still has the whole API for servers: `docs/rust.md` says so. Lint compiles this
+//! A program that turns off every feature still has the whole API for servers: `docs/languages/rust.md` says so. Lint compiles this
 //! file without the features, too.
 
 use fencelock::{Client, ClientOptions, ErrorKind, blocking};

@@ -32,7 +32,10 @@ function writeExample(file: string, text: string, index: number, language: strin
 
 function writeManualExamples(): Example[] {
     const found: Example[] = [];
-    const pages = readdirSync(join(ROOT, "docs")).filter((name) => name.endsWith(".md"));
+    const pages = readdirSync(join(ROOT, "docs"), { withFileTypes: true })
+        .filter((entry) => entry.isDirectory())
+        .flatMap((folder) => readdirSync(join(ROOT, "docs", folder.name)).map((name) => `${folder.name}/${name}`))
+        .filter((name) => name.endsWith(".md"));
     for (const file of ["README.md", "node/README.md", ...pages.map((page) => `docs/${page}`)]) {
         const text = readFileSync(join(ROOT, file), "utf8");
         for (const block of text.matchAll(/(?<! -->\n)^```(ts|js)\n(.*?)^```$/gms)) {

@@ -1,5 +1,5 @@
 // Runs the same random calls, pauses and outside changes against redlock and its drop-in, and compares results, holders and expiries.
-// FENCELOCK_SEED chooses the steps. docs/migrating-node.md lists the differences that the steps avoid.
+// FENCELOCK_SEED chooses the steps. docs/migrate/node.md lists the differences that the steps avoid.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";

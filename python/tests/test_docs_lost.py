@@ -13,7 +13,7 @@ import pytest
 from conftest import HANG_LIMIT
 
 FILE = re.compile(r"^<!-- (\S+) -->\n```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-PAGE = Path(__file__).parents[2] / "docs/frameworks.md"
+PAGE = Path(__file__).parents[2] / "docs/integrations/python.md"
 
 DJANGO = """
 import django

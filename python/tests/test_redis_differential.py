@@ -1,7 +1,7 @@
 """Runs the same random steps on redis-py's lock and on the drop-in, and compares the outcomes.
 
 Each side has a key of its own on one real Redis. The steps leave out only the differences that
-docs/migrating-python.md lists.
+docs/migrate/python.md lists.
 """
 
 from __future__ import annotations

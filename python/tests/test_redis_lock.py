@@ -470,7 +470,7 @@ def test_server_errors_become_redis_py_errors(own_server: Server) -> None:
 
 
 def test_the_documented_rights_suffice(own_server: Server) -> None:
-    page = Path(__file__).parents[2] / "docs/migrating-python.md"
+    page = Path(__file__).parents[2] / "docs/migrate/python.md"
     [addition] = re.findall(r"^    (ACL SETUSER app ~\{app.*)", page.read_text("utf-8"), re.M)
     admin: Any = redis.Redis.from_url(own_server.url)
     admin.execute_command(*"ACL SETUSER app on >a resetchannels ~app:* +@all".split())

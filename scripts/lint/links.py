@@ -83,7 +83,7 @@ def find_errors(pages: dict[str, str], files: set[str]) -> Iterator[str]:
     anchors = {page: anchors_of(text) for page, text in pages.items()}
     site = site_pages(pages)
     for page, text in pages.items():
-        if posixpath.dirname(page) == "docs" and page not in site and page != SUMMARY:
+        if page.startswith("docs/") and page not in site and page != SUMMARY:
             yield f"{page}: this page is not in {SUMMARY}"
         for link in links_of(page, text):
             is_on_site = page in site and link.is_relative

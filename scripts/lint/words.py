@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that the manual and the texts of the code use the words of the field.
 
-It reads README.md, CHANGELOG.md and docs/*.md, and the comments, errors and log messages of the
+It reads README.md, CHANGELOG.md and docs/*/*.md, and the comments, errors and log messages of the
 crates and of every language's package. A sentence begins with a noun: client, holder, waiter,
 server. There is one word for one thing: queue, waiter, holder, lease, fencing token, TTL, acquire,
 release, renew, hand over, lose. This script can check only some of these rules.
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-MANUAL = ["README.md", "CHANGELOG.md", ":(glob)docs/*.md"]
+MANUAL = ["README.md", "CHANGELOG.md", ":(glob)docs/*/*.md"]
 CODE = [
     *("core/src/*.rs", "bindings/*/src/*.rs", "node/src/*.rs", "python/src/*.rs"),
     *("include/fencelock.hpp", "python/python/*.py*", "node/lib/*.ts", "bindings/go/*.go"),

@@ -118,7 +118,7 @@ cargo_add() (
     printf '[profile.dev]\ndebug = false\n' >>Cargo.toml
     cargo add --quiet fencelock "${@:2}"
     cargo add --quiet tokio --features rt,macros
-    example rust docs/rust.md src/main.rs
+    example rust docs/languages/rust.md src/main.rs
     on_each_store cargo run --quiet
 )
 

@@ -23,10 +23,10 @@ const open = (page) => new Promise((opened) => {
     frame.src = page;
 });
 (async () => {
-    const monitoring = await open("docs/monitoring.html");
+    const monitoring = await open("docs/operate/monitoring.html");
     const tabs = [...monitoring.querySelectorAll(".languages button")];
     tabs.find((tab) => tab.textContent === "Go").click();
-    const stopping = await open("docs/stopping.html");
+    const stopping = await open("docs/guides/stopping.html");
     const chosen = stopping.querySelector(".languages [aria-pressed=true]").textContent;
     const python = stopping.querySelector("code.language-python").checkVisibility();
     document.title = `${chosen}, Python ${python ? "shown" : "hidden"}`;

@@ -1,5 +1,5 @@
 // A Node drop-in, or the library that it replaces: `drop-ins.mjs LIBRARY old|drop-in URL`. Both sides run the same
-// code, except for the import that docs/migrating-node.md changes.
+// code, except for the import that docs/migrate/node.md changes.
 
 import { Redis } from "ioredis";
 import { nothing, serveFresh, url } from "./serve.mjs";

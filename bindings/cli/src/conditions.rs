@@ -222,7 +222,7 @@ impl Transaction {
                 )
             }
             (Some(pid), None) => format!("to end it: SELECT pg_terminate_backend({pid})"),
-            (None, None) => "find it by the query in docs/postgres-operations.md".to_owned(),
+            (None, None) => "find it by the query in docs/stores/postgres-operations.md".to_owned(),
         }
     }
 }

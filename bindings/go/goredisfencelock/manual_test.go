@@ -1,6 +1,6 @@
 package goredisfencelock_test
 
-// This test runs an excerpt in docs/go.md.
+// This test runs an excerpt in docs/languages/go.md.
 
 import (
 	"slices"

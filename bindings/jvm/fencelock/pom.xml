@@ -137,7 +137,7 @@
           </execution>
         </executions>
       </plugin>
-      <!-- The examples of docs/java.md are compiled and run as well. -->
+      <!-- The examples of docs/languages/java.md are compiled and run as well. -->
       <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-/// A promise of `docs/guarantees.md`, or a requirement on any program.
+/// A promise of `docs/reference/guarantees.md`, or a requirement on any program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// No two leases conflict.

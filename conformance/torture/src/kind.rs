@@ -163,7 +163,8 @@ impl FaultKind {
         found.ok_or_else(|| format!("no kind of fault: {name}"))
     }
 
-    /// Whether this fault breaks the assumptions of mutual exclusion (`docs/guarantees.md`).
+    /// Whether this fault breaks the assumptions of mutual exclusion
+    /// (`docs/reference/guarantees.md`).
     pub const fn voids_exclusion(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! The text by which a lease passes to another process (`docs/protocol.md`, "Passing a lease").
+//! The text by which a lease passes to another process (`docs/internals/protocol.md`, "Passing a
+//! lease").
 
 use std::fmt::Write;
 

@@ -1,5 +1,5 @@
 //! The file store: locks on one machine, without a server. They are in an `SQLite` file that every
-//! process opens. `docs/embedded.md` describes its guarantees.
+//! process opens. `docs/stores/file.md` describes its guarantees.
 //!
 //! The rules are those of the [`ledger`], over the SQL in `tables.rs`. A transaction takes some
 //! 15 µs, so each caller runs its own, on its own thread. A file in `windows/` takes the place of

@@ -1,5 +1,5 @@
-//! The permissions in docs/operations.md suffice for everything that a client does, and errors name
-//! each missing permission.
+//! The permissions in docs/stores/redis-operations.md suffice for everything that a client does,
+//! and errors name each missing permission.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -32,9 +32,10 @@ const OPTIONAL_RULES: [&str; 12] = [
 ];
 
 pub(crate) fn rules(stage: &Stage) -> Vec<String> {
-    let page = include_str!("../../../docs/operations.md");
+    let page = include_str!("../../../docs/stores/redis-operations.md");
     let line = page.lines().find_map(|line| line.strip_prefix("    ACL SETUSER app on >secret "));
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap() {
+    let folders = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap();
+    for file in folders.filter_map(|folder| folder.unwrap().path().read_dir().ok()).flatten() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap_or_default();
         let mut copies =
             text.lines().filter_map(|copy| copy.split_once("ACL SETUSER app on >secret "));

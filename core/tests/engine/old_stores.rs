@@ -195,6 +195,6 @@ fn a_conversion_that_fails_in_the_middle_leaves_the_store_as_it_is() {
 fn the_manual_names_the_format() {
     let store = OldStore::new("manual", STORES[0].1);
     Client::connect(&store.url()).unwrap();
-    let manual = include_str!("../../../docs/embedded.md");
+    let manual = include_str!("../../../docs/stores/file.md");
     assert!(manual.contains(&format!("the version of the format, now {}", store.format())));
 }

@@ -1,4 +1,4 @@
-//! The scripts on a real server: a test for each rule of `docs/protocol.md`, "Scripts" and
+//! The scripts on a real server: a test for each rule of `docs/internals/protocol.md`, "Scripts" and
 //! "The fence". ⚔ marks a rule that prevents a failure that was once reproduced; each of these tests
 //! was seen to fail with its rule broken.
 //!

@@ -1,10 +1,10 @@
-//! The manifests in `docs/kubernetes.md`.
+//! The manifests in `docs/stores/kubernetes.md`.
 
 use serde_json::Value;
 
 use crate::namespace;
 
-const PAGE: &str = include_str!("../../../docs/kubernetes.md");
+const PAGE: &str = include_str!("../../../docs/stores/kubernetes.md");
 
 #[test]
 fn the_server_accepts_each_manifest_and_the_role_is_the_one_that_tests_use() {

@@ -1,4 +1,4 @@
-//! The `CronJob` and the probes in `docs/kubernetes.md`, under the real controllers.
+//! The `CronJob` and the probes in `docs/stores/kubernetes.md`, under the real controllers.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::kubelet::Kubelet;
 
-const PAGE: &str = include_str!("../../../docs/kubernetes.md");
+const PAGE: &str = include_str!("../../../docs/stores/kubernetes.md");
 const BATCH: &str = "apis/batch/v1";
 const APPS: &str = "apis/apps/v1";
 

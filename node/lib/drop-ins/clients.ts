@@ -32,7 +32,7 @@ export function onlyClient(clients: readonly unknown[]): AnyClient {
     if (clients.length > 1) {
         throw new InvalidArgumentError(
             `${clients.length} clients are given, but fencelock uses one server with replicas, not a majority of servers; ` +
-                'see "Redlock on several servers" in docs/migrating.md',
+                'see "Redlock on several servers" in docs/migrate/index.md',
         );
     }
     if (isKnownRedisClient(client)) {

@@ -1,5 +1,5 @@
 // fencelock: distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file.
-// Link with -lfencelock; docs/c.md shows how.
+// Link with -lfencelock; docs/languages/c.md shows how.
 // Generated from bindings/c/src (make fmt); do not edit.
 //
 // While fencelock_lease_is_held returns 1, no other client holds the lock, if the server's stated

@@ -1,4 +1,4 @@
-//! The times that `docs/guarantees.md` promises.
+//! The times that `docs/reference/guarantees.md` promises.
 
 use std::time::Duration;
 

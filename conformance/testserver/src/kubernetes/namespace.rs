@@ -9,7 +9,7 @@ use super::https::Https;
 use super::{Gateway, Interception, TestKubernetes, wait_for, write};
 use crate::next_number;
 
-/// The verbs of the Role in `docs/kubernetes.md`.
+/// The verbs of the Role in `docs/stores/kubernetes.md`.
 const VERBS: &[&str] = &["get", "create", "patch", "watch", "list", "delete"];
 const ACCOUNT: &str = "app";
 

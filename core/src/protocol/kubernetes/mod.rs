@@ -1,5 +1,6 @@
-//! Kubernetes: a lock is a Lease, which clients change by guarded patches (`docs/kubernetes.md`).
-//! The server ends no lease and grants nothing, so each waiter decides when its turn has come.
+//! Kubernetes: a lock is a Lease, which clients change by guarded patches
+//! (`docs/stores/kubernetes.md`). The server ends no lease and grants nothing, so each waiter
+//! decides when its turn has come.
 //!
 //! - `cluster` has the settings, `http` a connection, and `api` sends requests on a pool of them.
 //!   `version` refuses old servers, and `denials` decides whether a 403 will pass.

@@ -15,7 +15,7 @@ pub(super) const FORBIDDEN: &str = "42501";
 const HBA_REFUSAL: &str = "28000";
 
 const GRANT_ADVICE: &str = "as the schema's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
-    ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/postgres-schema.md";
+    ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/stores/postgres-schema.md";
 pub(super) const PRIMARY_ADVICE: &str = "name the primary in the URL, or all hosts with commas between \
     them; check that default_transaction_read_only is off";
 

@@ -1,5 +1,5 @@
 //! PostgreSQL: functions on the server decide (`sql/`), and each call is one transaction
-//! (`docs/postgres.md`).
+//! (`docs/stores/postgres.md`).
 //!
 //! - `wire` encodes and decodes the messages, and `connection` sends and receives them.
 //! - `login` and `opening` prepare a connection for locks.

@@ -441,7 +441,7 @@ fn lacks_permission(error: &ServerError) -> Error {
     Error::new(
         ErrorKind::Denied,
         what,
-        "grant it by ACL SETUSER; docs/operations.md lists all permissions under Permissions",
+        "grant it by ACL SETUSER; docs/stores/redis-operations.md lists all under Permissions",
     )
     .with_detail(ErrorDetail::NoPermission)
 }

@@ -1,4 +1,5 @@
-//! The wire protocol (`docs/protocol.md`): makes commands, and reads messages. It has no socket.
+//! The wire protocol (`docs/internals/protocol.md`): makes commands, and reads messages. It has no
+//! socket.
 
 use std::borrow::Cow;
 use std::time::Duration;

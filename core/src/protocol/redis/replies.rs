@@ -1,4 +1,5 @@
-//! Parses the replies of the scripts (`docs/protocol.md`), and computes when a waiter polls next.
+//! Parses the replies of the scripts (`docs/internals/protocol.md`), and computes when a waiter
+//! polls next.
 
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl Reply {
     }
 }
 
-/// The inputs that decide when a queued claim polls next (`docs/protocol.md`, "The client's part",
+/// The inputs that decide when a queued claim polls next (`docs/internals/protocol.md`, "The client's part",
 /// 5).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PollTiming {

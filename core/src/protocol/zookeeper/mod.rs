@@ -1,5 +1,5 @@
 //! `ZooKeeper`: a lock is a node, its claims are numbered nodes under it, and the first holds the
-//! lock (`docs/zookeeper.md`).
+//! lock (`docs/stores/zookeeper.md`).
 //!
 //! - `session` keeps a session alive, and knows until when its leases are valid.
 //! - `sessions` tracks a client's sessions and claims, and `quota` limits the claims per session.

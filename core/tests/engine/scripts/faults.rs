@@ -194,8 +194,8 @@ fn any_byte_may_be_in_a_name_or_a_label() {
 
 #[test]
 fn the_permissions_that_are_documented_suffice() {
-    // As in docs/operations.md, "Permissions".
-    let page = include_str!("../../../../docs/operations.md");
+    // As in docs/stores/redis-operations.md, "Permissions".
+    let page = include_str!("../../../../docs/stores/redis-operations.md");
     let rule = page.lines().find_map(|line| line.strip_prefix("    ACL SETUSER app on >secret "));
     let mut rule = rule.unwrap().to_owned();
     let stage = Stage::new();

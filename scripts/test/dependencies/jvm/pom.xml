@@ -8,7 +8,7 @@
   <version>1</version>
 
   <properties>
-    <!-- The oldest versions that docs/java.md allows. `versions:update-properties` makes them the newest. -->
+    <!-- The oldest versions that docs/languages/java.md allows. `versions:update-properties` makes them the newest. -->
     <boot.version>3.2.0</boot.version>
     <otel.version>1.32.0</otel.version>
     <shedlock.version>5.0.0</shedlock.version>

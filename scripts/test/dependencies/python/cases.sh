@@ -1,4 +1,4 @@
-# The Python package's extras, trio as docs/python.md allows it, and the build requirement. Sourced by dependencies.sh.
+# The Python package's extras, trio as docs/languages/python.md allows it, and the build requirement. Sourced by dependencies.sh.
 # shellcheck shell=bash disable=SC2154 # dependencies.sh sets `here`.
 
 scripts/build/python.sh
@@ -12,7 +12,7 @@ install_requirements() {
 
 use_extras() {
     local trio api
-    trio="$(grep -oP 'trio \K[0-9.]+(?= or later)' "$ROOT/docs/python.md")"
+    trio="$(grep -oP 'trio \K[0-9.]+(?= or later)' "$ROOT/docs/languages/python.md")"
     install_requirements "$1" --requirements "$ROOT/python/pyproject.toml" --all-extras "trio>=$trio"
     # Each version of the SDK requires the API of the same version.
     api="$("$uv" pip freeze --quiet | grep '^opentelemetry-api==')"

@@ -189,7 +189,7 @@ fn read_query(
             let what = if query.contains('@') { "a parameter" } else { &format!("{name:?}") };
             return Err(Error::invalid(
                 format!("fencelock does not know {what} of the URL"),
-                "leave it out (docs/postgres-connections.md lists the parameters), and write a ? \
+                "leave it out (docs/reference/libpq.md lists the parameters), and write a ? \
                  in a password as %3F",
             ));
         };

@@ -1,5 +1,5 @@
 //! Defines the effect of each connection parameter, from the URL, a service file or a variable.
-//! `docs/postgres-connections.md` shows the same table.
+//! `docs/reference/libpq.md` shows the same table.
 
 use std::net::IpAddr;
 

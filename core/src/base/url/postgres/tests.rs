@@ -232,7 +232,7 @@ fn each_name_is_in_the_table_once() {
 
 #[test]
 fn the_docs_show_the_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/postgres-connections.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/libpq.md");
     let page = std::fs::read_to_string(path).unwrap();
     for (name, variable, rule) in LIBPQ {
         let row = page.lines().filter(|line| line.starts_with("| `")).find_map(|line| {

@@ -18,7 +18,7 @@ import org.redisson.config.Config;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.integration.redis.util.RedisLockRegistry;
 
-/** The drop-ins of docs/migrating-java.md, and the libraries that they replace. They only take part in M1. */
+/** The drop-ins of docs/migrate/java.md, and the libraries that they replace. They only take part in M1. */
 final class DropIns {
   private static final Duration AT_MOST = Duration.ofSeconds(10);
 
