@@ -1,4 +1,4 @@
-"""The services in Node respond with success if they lose their lease during a payment.
+"""The service in Node responds with success if it loses its lease during a payment.
 
 python/tests/test_docs_lost.py tests the same for the services in Python.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 from pages import marked
 from programs import NODE, free_port, with_single_attempts
 from test_services import compiled_typescript, pay, start_service
@@ -23,8 +22,8 @@ await new Promise((resolve) => setImmediate(resolve));
 """
 
 
-@pytest.mark.parametrize("name", ["express/server.mts", "http.mts"])
-def test_committed_payment_is_reported_as_paid(name: str, redis_url: str, tmp_path: Path) -> None:
+def test_committed_payment_is_reported_as_paid(redis_url: str, tmp_path: Path) -> None:
+    name = "express/server.mts"
     code, payments = PAYMENT.subn(lambda line: LOSE + line[0], with_single_attempts(marked()[name]))
     assert payments == 1
     port = free_port()

@@ -6,26 +6,24 @@ from collections import Counter
 
 import pytest
 import test_c
-import test_go_excerpts
+import test_first_steps
 import test_go_java_ruby
 import test_monitoring
 import test_passing
 import test_postgres
 import test_postgres_schema
-import test_ruby
 import test_services
 from pages import ROOT, all_examples, marked
 from programs import PYTHON, run
 
 MODULES = [
     test_c,
-    test_go_excerpts,
+    test_first_steps,
     test_go_java_ruby,
     test_monitoring,
     test_passing,
     test_postgres,
     test_postgres_schema,
-    test_ruby,
     test_services,
 ]
 # Examples that this suite only compares with their files.

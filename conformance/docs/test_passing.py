@@ -66,7 +66,8 @@ def test_each_job_is_done_once(redis_url: str, tmp_path: Path) -> None:
     files = {"tasks.py": example, "exports.py": EXPORTS, "worker.py": WORKER, "send.py": SEND}
     write_files(tmp_path, files)
     celery = "-m celery -A worker worker --concurrency 2 --without-mingle --without-gossip"
-    command, env = [sys.executable, *celery.split()], {"FENCELOCK_URL": redis_url}
+    command = [sys.executable, *celery.split()]
+    env = {"FENCELOCK_URL": redis_url, "CELERY_BROKER_URL": redis_url}
     jobs = ["late", "plain", "duplicate", "retried", "process killed", "worker killed"]
 
     with fencelock.connect(redis_url) as client, redis.Redis.from_url(redis_url) as r:
@@ -75,7 +76,7 @@ def test_each_job_is_done_once(redis_url: str, tmp_path: Path) -> None:
             worker.process.wait(HANG_LIMIT)
             assert worker.process.returncode == -signal.SIGKILL
         run([sys.executable, "send.py", *jobs[:-1]], tmp_path, env)
-        # The queue is slow: no worker runs until the first text has expired.
+        # The queue is slow: no worker runs until the first detached lease has expired.
         with client.lock("export-late").acquire(HANG_LIMIT):
             pass
         with Program(command, tmp_path, **env) as worker:

@@ -17,6 +17,7 @@ from programs import PYTHON, run, server, with_single_attempts
 EXAMPLES = [one for one in all_examples() if one.language == "python" and not one.name]
 # URLs in the examples, by the fixture whose private server replaces them.
 URLS = {
+    "redis_url": re.compile(r'redis://localhost:6379/0(?=")'),
     "zookeeper_url": re.compile(r'zookeeper://[^"\s]+(?=")'),
     "sentinel_url": re.compile(r'redis://sentinel1:[^"\s]+(?=")'),
 }
@@ -59,6 +60,6 @@ def test_example_runs(
 def test_readme_example_runs_on_zookeeper(
     example: Example, zookeeper_url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    assert "file:locks.db" in example.code
-    code = example.code.replace("file:locks.db", zookeeper_url)
+    code, urls = URLS["redis_url"].subn(zookeeper_url, example.code)
+    assert urls == 1
     run_example(replace(example, code=code), zookeeper_url, tmp_path, request)

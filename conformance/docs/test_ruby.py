@@ -10,7 +10,6 @@ from private_server import ROOT
 from programs import run
 
 FOLDER = "bindings/ruby/examples"
-CLAIMED = {f"{FOLDER}/{name}.rb" for name in ("credentials", "fenced", "leader", "passing")}
 
 
 def run_example(name: str, url: str, folder: Path) -> None:

@@ -32,7 +32,7 @@ from programs import (
     write_files,
 )
 
-SERVICES = ["fastapi/", "django/", "express/", "http.mts", "axum.rs"]
+SERVICES = ["fastapi/", "django/", "express/", "axum.rs"]
 WORKERS = ["stopping.py", "stopping.mts", "stopping.rs"]
 CLAIMED = {name + rest for name in [*SERVICES, *WORKERS, "celery/"] for rest in marked(name)}
 
@@ -174,10 +174,11 @@ def test_celery_retries_a_task_whose_lock_is_taken(redis_url: str, tmp_path: Pat
     celery = "-A tasks worker --loglevel INFO --concurrency 2 --without-mingle --without-gossip"
     command = [sys.executable, "-m", "celery", *celery.split()]
     send = [sys.executable, "-c", "import tasks; tasks.send_invoice.delay(17)"]
+    env = {"FENCELOCK_URL": redis_url, "CELERY_BROKER_URL": redis_url}
     with fencelock.connect(redis_url) as client:
-        with Program(command, tmp_path, FENCELOCK_URL=redis_url) as worker:
+        with Program(command, tmp_path, **env) as worker:
             with client.lock("customer-17", ttl=300):
-                run(send, tmp_path, {"FENCELOCK_URL": redis_url})
+                run(send, tmp_path, env)
                 worker.wait_for_output("Retry in 1.0s")
             worker.wait_for_output("sending under fence")
             worker.stop()

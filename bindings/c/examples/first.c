@@ -4,11 +4,15 @@
 int main(void) {
   fencelock_client *client = NULL;
   fencelock_lease *lease = NULL;
-  int status = fencelock_connect(NULL, NULL, &client, NULL); // NULL: FENCELOCK_URL
-  if (status == FENCELOCK_OK)
-    status = fencelock_acquire(client, "invoice-17", 10, FENCELOCK_FOREVER, NULL, &lease, NULL);
+  fencelock_error *error = NULL;
+  int status = fencelock_connect(NULL, NULL, &client, &error); // NULL: FENCELOCK_URL
+  if (status == FENCELOCK_OK) // the name, its length in bytes, and the longest wait in ms
+    status = fencelock_acquire(client, "invoice-17", 10, 5000, NULL, &lease, &error);
   if (status == FENCELOCK_OK)
     puts("working under the lock");
+  else
+    fprintf(stderr, "%s\n", fencelock_error_message(error));
+  fencelock_error_free(error);
   fencelock_lease_free(lease); // releases the lock
   fencelock_client_free(client);
   return status;
