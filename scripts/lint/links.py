@@ -20,8 +20,8 @@ from urllib.parse import unquote, urlsplit
 
 ROOT = Path(__file__).resolve().parents[2]
 SUMMARY = "docs/SUMMARY.md"
-# The READMEs of packages link to the repository by its address, as registries show them.
-REPOSITORY = re.compile(r"https://github\.com/fencelock/fencelock/(?:blob|tree)/(?:main|HEAD)/")
+# Nothing is published at the address of Go's import path, and a stranger could claim it.
+UNOWNED_ADDRESS = re.compile(r"(?://|\bgo (?:get|install) )github\.com/fencelock\b")
 BLOCK = re.compile(r"^( *)```.*?^\1```|<!--.*?-->", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"(`+)[^\n]+?\1")
 LINK = re.compile(r"""\]\(<?([^\s)>]+)|^ *\[[^]^]+\]: +(\S+)|\b(?:href|src)="([^"]+)""", re.M)
@@ -35,7 +35,6 @@ class Link:
     # The path in the repository, and the heading in that file.
     target: str
     anchor: str
-    is_relative: bool
 
     def __str__(self) -> str:
         return f"{self.page}:{self.line}: {self.written}"
@@ -50,14 +49,13 @@ def links_of(page: str, markdown: str) -> Iterator[Link]:
     text = CODE.sub("", without_blocks(markdown))
     for found in LINK.finditer(text):
         written = found[1] or found[2] or found[3]
-        address = REPOSITORY.match(written)
-        url = urlsplit(written[address.end() :] if address else written)
+        url = urlsplit(written)
         if url.scheme or url.netloc:
             continue
-        folder = "" if address else posixpath.dirname(page)
+        folder = posixpath.dirname(page)
         target = posixpath.normpath(posixpath.join(folder, unquote(url.path))) if url.path else page
         line = text.count("\n", 0, found.end()) + 1
-        yield Link(page, line, written, target, unquote(url.fragment), is_relative=not address)
+        yield Link(page, line, written, target, unquote(url.fragment))
 
 
 def anchors_of(markdown: str) -> set[str]:
@@ -85,8 +83,10 @@ def find_errors(pages: dict[str, str], files: set[str]) -> Iterator[str]:
     for page, text in pages.items():
         if page.startswith("docs/") and page not in site and page != SUMMARY:
             yield f"{page}: this page is not in {SUMMARY}"
+        if UNOWNED_ADDRESS.search(text):
+            yield f"{page}: nothing is published at github.com/fencelock; name the path of a clone"
+        is_on_site = page in site
         for link in links_of(page, text):
-            is_on_site = page in site and link.is_relative
             if link.target not in files and link.target not in folders:
                 yield f"{link}: there is no such file"
             elif link.anchor and link.target in pages and link.anchor not in anchors[link.target]:
@@ -108,7 +108,7 @@ def main() -> int:
     if sys.argv[1:] == ["--site"]:
         site = site_pages(pages)
         links = [link for page in site for link in links_of(page, pages[page])]
-        print(*sorted(site | {link.target for link in links if link.is_relative}), sep="\n")
+        print(*sorted(site | {link.target for link in links}), sep="\n")
     return 0
 
 

@@ -6,7 +6,6 @@ import pytest
 from links import SUMMARY, find_errors
 
 OTHER = "# `try_acquire` & [more](a.md)\n## Twice\n## Twice\n```sh\n# comment\n```\n"
-ADDRESS = "https://github.com/fencelock/fencelock/blob/main"
 
 
 def errors_with(text: str, page: str = "docs/a.md") -> list[str]:
@@ -21,7 +20,7 @@ def errors_with(text: str, page: str = "docs/a.md") -> list[str]:
         "[x](b.md#try_acquire--more) [x](b.md#twice-1) [x](../c/main.c)",
         "# Here\n[x](#here)",
         "[x](https://example.org/none.md) `[x](none.md)`\n```\n[x](none.md)\n```",
-        f"[x]({ADDRESS}/c/README.md)",
+        '`import "github.com/fencelock/fencelock/bindings/go"`',
     ],
 )
 def test_good_links_pass(text: str) -> None:
@@ -35,7 +34,6 @@ def test_good_links_pass(text: str) -> None:
         ("![x](none.png)", "no such file"),
         ('<img src="none.png">', "no such file"),
         ("[x]: none.md", "no such file"),
-        (f"[x]({ADDRESS}/none.md)", "no such file"),
         ("[x](#none)", "no such heading"),
         ("[x](b.md#comment)", "no such heading"),
         ("[x](b.md#twice-2)", "no such heading"),
@@ -53,5 +51,11 @@ def test_page_outside_the_site_may_link_to_any_page_or_folder() -> None:
     assert errors_with("[x](../c/README.md) [x](../c)", "d/README.md") == []
 
 
+@pytest.mark.parametrize("fetch", ["pip install git+https://", "go get "])
+def test_no_page_fetches_from_the_unpublished_address(fetch: str) -> None:
+    (fault,) = errors_with(f"```sh\n{fetch}github.com/fencelock/fencelock\n```")
+    assert "name the path of a clone" in fault
+
+
 def test_page_in_docs_must_be_in_the_summary() -> None:
-    assert errors_with("", "docs/new.md") == [f"docs/new.md: this page is not in {SUMMARY}"]
+    assert errors_with("", "docs/x/new.md") == [f"docs/x/new.md: this page is not in {SUMMARY}"]

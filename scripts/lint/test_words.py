@@ -101,3 +101,12 @@ def test_long_sentences_and_messages_are_found(tmp_path: Path) -> None:
     ]
     message = f'fail("{"a" * 201}", "{"a" * 200}")'
     assert problems_in(tmp_path / "code.rs", message) == [(1, "201 characters, please shorten it")]
+
+
+def test_only_the_manual_must_use_the_readers_terms(tmp_path: Path) -> None:
+    text = "The note of a finished job outlasts the pause after a crash."
+    (tmp_path / "page.md").write_text(text)
+    (tmp_path / "code.rs").write_text(f"// {text}\n")
+    advice = [fault.rpartition(": ")[2] for fault in check(tmp_path / "page.md")]
+    assert advice == ["write done marker", "write recovery pause"]
+    assert check(tmp_path / "code.rs") == []

@@ -48,6 +48,11 @@ WORDS = [
     (r"\bif (?:you|they) say (?:so|nothing else)\b", "by default, if set"),
     (r"\blikewise\b|\bas ever\b|(?<!are )(?<!is )\ball the same\b", "also, still"),
 ]
+# The same for the manual alone: terms that its readers don't know.
+MANUAL_WORDS = [
+    (r"\bnotes? of (?:a |the )?finished job", "done marker"),
+    (r"(?<!recovery )\bpause after a crash\b", "recovery pause"),
+]
 
 
 @dataclass(frozen=True)
@@ -116,7 +121,7 @@ def find_problems(passage: Passage) -> Iterator[str]:
     """Yields each problem of a passage, with what to write instead."""
     plain = re.sub(r"`[^`]*`", "CODE", passage.text)
     plain = re.sub(r"\]\([^)]*\)", "]", plain).replace("**", "").replace("[", "").replace("]", "")
-    for pattern, better in WORDS:
+    for pattern, better in WORDS + (MANUAL_WORDS if passage.kind == "prose" else []):
         for hit in re.finditer(pattern, plain):
             around = plain[max(0, hit.start() - 20) : hit.end() + 30]
             yield f"…{around}…: write {better}"
