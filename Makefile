@@ -19,7 +19,7 @@ help:
 	@echo "make docs        docs/ as a site with search, in target/site"
 	@echo "make install     the C library, its headers and the program fencelock: PREFIX=/usr/local, DESTDIR=, LIBDIR="
 	@echo "make dist        what is published, into dist/: wheel, npm packages, C library, crate, static command"
-	@echo "make build-node  the Node package, for npm install ./node"
+	@echo "make build-node  the Node package in node/, for npm pack"
 	@echo "make gem         the Ruby gem, into dist/"
 	@echo "make setup       installs what all tests need, and builds every package"
 	@echo "make lint | fmt | bench | clean"

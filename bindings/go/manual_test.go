@@ -1,6 +1,6 @@
 package fencelock_test
 
-// These tests run the excerpts in docs/languages/go.md.
+// These tests are the examples that docs/reference/calls-by-language.md links to.
 
 import (
 	"context"

@@ -85,7 +85,7 @@ fn every_language_has_every_error_by_its_number() {
     let (_, codes) = engine.split_once("const (\n\tTimeout = iota + 1\n").unwrap();
     let go_codes: Vec<&str> = ["Timeout"].into_iter().chain(codes.lines().map(str::trim)).collect();
     let go_losses = listed(&go, "lossNames = [...]string{", "}");
-    let reference = source("docs/reference/options.md");
+    let reference = source("docs/reference/errors.md");
     for (kind, entry) in list["kind"].as_table().unwrap() {
         let name = |language: &str| entry[language].as_str().unwrap().to_owned();
         let code = usize::try_from(entry["code"].as_integer().unwrap()).unwrap();
@@ -93,7 +93,7 @@ fn every_language_has_every_error_by_its_number() {
             ["python", "jvm", "go", "rust", "c"].map(|language| format!("`{}`", name(language)));
         for row in [format!("| {code} | `{kind}` |"), format!("| {code} | {} |", names.join(" | "))]
         {
-            assert!(reference.contains(&row), "docs/reference/options.md lacks the row: {row}");
+            assert!(reference.contains(&row), "docs/reference/errors.md lacks the row: {row}");
         }
         let spaced = format!("engine.{}:", go_codes[code - 1]);
         let mapped = go.lines().find(|line| line.trim_start().starts_with(&spaced)).unwrap();
@@ -114,16 +114,16 @@ fn every_language_has_every_error_by_its_number() {
         assert!(jvm.contains(&format!("    {},\n", name.to_uppercase())), "{name}");
         assert!(
             reference.contains(&format!("| `{name}` |")),
-            "docs/reference/options.md lacks {name}"
+            "docs/reference/errors.md lacks {name}"
         );
     }
 }
 
 #[test]
 fn the_reference_has_every_parameter_of_a_url() {
-    let reference = source("docs/reference/options.md");
-    let start = reference.find("### URL parameters").unwrap();
-    let end = start + reference[start..].find("### Parameters of other").unwrap();
+    let reference = source("docs/reference/urls.md");
+    let start = reference.find("## URL parameters").unwrap();
+    let end = start + reference[start..].find("## Parameters of other").unwrap();
     let parameters = source("core/src/base/url/parameters.rs");
     let (_, ours) = parameters.split_once("const OWN_PARAMETERS: &[&str] = &[").unwrap();
     let (ours, _) = ours.split_once("];").unwrap();
@@ -131,9 +131,6 @@ fn the_reference_has_every_parameter_of_a_url() {
     assert!(names.contains(&"db") && names.len() >= 19, "{names:?}");
     for name in names {
         let wanted = format!("`{name}`");
-        assert!(
-            reference[start..end].contains(&wanted),
-            "docs/reference/options.md lacks {wanted}"
-        );
+        assert!(reference[start..end].contains(&wanted), "docs/reference/urls.md lacks {wanted}");
     }
 }

@@ -15,7 +15,7 @@ export FENCELOCK_URL=file:locks.db PIP_DISABLE_PIP_VERSION_CHECK=1
 # it reads FENCELOCK_URL instead.
 example() {
     "${PYTHON:-python3}" "$ROOT/conformance/docs/pages.py" "$2" "$1" |
-        sed -e 's/, "file:locks.db")/)/' -e 's/connect("memory:")/connect_env()/' >"$3"
+        sed -e 's|, "redis://localhost:6379/0")|)|' -e 's/connect("memory:")/connect_env()/' >"$3"
 }
 
 # Starts a private Redis, which is stopped at the end, and sets `redis_url`.
@@ -43,10 +43,10 @@ on_each_store() {
     [[ -z "$redis" ]] || on_redis "$@"
 }
 
-# Builds the README's example against the C library in a folder, by pkg-config and by CMake, and runs each program.
+# Builds the manual's first example against the C library in a folder, by pkg-config and by CMake, and runs each program.
 run_c_programs() {
     local prefix="$1" package program
-    example c README.md first.c
+    example c docs/languages/c.md first.c
     for package in fencelock fencelock-static; do
         # shellcheck disable=SC2046 # The flags are words.
         cc -Wall -Werror first.c -o "with-$package" -Wl,-rpath,"$prefix/lib" \

@@ -65,7 +65,7 @@ starts_silently() {
     status=1
 }
 
-# Permits native code in each way that docs/languages/java.md names.
+# Permits native code in each way that docs/reference/runtimes.md names.
 check_native_access() {
     local jars="$CARGO_TARGET_DIR/jvm/lib"
     "$home/bin/javac" -d "$work/classes" -cp "$jars/*" bindings/jvm/examples/java/Invoice.java

@@ -1,6 +1,6 @@
 package goredisfencelock_test
 
-// This test runs an excerpt in docs/languages/go.md.
+// This test is an example that docs/reference/calls-by-language.md links to.
 
 import (
 	"slices"

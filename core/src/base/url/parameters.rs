@@ -1,5 +1,5 @@
 //! Recognizes the URL parameters of other Redis clients, as one URL is often shared with them.
-//! `docs/reference/options.md` documents the same table.
+//! `docs/reference/urls.md` documents the same table.
 
 use crate::base::error::{Error, Result};
 

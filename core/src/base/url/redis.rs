@@ -505,8 +505,8 @@ fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
     Error::invalid(
         which,
         "known parameters are db, prefix, min_replicas, fence_retention, protocol, username, \
-         password, password_file, master, announced, sentinel_… and tls_…; docs/reference/options.md \
-         also lists other clients' names",
+         password, password_file, master, announced, sentinel_… and tls_…; docs/reference/urls.md \
+         has other clients' names",
     )
 }
 
