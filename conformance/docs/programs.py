@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Self
 
 from private_server import TARGET, private_server
 
@@ -121,7 +122,7 @@ class Program:
                 start_new_session=True,
             )
 
-    def __enter__(self) -> Program:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -158,7 +159,7 @@ class Program:
 
 
 def interrupt_worker(command: Command, folder: Path, url: str) -> None:
-    """Sends SIGTERM to a worker of docs/stopping.md, which must finish its piece of work."""
+    """Sends SIGTERM to a worker of docs/guides/stopping.md, which must finish its piece of work."""
     with Program(command, folder, FENCELOCK_URL=url) as worker:
         worker.wait_for_output("begun under fence", times=2)
         # Some supervisors send the signal twice.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that the manual and the texts of the code use the words of the field.
 
-It reads README.md, CHANGELOG.md and docs/*.md, and the comments, errors and log messages of the
+It reads README.md, CHANGELOG.md and docs/*/*.md, and the comments, errors and log messages of the
 crates and of every language's package. A sentence begins with a noun: client, holder, waiter,
 server. There is one word for one thing: queue, waiter, holder, lease, fencing token, TTL, acquire,
 release, renew, hand over, lose. This script can check only some of these rules.
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-MANUAL = ["README.md", "CHANGELOG.md", ":(glob)docs/*.md"]
+MANUAL = ["README.md", "CHANGELOG.md", ":(glob)docs/*/*.md"]
 CODE = [
     *("core/src/*.rs", "bindings/*/src/*.rs", "node/src/*.rs", "python/src/*.rs"),
     *("include/fencelock.hpp", "python/python/*.py*", "node/lib/*.ts", "bindings/go/*.go"),
@@ -47,6 +47,11 @@ WORDS = [
     (r"\b(?:lets?|letting) (?:\w+ )?in\b(?! (?:an?|the|its?|each|one)\b)", "grant the lock to"),
     (r"\bif (?:you|they) say (?:so|nothing else)\b", "by default, if set"),
     (r"\blikewise\b|\bas ever\b|(?<!are )(?<!is )\ball the same\b", "also, still"),
+]
+# The same for the manual alone: terms that its readers don't know.
+MANUAL_WORDS = [
+    (r"\bnotes? of (?:a |the )?finished job", "done marker"),
+    (r"(?<!recovery )\bpause after a crash\b", "recovery pause"),
 ]
 
 
@@ -116,7 +121,7 @@ def find_problems(passage: Passage) -> Iterator[str]:
     """Yields each problem of a passage, with what to write instead."""
     plain = re.sub(r"`[^`]*`", "CODE", passage.text)
     plain = re.sub(r"\]\([^)]*\)", "]", plain).replace("**", "").replace("[", "").replace("]", "")
-    for pattern, better in WORDS:
+    for pattern, better in WORDS + (MANUAL_WORDS if passage.kind == "prose" else []):
         for hit in re.finditer(pattern, plain):
             around = plain[max(0, hit.start() - 20) : hit.end() + 30]
             yield f"…{around}…: write {better}"
