@@ -60,6 +60,7 @@ def test_each_test_finds_its_locks_free(turn, leader):
     assert shared.acquire(timeout=0).lock.lock_counter == 1
     assert client.once("report", "today", lambda: None)
     assert not client.once("report", "today", lambda: None)
+    assert client.every("cleanup", 3600, lambda: None)
     leader.renew()
 
 def test_the_client_of_the_import_has_the_same_store(fencelock_client):

@@ -93,7 +93,7 @@ def _fencelock_operator(pytestconfig: pytest.Config) -> Iterator[Client]:
 def fencelock_url(pytestconfig: pytest.Config, _fencelock_operator: Client) -> Iterator[str]:
     """Sets FENCELOCK_URL to a private store, and returns it.
 
-    After the test, its locks are free, and its jobs of `once` are forgotten.
+    After the test, its locks are free, and its jobs of `once` and `every` are forgotten.
     """
     from fencelock._api._base import LeaseBase
 
@@ -118,9 +118,10 @@ def fencelock_url(pytestconfig: pytest.Config, _fencelock_operator: Client) -> I
                 hold.unlock()
     for name in sorted(names):
         _fencelock_operator.force_release(name)
-        # A job of `once` holds NAME@TICK, and leaves a done marker. A name has at most 512 bytes.
-        if "@" in name and len((mark := f"{name}:done").encode()) <= 512:
-            _fencelock_operator.force_release(mark)
+        # A job leaves a done marker. One of `once` holds NAME@TICK. A name has at most 512 bytes.
+        for marker in [f"{name}:every:done", *([f"{name}:done"] if "@" in name else [])]:
+            if len(marker.encode()) <= 512:
+                _fencelock_operator.force_release(marker)
 
 
 @pytest.fixture
