@@ -1,5 +1,5 @@
 //! Counts the allocations of a pair: an uncontended acquire and its release. The bounds are the current
-//! counts. If you save allocations, lower them here and in `docs/reference/performance.md`.
+//! counts. If you save allocations, lower them here and in `bench/results/other.md`.
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

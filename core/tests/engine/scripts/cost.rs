@@ -1,5 +1,5 @@
 //! The exact commands that each script runs, so that any added cost is noticed. If you save commands,
-//! update the figures here and in `docs/reference/performance.md`.
+//! update the figures here and in `bench/results/other.md`.
 
 use super::stage::{Listener, Stage, TTL, non_waiting, request};
 
