@@ -40,6 +40,21 @@ impl<'a> Label<'a> {
     }
 }
 
+/// Returns when the job is due for a caller with this period; `None` if the marker doesn't tell.
+fn due_time(marker: &Holder, period: u64, now: u64) -> Option<u64> {
+    let last = Label::parse(&marker.label)?;
+    // No run leaves the due time two periods ahead, so the server's clock has been set back.
+    if last.due > now.saturating_add(last.period.saturating_mul(2)) {
+        return None;
+    }
+    if last.period == period {
+        return Some(last.due);
+    }
+    // During a deploy that changes the period, each caller counts its own from the last run.
+    let ended = LastSuccess::of(marker).map_or(now, |last| whole_ms(last.at));
+    Some(last.due.saturating_sub(last.period).min(ended) + period)
+}
+
 /// A caller's right to run the job, and what its success records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Turn {
@@ -57,10 +72,7 @@ impl Turn {
     pub(crate) fn of(period: Duration, marker: Option<&Holder>, fence: u64) -> Option<Self> {
         let now = marker.and_then(|marker| marker.seen_at).unwrap_or(fence) / 1000;
         let length = whole_ms(period);
-        let due = marker.and_then(|marker| Label::parse(&marker.label)).map(|label| label.due);
-        // No run leaves the due time two periods ahead. The period has been shortened since, or
-        // the server's clock set back.
-        let due = due.filter(|&due| due <= now + 2 * length).unwrap_or(now);
+        let due = marker.and_then(|marker| due_time(marker, length, now)).unwrap_or(now);
         let replaces = marker.map(|marker| marker.id.as_str().into());
         (due <= now + length / 2).then(|| Self {
             period,

@@ -6,7 +6,8 @@ const START: u64 = 1_767_225_600_000;
 /// A store with one job, whose runs take no time.
 #[derive(Default)]
 struct Job {
-    label: Option<String>,
+    /// The marker's label, and when it was written.
+    marker: Option<(String, u64)>,
 }
 
 fn marker(label: &str, now: u64) -> Holder {
@@ -25,9 +26,12 @@ fn marker(label: &str, now: u64) -> Holder {
 
 impl Job {
     fn call(&mut self, period: u64, now: u64) -> bool {
-        let marker = self.label.as_deref().map(|label| marker(label, START + now));
+        let marker = self.marker.as_ref().map(|(label, written)| Holder {
+            held: now.checked_sub(*written).map(Duration::from_millis),
+            ..marker(label, START + now)
+        });
         let turn = Turn::of(Duration::from_millis(period), marker.as_ref(), (START + now) * 1000);
-        turn.map(|turn| self.label = Some(turn.marker_label("host"))).is_some()
+        turn.map(|turn| self.marker = Some((turn.marker_label("host"), now))).is_some()
     }
 }
 
@@ -73,6 +77,23 @@ fn a_shorter_period_or_a_clock_that_was_set_back_does_not_stop_the_job() {
     assert!(job.call(1440 * PERIOD, 0) && job.call(PERIOD, PERIOD));
     assert!(job.call(PERIOD, 100 * PERIOD) && job.call(PERIOD, 40 * PERIOD));
     assert!(!job.call(PERIOD, 40 * PERIOD + 1));
+}
+
+#[test]
+fn callers_with_different_periods_each_keep_their_distance_to_the_last_run() {
+    for periods in [[PERIOD, 2 * PERIOD], [5 * PERIOD, PERIOD], [PERIOD, 1440 * PERIOD]] {
+        let (mut job, mut last, mut runs) = (Job::default(), None, 0);
+        for now in (0..100 * PERIOD).step_by(1000) {
+            for period in periods.into_iter().filter(|&period| job.call(period, now)) {
+                assert!(
+                    last.replace(now).is_none_or(|last| now - last >= period / 2),
+                    "{periods:?}"
+                );
+                runs += 1;
+            }
+        }
+        assert!((99..=101).contains(&runs), "{runs} runs: {periods:?}");
+    }
 }
 
 #[test]
