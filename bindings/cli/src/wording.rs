@@ -72,7 +72,9 @@ pub(crate) fn holder_name(holder: &Holder) -> String {
     if holder.foreign && holder.label.is_empty() {
         return "a client of another library".to_owned();
     }
-    label_or_id(&holder.label, "lease", &holder.id)
+    // The done marker of a periodic job has its schedule in the label, too.
+    let host = LastSuccess::of(holder).map(|last| last.host);
+    label_or_id(host.as_ref().unwrap_or(&holder.label), "lease", &holder.id)
 }
 
 /// The first holder, and how many others there are; empty if there is none.
