@@ -94,7 +94,9 @@ def test_a_cancelled_or_lost_job_is_run_by_the_next_caller(run: Run, url: str, n
             async def clean(lease: fencelock.aio.Lease) -> None:
                 lease.check()
 
-            assert inspect.iscoroutinefunction(clean)
+            # Schedulers await only what they take for a coroutine function.
+            assert inspect.iscoroutinefunction(clean) and inspect.iscoroutinefunction(client.every)
+            assert list(inspect.signature(client.every).parameters)[:3] == ["name", "period", "job"]
             assert [await clean(), await clean()] == [True, False]
 
     run(main())

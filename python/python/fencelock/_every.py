@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import functools
 import inspect
+import sys
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from types import MethodType
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from fencelock._arguments._options import Duration, check_callback, to_seconds
 from fencelock.recipes import Job, LockT, run_job
@@ -103,3 +105,28 @@ def async_decorator(
         return _wrap(call, function, shown)
 
     return decorate
+
+
+class _AsyncLookalike(functools.partial[Any]):
+    """Calls the method that an `async def` wraps. `inspect` sees the `async def` in a partial."""
+
+    def __call__(self, *args: object, **kwargs: object) -> object:
+        return inspect.unwrap(self.func)(*args, **kwargs)
+
+    def __get__(self, instance: object, owner: object = None) -> object:
+        return self if instance is None else MethodType(self, instance)
+
+
+def passes_as_async(method: CallT) -> CallT:
+    """Makes `inspect.iscoroutinefunction` true for a method that can also return a decorator.
+
+    Otherwise a scheduler that is given the method calls it in a thread, and never runs the job.
+    """
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(method)
+
+    @functools.wraps(method)
+    async def as_async(*args: object, **kwargs: object) -> object:
+        return await cast("Any", method)(*args, **kwargs)
+
+    return cast("CallT", functools.update_wrapper(_AsyncLookalike(as_async), method))

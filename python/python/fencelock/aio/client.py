@@ -21,7 +21,7 @@ from fencelock._arguments._options import (
     tls_parts,
     to_seconds,
 )
-from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, periodic_lock
+from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
 from fencelock._locked import LockName, P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
@@ -389,6 +389,7 @@ class Client(ClientBase):
         max_hold: Duration | None = ...,
     ) -> AsyncDecorator: ...
 
+    @passes_as_async
     def every(
         self,
         name: str,
