@@ -405,3 +405,12 @@ test("a fencing token beyond the safe integers is refused, and the lock stays fr
     await assert.rejects(client.lock("l").acquire(), { code: "ERR_FENCELOCK_BACKEND", message: /fencing token/ });
     assert.ok(await isFree("l"));
 });
+
+test("a job that a call would not run is refused, and does not count as done", async () => {
+    async function* generator() {}
+    const refused = { name: "InvalidArgumentError", message: /generator/ };
+    await assert.rejects(client.every("generated", 3_600_000, generator), refused);
+    await assert.rejects(client.once("generated", "monday", generator), refused);
+    await assert.rejects(client.every("generated", Number.NaN, () => 0), { message: /the period is NaN/ });
+    assert.equal(await client.every("generated", 3_600_000, () => 0), true);
+});

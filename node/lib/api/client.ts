@@ -29,7 +29,7 @@ import {
     type OnceOptions,
     periodicOptions,
 } from "./options.js";
-import { Election, Locks, runIfDue, runOnce } from "./recipes.js";
+import { checkJob, Election, Locks, runIfDue, runOnce } from "./recipes.js";
 
 /** The environment variable with the default URL. */
 export const URL_VARIABLE = "FENCELOCK_URL";
@@ -305,11 +305,7 @@ export class Client implements AsyncDisposable {
     once(name: string, tick: string, job: Body<unknown>): Promise<boolean>;
     async once(name: string, tick: string, ...given: [OnceOptions, Body<unknown>] | [Body<unknown>]): Promise<boolean> {
         const [options, job] = given.length === 2 ? given : [{}, given[0]];
-        if (typeof job !== "function") {
-            throw new InvalidArgumentError(
-                "once() has no function to run; give it last: once(name, tick, async () => …)",
-            );
-        }
+        checkJob(job, "once", "name, tick");
         checkOnce(options);
         checkText(tick, "the tick");
         const { ttl, label, group, keep, ...waiting } = options;
@@ -353,11 +349,7 @@ export class Client implements AsyncDisposable {
         ...given: [EveryOptions, Body<unknown>] | [Body<unknown>]
     ): Promise<boolean> {
         const [options, job] = given.length === 2 ? given : [{}, given[0]];
-        if (typeof job !== "function") {
-            throw new InvalidArgumentError(
-                "every() has no function to run; give it last: every(name, 60_000, async () => …)",
-            );
-        }
+        checkJob(job, "every", "name, 60_000");
         checkText(name, "the name");
         const handle = this.#handles.get(name, periodicOptions(period, options));
         return await runIfDue(Lock.of(handle, name, this, options), job);

@@ -482,7 +482,9 @@ export function checkOnce(options: OnceOptions): void {
 
 /** Validates the arguments of `every`, and returns them as the engine's options. @internal */
 export function periodicOptions(period: number, options: EveryOptions): NamedOption[] {
-    checkMs(period, "the period");
+    if (typeof period !== "number" || !(period >= 0)) {
+        throwInvalid(`the period is ${describeValue(period)}; give the ms from one run to the next, as a number`);
+    }
     checkOptions(options, EVERY_VALIDATORS, "every()", { timeout: "it never waits for the lock" });
     return [...namedOptions(options), ["every", period]];
 }

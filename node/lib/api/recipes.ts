@@ -169,6 +169,17 @@ export class Election {
     }
 }
 
+/** Refuses a job that a call would not run, as it would count as done. @internal */
+export function checkJob(job: unknown, method: string, others: string): void {
+    const advice = `give it last: ${method}(${others}, async () => …)`;
+    if (typeof job !== "function") {
+        throw new InvalidArgumentError(`${method}() has no function to run; ${advice}`);
+    }
+    if (Object.prototype.toString.call(job).endsWith("GeneratorFunction]")) {
+        throw new InvalidArgumentError(`${method}() can't run a generator; make it an async function, and ${advice}`);
+    }
+}
+
 /** Runs a job, unless it is already done. Returns whether the job ran here. @internal */
 export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
     const lease = await lock.acquire(waiting);
