@@ -152,13 +152,26 @@ def test_oauth_token_is_stored_after_a_loss_unless_it_was_replaced(stage: Stage)
     stage.lose_unnoticed("refresh:ada")
     assert other.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     assert other.call("raise", "invalid_grant")[0] == "raised"
-    assert late.answer(issued(2, expires_in=0)) == ["returned", "a2"]
+    assert late.answer(issued(2, expires_in=1)) == ["returned", "a2"]
 
     assert late.call(*ACCESS_TOKEN) == ["refresh", "r2"]
     stage.lose_unnoticed("refresh:ada")
     log_in(stage, "of a new login")
     assert late.answer(issued(3)) == ["returned", "a3"]
     assert stored_refresh_token(stage) == "of a new login"
+
+
+def test_oauth_token_survives_sparse_and_failed_responses(stage: Stage) -> None:
+    log_in(stage, "r1")
+    host = stage.start("oauth")
+    assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
+    sparse = {"access_token": "a2", "refresh_token": None, "expires_in": "1"}
+    assert host.answer(sparse) == ["returned", "a2"]
+    assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
+    assert host.answer({"error": "slow_down"})[0] == "raised"
+    assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
+    assert host.answer({"access_token": "a3", "refresh_token": "r3"}) == ["returned", "a3"]
+    assert stored_refresh_token(stage) == "r3"
 
 
 def test_oauth_token_outlasts_an_outage(stage: Stage) -> None:
@@ -197,7 +210,7 @@ def test_idempotent_request_has_one_result_after_a_kill(stage: Stage) -> None:
         waiter.send(*PAY)
     stage.wait_for_waiters(f"request:{REQUEST_ID}", 3)
     holder.kill()
-    assert other.next() == ["raised", "ValueError" if stage.is_python else "RangeError"]
+    assert other.next() == ["raised", "KeyReusedError"]
     second, third = first_to_report(waiters)
     assert second.next() == HANDLE
     assert stage.redis.ttl(f"result:{REQUEST_ID}") > 0
