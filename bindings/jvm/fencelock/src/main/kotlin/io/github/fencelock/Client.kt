@@ -31,7 +31,7 @@ public object Fencelock {
      */
     @JvmSynthetic
     public suspend fun connect(url: String? = null, options: ClientOptions = ClientOptions()): Client =
-        Client(openClient(url, options), isZooKeeperUrl(url))
+        Client(openClient(url, options), ExpirySupport.of(url))
 
     /** Connects as [connect], and blocks the thread: 5 s at most by default. An interrupt ends the call. */
     @JvmStatic
@@ -113,9 +113,6 @@ internal suspend fun openClient(url: String?, options: ClientOptions): Long {
     }
 }
 
-internal fun isZooKeeperUrl(url: String?): Boolean =
-    (url ?: System.getenv("FENCELOCK_URL")).orEmpty().substringBefore(":").contains("zookeeper", ignoreCase = true)
-
 /**
  * A connection to a lock server, or to a group of servers. [Fencelock.connect] creates it.
  *
@@ -133,10 +130,11 @@ internal fun isZooKeeperUrl(url: String?): Boolean =
  * A client is thread-safe. Create one for the whole program, and [close] it at the end, which releases its leases.
  * Failed calls throw an unchecked [FencelockException].
  */
-public open class Client internal constructor(internal val handle: Long, internal val isOnZooKeeper: Boolean = false) :
+public open class Client internal constructor(internal val handle: Long, internal val expiries: ExpirySupport) :
     AutoCloseable {
     internal val events = Events(handle)
     internal val holds = Holds()
+    internal val runningJobs = RunningJobs()
     internal val defaultTtl: Duration = Duration.ofMillis(callUniffi { defaultTtlOf(handle) })
 
     init {
@@ -301,6 +299,7 @@ public open class Client internal constructor(internal val handle: Long, interna
      * holders release them. The remaining leases are then released.
      */
     public open fun close(grace: Duration) {
+        if (grace > Duration.ZERO) runningJobs.delayClose()
         uninterruptibly { callUniffi { closeClient(handle, grace.toMillis()) } }
     }
 }

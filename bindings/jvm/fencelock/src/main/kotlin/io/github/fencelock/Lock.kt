@@ -164,7 +164,12 @@ public class Lock private constructor(
     /** Whether the server keeps an expiry without its holder. A lease on ZooKeeper ends with its session. */
     @InternalFencelockApi
     @JvmSynthetic
-    public fun canExpire(): Boolean = !client.isOnZooKeeper
+    public fun canExpire(): Boolean = client.expiries != ExpirySupport.SESSION
+
+    /** Whether the server can bring the expiry of an exclusive lock forward, which only Redis can. */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun canShortenExpiry(): Boolean = client.expiries == ExpirySupport.STORED
 
     /** Throws an [UnsupportedException] with this advice unless [canExpire]. */
     @InternalFencelockApi

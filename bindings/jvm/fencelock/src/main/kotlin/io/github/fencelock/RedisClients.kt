@@ -50,11 +50,11 @@ internal fun sharedClient(redis: Any?, options: ClientOptions): Client {
     val endpoint = endpointOf(redis, options.lazy(), isShared = true)
     return sharedClients.computeIfAbsent(endpoint.key) {
         val loaded = endpoint.loadOptions()
-        SharedClient(uninterruptibly { openClient(endpoint.url, loaded) }, isZooKeeperUrl(endpoint.url))
+        SharedClient(uninterruptibly { openClient(endpoint.url, loaded) }, ExpirySupport.of(endpoint.url))
     }
 }
 
 /** A client whose `close` does nothing, as other parts of the program share it. */
-internal class SharedClient(handle: Long, isOnZooKeeper: Boolean) : Client(handle, isOnZooKeeper) {
+internal class SharedClient(handle: Long, expiries: ExpirySupport) : Client(handle, expiries) {
     override fun close(grace: Duration) {}
 }
