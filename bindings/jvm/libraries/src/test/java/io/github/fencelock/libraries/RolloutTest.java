@@ -279,8 +279,9 @@ class RolloutTest {
   void aLockAtLeastForOfDaysIsKept() {
     var weekly = new LockConfiguration(Instant.now(), "a", Duration.ofDays(6), Duration.ofDays(6));
     new FencelockLockProvider(factory).lock(weekly).orElseThrow().unlock();
-    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("job-lock:default:a:lockAtLeastFor")))
-        .allMatch(seconds -> seconds > DAYS.toSeconds(5));
+    new FencelockLockProvider(factory, "renewed", "job-lock", Duration.ofHours(1)).lock(weekly).orElseThrow().unlock();
+    assertThat(List.of("job-lock:default:a", "job-lock:renewed:a", "job-lock:renewed:a:lockAtLeastFor"))
+        .allMatch(key -> secondsOf(key) > DAYS.toSeconds(5));
   }
 
   @Test

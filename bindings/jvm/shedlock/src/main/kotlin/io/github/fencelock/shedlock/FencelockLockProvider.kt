@@ -11,6 +11,7 @@ import io.github.fencelock.Lease
 import io.github.fencelock.Lock
 import io.github.fencelock.LockLostException
 import io.github.fencelock.UnsupportedException
+import io.github.fencelock.registerJob
 import net.javacrumbs.shedlock.core.AbstractSimpleLock
 import net.javacrumbs.shedlock.core.ClockProvider
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider
@@ -52,7 +53,7 @@ private const val AUX_GROUP = "lockAtLeastFor"
  * ```java
  * @Bean
  * LockProvider lockProvider(Client client) {
- *   return new FencelockLockProvider(client);
+ *   return new FencelockLockProvider(client, "default");
  * }
  * ```
  *
@@ -61,12 +62,13 @@ private const val AUX_GROUP = "lockAtLeastFor"
  * the job after that time. ZooKeeper, Kubernetes, and a `lockAtMostFor` above 24 h outside Redis, allow only a renewed
  * lock. Without a `ttl`, the provider then warns once for each job.
  *
- * Two locks keep `lockAtLeastFor`: the job's own lock, `job-lock:default:<name>`, which ShedLock's provider for Redis
- * checks, and a guard, `job-lock:default:<name>:lockAtLeastFor`, which also outlasts a crash. More than 24 h needs
- * Redis, and ZooKeeper and Kubernetes keep none. [lock] then throws an [UnsupportedException] before the job runs.
+ * A job has one lock, `job-lock:default:<name>`. On Redis without a `ttl`, that lock also keeps `lockAtLeastFor`, as in
+ * ShedLock's own provider. But a renewed lock ends soon after a crash, and other servers can't shorten a lock at the
+ * job's end. There a guard, `job-lock:default:<name>:lockAtLeastFor`, keeps that time. More than 24 h needs Redis, and
+ * ZooKeeper and Kubernetes keep none. [lock] then throws an [UnsupportedException] before the job runs.
  *
- * A provider that is given only a [Client], with or without a `ttl`, also takes both locks under the job's bare name,
- * as these were its keys in earlier versions. Any other provider leaves that name to the program.
+ * A provider that is given only a [Client], with or without a `ttl`, also locks the job's bare name in the same way,
+ * as this was its key in earlier versions. That doubles its requests. Any other provider leaves the name alone.
  *
  * A job's lock is measured in a group with the job's name, and all further locks in the group `lockAtLeastFor`.
  */
@@ -106,6 +108,8 @@ public class FencelockLockProvider private constructor(
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
     }
+
+    private val isOnRedis = client.lock(prefix).canShortenExpiry()
 
     /** Releases jobs' locks at `lockAtMostUntil`. It is never shut down, as jobs may outlast the provider's bean. */
     private val timer = ScheduledThreadPoolExecutor(1) { work ->
@@ -160,25 +164,27 @@ public class FencelockLockProvider private constructor(
             if (ttl == null) expireAfter(timeUntil(configuration.lockAtMostUntil)) else ttl(renewedTtl)
         }
         val leases = ArrayList<Lease>(2)
-        var running: Lease? = null
+        var registration: AutoCloseable? = null
         var held: JobLock? = null
         try {
             leases += acquireJobKey(name) { describe(it, groupOf(name)) } ?: return null
             val jobKey = leases.first().name
             if (usesBareName && jobKey != name && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
-            // Check all lockAtLeastFor guard locks before taking any. A guard taken before this host gives up
-            // would block the job, although the job never ran.
-            if (leases.any { isGuarded(it.name) }) return null
-            if (ttl == null && client.isClosable()) running = markRunning(jobKey, renewedTtl)
-            if (!leases.all { acquireGuard(it.name, configuration.lockAtLeastUntil) }) return null
+            if (ttl == null && client.isClosable()) {
+                registration = client.registerJob {
+                    client.lock("$jobKey:running").group(AUX_GROUP).shared(true).ttl(renewedTtl)
+                }
+            }
+            val usesGuards = ttl != null || !isOnRedis
+            if (!passGuards(leases.map(Lease::name), configuration, usesGuards)) return null
             val keys = leases.map(if (ttl == null) ::FixedKey else ::RenewedKey)
-            held = JobLock(configuration, JobRun(keys, running), configuration.lockAtLeastUntil)
+            held = JobLock(configuration, JobRun(keys, usesGuards, registration), configuration.lockAtLeastUntil)
             return held
         } catch (_: LockLostException) {
             // The job's lockAtMostFor has passed already.
             return null
         } finally {
-            if (held == null) (leases.asReversed() + listOfNotNull(running)).forEach { loggingFailure(it::close) }
+            if (held == null) registration.use { leases.asReversed().forEach { loggingFailure(it::close) } }
         }
     }
 
@@ -208,20 +214,24 @@ public class FencelockLockProvider private constructor(
         true
     }
 
-    /**
-     * Acquires a shared lease that excludes no host, and keeps the client open until the job has unlocked. A graceful
-     * close waits for the client's leases, but not for locks with a fixed expiry.
-     */
-    private fun markRunning(jobKey: String, ttl: Duration): Lease? =
-        client.lock("$jobKey:running").group(AUX_GROUP).shared(true).ttl(ttl).tryAcquireBlocking().orElse(null)
+    /** Returns whether no guard of an earlier run blocks the job, and sets this run's guards if it needs them. */
+    private fun passGuards(keys: List<String>, configuration: LockConfiguration, usesGuards: Boolean): Boolean {
+        // On Redis, a guard outlasts the job's lock only if that was renewed, and its host stopped within the job's
+        // lockAtLeastFor. So a job without that time is spared the request.
+        if (!usesGuards) return configuration.lockAtLeastFor.isZero || keys.none(::isGuarded)
+        val least = timeUntil(configuration.lockAtLeastUntil)
+        if (least <= Duration.ZERO) return keys.none(::isGuarded)
+        // Check the other guards before taking the first. If this host then gave up, that one would block the job,
+        // although the job never ran.
+        return keys.drop(1).none(::isGuarded) && keys.all { acquireGuard(it, least) }
+    }
 
     private fun guardKeyOf(key: String) = "$key:lockAtLeastFor"
 
     private fun isGuarded(key: String) = client.inspectBlocking(guardKeyOf(key)).holders.isNotEmpty()
 
-    /** Sets the guard lock that blocks the job until this time, even after a crash. Returns false if it is taken. */
-    private fun acquireGuard(key: String, until: Instant): Boolean {
-        val least = timeUntil(until)
+    /** Sets the guard lock that blocks the job for this time, even after a crash. Returns false if it is taken. */
+    private fun acquireGuard(key: String, least: Duration): Boolean {
         if (least <= Duration.ZERO) return true
         val guard = client.lock(guardKeyOf(key)).group(AUX_GROUP).expireAfter(least)
         return guard.tryAcquireBlocking().map(Lease::abandon).isPresent
@@ -253,21 +263,21 @@ public class FencelockLockProvider private constructor(
         }
     }
 
-    /** The locks of one run of a job, through all its extensions. `running` is the lease of [markRunning]. */
-    private inner class JobRun(val keys: List<JobKey>, private val running: Lease?) {
+    /** The locks of one run of a job, through all its extensions. A graceful close waits for `registration`. */
+    private inner class JobRun(
+        val keys: List<JobKey>,
+        val usesGuards: Boolean,
+        private val registration: AutoCloseable?,
+    ) {
         /** Releases the job's locks by [endKey]. A caller also waits for another thread that is releasing them. */
         @Synchronized
         fun end(endKey: (JobKey) -> Unit = JobKey::release) {
             keys.asReversed().forEach { loggingFailure { endKey(it) } }
-            try {
-                running?.close()
-            } catch (_: FencelockException) {
-                // The error is harmless, as this lease excludes no host.
-            }
+            registration?.close()
         }
     }
 
-    /** ShedLock's handle for a running job. `guardedUntil` is when its guard locks expire. */
+    /** ShedLock's handle for a running job. `guardedUntil` is when its guard locks expire, if it has any. */
     private inner class JobLock(
         configuration: LockConfiguration,
         private val run: JobRun,
@@ -289,10 +299,14 @@ public class FencelockLockProvider private constructor(
             val least = timeUntil(earliest)
             if (least <= Duration.ZERO) return key.release()
             try {
-                key.expireAfter(least)
-            } catch (_: UnsupportedException) {
-                // Only Redis can shorten a lock. Elsewhere all hosts check the guard, which is enough.
-                if (guardedUntil >= earliest) key.release() else key.keepAtLeast(least)
+                when {
+                    isOnRedis -> key.expireAfter(least)
+
+                    // Other servers can't shorten a lock. There all hosts check the guard, which is enough.
+                    guardedUntil >= earliest -> key.release()
+
+                    else -> key.keepAtLeast(least)
+                }
             } catch (failed: FencelockException) {
                 // The request failed, so stop the renewal. Otherwise the lock would stay taken forever.
                 key.abandon()
@@ -303,7 +317,7 @@ public class FencelockLockProvider private constructor(
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
             checkKeepsLockAtLeastFor(newConfiguration)
             if (!hasExpired && run.keys.all { it.extend(timeUntil(newConfiguration.lockAtMostUntil)) }) {
-                val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
+                val guarded = if (run.usesGuards) moveGuards(newConfiguration.lockAtLeastUntil) else guardedUntil
                 expiryTimer.cancel(false)
                 if (!hasExpired) return Optional.of(JobLock(newConfiguration, run, guarded))
             }
@@ -317,10 +331,11 @@ public class FencelockLockProvider private constructor(
             for (key in run.keys.map(JobKey::name)) {
                 // Try to take the new guard lock first. If the server does not support this expiry, that throws while
                 // the old guard lock is still in place.
-                val isDone = if (timeUntil(until) > Duration.ZERO) acquireGuard(key, until) else !isSet
+                val least = timeUntil(until)
+                val isDone = if (least > Duration.ZERO) acquireGuard(key, least) else !isSet
                 if (isDone) continue
                 client.forceReleaseBlocking(guardKeyOf(key))
-                acquireGuard(key, until)
+                acquireGuard(key, timeUntil(until))
             }
             until
         } catch (_: ClosedException) {

@@ -16,7 +16,7 @@ internal sealed interface JobKey {
     /** Keeps the lock for a new `lockAtMostFor`. Returns whether the server still had the lock. */
     fun extend(most: Duration): Boolean
 
-    /** Makes the lock expire after this time. Throws an [UnsupportedException] if the server can't shorten it. */
+    /** Makes the lock expire after this time, which needs Redis. */
     fun expireAfter(least: Duration)
 
     /** Leaves the lock taken for at least this time. */

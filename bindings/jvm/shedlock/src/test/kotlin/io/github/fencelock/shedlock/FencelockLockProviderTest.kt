@@ -1,5 +1,6 @@
 package io.github.fencelock.shedlock
 
+import io.github.fencelock.ClosedException
 import io.github.fencelock.Fencelock
 import io.github.fencelock.Measurements
 import io.github.fencelock.Series
@@ -213,6 +214,39 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
             val longest = keys.flatMap { other.inspectBlocking(it).holders }.maxOf { it.remaining.orElseThrow() }
             assertTrue(longest in Duration.ofMinutes(3)..Duration.ofMinutes(5), "$longest")
         }
+    }
+
+    /** Begins a graceful close whose grace outlasts the hang limit, and returns once the client refuses new locks. */
+    private fun beginClose(): FutureTask<Unit> = FutureTask { client.close(Duration.ofHours(1)) }.also {
+        Thread(it).start()
+        while (runCatching { client.lock("probe").acquireBlocking().close() }.isSuccess) Thread.sleep(10)
+    }
+
+    @Test
+    fun `a graceful close waits for the last running job, and starts no other`() {
+        fun lock(name: String) =
+            provider.lock(LockConfiguration(Instant.now(), name, Duration.ofHours(5), Duration.ZERO))
+        val running = listOf("report", "cleanup").map { lock(it).orElseThrow() }
+        assertTrue(lock("report").isEmpty)
+        val closed = beginClose()
+        assertThrows<ClosedException> { lock("late") }
+        running.forEach { it.extend(Duration.ofHours(6), Duration.ZERO).orElseThrow().unlock() }
+        closed.get()
+        Fencelock.connectBlocking("file:${folder.resolve("locks")}").use { other ->
+            val keys = listOf("report", "cleanup").flatMap {
+                listOf("job-lock:default:$it", "job-lock:default:$it:running")
+            }
+            assertEquals(0, keys.sumOf { other.inspectBlocking(it).holders.size })
+        }
+    }
+
+    @Test
+    fun `a graceful close waits neither for a skipped job, nor beyond lockAtMostFor`() {
+        client.lock("job-lock:default:report:lockAtLeastFor").acquireBlocking().use {
+            assertTrue(provider.lock(job()).isEmpty)
+        }
+        provider.lock(job()).orElseThrow().extend(Duration.ofSeconds(3), Duration.ZERO).orElseThrow()
+        beginClose().get()
     }
 
     @Test
