@@ -27,6 +27,9 @@ func settingsOf(options []Option) settings {
 // For this time after a host has started a job, no other host starts it. So a host that is late doesn't repeat a short
 // job. The first host itself may start the job again, so a shorter interval loses no run while that host lives.
 //
+// The protection is a second lock, which takes one round trip. With 0, a [Locker]'s job has one lock and takes two round
+// trips, as with gocron-redis-lock.
+//
 // On ZooKeeper, the protection ends when the host's client is closed, and a shorter interval loses runs. A warning is logged.
 func WithClockSkew(skew time.Duration) Option { return func(s *settings) { s.skew = skew } }
 

@@ -13,6 +13,9 @@ import (
 // recentStarts keeps a host with a late clock from repeating a job. gocron passes neither the tick nor the interval to
 // a locker, so a host that starts a job leaves a marker lock, "<job>@started", taken for the clock skew. A scheduler
 // calls once per tick, so a further call on the same host is for a new tick, and may renew the host's own marker.
+//
+// The job's own lock can't replace the marker. Released lockers free that lock at the job's end, and leave only the
+// marker. They also take the marker first, so in any other order two hosts could each get one lock, and both skip.
 type recentStarts struct {
 	client *fencelock.Client
 	skew   time.Duration
