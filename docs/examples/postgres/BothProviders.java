@@ -31,7 +31,7 @@ public class BothProviders {
     var source = new DriverManagerDataSource(System.getenv("JDBC_URL"));
     var old = new JdbcTemplateLockProvider(source);
     try (Client locks = Fencelock.connect(source.getUrl());
-        var next = new FencelockLockProvider(locks)) {
+        var next = new FencelockLockProvider(locks, "default")) {
       for (LockProvider one : List.of(old, next)) {
         excludes(one, both(old, next));
         excludes(both(old, next), one);

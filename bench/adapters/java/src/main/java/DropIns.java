@@ -62,7 +62,7 @@ final class DropIns {
         return new FreshPeer(name, running(ShedLockPeer.jdbcProvider(pool, url)), pool::close);
       case "shedlock-jdbc-drop-in":
         Client client = Fencelock.connect(url);
-        return new FreshPeer(name, running(new FencelockLockProvider(client)), client::close);
+        return new FreshPeer(name, running(new FencelockLockProvider(client, "default")), client::close);
       default:
         throw new IllegalArgumentException("no such contender: " + name);
     }
