@@ -20,7 +20,7 @@ public class Scheduling {
 
   @Bean
   LockProvider lockProvider(Client locks) {
-    return new FencelockLockProvider(locks);
+    return new FencelockLockProvider(locks, "default");
   }
 
   @Scheduled(cron = "0 0 2 * * *")
