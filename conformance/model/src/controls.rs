@@ -89,11 +89,7 @@ fn fence_by_incr(_: &str, text: &str) -> String {
         "math.max((last and tonumber(last.fence) or 0) + 1, watermark + 1, now_us)",
         "(last and tonumber(last.fence) or 0) + 1",
     );
-    replace(
-        &counted,
-        "local taken = redis.pcall('SET'",
-        "if true then return nil end\n  local taken = redis.pcall('SET'",
-    )
+    replace(&counted, "local quick\ndo\n", "local quick\nif false then\n")
 }
 
 fn watermark_not_read(_: &str, text: &str) -> String {
@@ -101,7 +97,7 @@ fn watermark_not_read(_: &str, text: &str) -> String {
 }
 
 fn watermark_skipped_by_fast_path(_: &str, text: &str) -> String {
-    replace(text, "is_watermark_raised = not WATERMARK", "is_watermark_raised = true")
+    replace(text, "local key, try = WATERMARK,", "local key, try = nil,")
 }
 
 fn watermark_skipped_by_slow_path(_: &str, text: &str) -> String {
@@ -131,7 +127,7 @@ fn cap_applied_to_foreign_value(_: &str, text: &str) -> String {
 }
 
 fn barging(_: &str, text: &str) -> String {
-    replace(text, "if call('EXISTS', KEYS[3]) == 0 then return quick end", "do return quick end")
+    replace(text, "if call('EXISTS', KEYS[1], KEYS[3]) == 0", "if call('EXISTS', KEYS[1]) == 0")
 }
 
 /// All controls.

@@ -62,6 +62,7 @@ impl Script {
 fn with_shared_functions(script: &str) -> String {
     script
         .replacen("--@retention", include_str!("lua/retention.lua"), 1)
+        .replacen("--@trim", include_str!("lua/trim.lua"), 1)
         .replacen("--@quick", include_str!("lua/quick.lua"), 1)
         .replacen("--@common", include_str!("lua/common.lua"), 1)
         .replacen("--@shared", include_str!("lua/shared.lua"), 1)

@@ -32,7 +32,7 @@ fn keys_of(source: &str) -> Vec<String> {
 pub(crate) fn run(stage: &Stage, release: &str, script: &str, arguments: &[&str]) -> Value {
     let file = |name: &str| fs::read_to_string(format!("{SCRIPTS}/{release}/{name}.lua")).unwrap();
     let mut source = file(script);
-    for part in ["retention", "quick", "common", "shared", "fixed"] {
+    for part in ["retention", "trim", "quick", "common", "shared", "fixed"] {
         let line = format!("--@{part}\n");
         if source.contains(&line) {
             source = source.replacen(&line, &file(part), 1);

@@ -53,8 +53,8 @@ fn a_waiter_costs_the_same_however_many_wait() {
     for others in [1, 10, 100] {
         let (stage, _waiting) = lock_with_waiters(&names(others));
         let join = commands_run(&stage, || _ = stage.acquire(&request("last")).place());
-        let known = "evalsha 1, get 2, hget 2, hmget 1, hset 2, pexpire 2, pttl 1, pubsub 1, set 1, \
-                     time 1, zadd 1, zcard 1, zrange 2, zrank 1";
+        let known = "evalsha 1, exists 1, get 2, hget 2, hmget 1, hset 2, pexpire 2, pttl 1, \
+                     pubsub 1, time 1, zadd 1, zcard 1, zrange 2, zrank 1";
         assert_eq!(join.join(", "), known, "behind {others}");
     }
 }

@@ -1,6 +1,6 @@
 -- acquire | KEYS L f q w [m] | ARGV token ttl [place [label [retention]]] | fence · {busy remaining foreign} · {queued rank remaining foreign ticket} · {full}
 -- place: 'client mode(P,S,-) window ticket'; '' or left out if the caller does not wait
-local call = redis.call
+local call, KEYS, ARGV = redis.call, KEYS, ARGV
 local WATERMARK, RETENTION = KEYS[5], ARGV[5]
 
 --@retention
@@ -8,13 +8,15 @@ local WATERMARK, RETENTION = KEYS[5], ARGV[5]
 local token, ttl, label = ARGV[1], ARGV[2], ARGV[4] or ''
 local time = call('TIME')
 
---@quick
-
 -- Fast path for a free lock without waiters. It returns before the shared functions are defined.
-local quick = quick_grant(token, token, ttl, label, time, 'NX')
-if quick then
-  if call('EXISTS', KEYS[3]) == 0 then return quick end
-  call('DEL', KEYS[1])
+if call('EXISTS', KEYS[1], KEYS[3]) == 0 then
+  local owner = token
+  --@quick
+  if quick then
+    -- With GET, the reply is nil, which costs less than the table for OK.
+    call('SET', KEYS[1], token, 'PX', ttl, 'GET')
+    return quick
+  end
 end
 local holder = call('GET', KEYS[1])
 

@@ -13,14 +13,22 @@ end
 
 --@retention
 
---@quick
-
 local time, nobody_waits = call('TIME'), call('EXISTS', unpack(keys, count + 1, 2 * count)) == 0
+
+-- Grants a free lock, and returns the fence. In any unusual case it returns nil, and `owner` does not hold the lock.
+local function quick_grant(owner, label)
+  if not call('SET', KEYS[1], owner, 'PX', ttl, 'NX') then return nil end
+  --@quick
+  -- The grants of a bundle have one time, and so one fence, which raises the watermark once.
+  if quick then WATERMARK = nil else call('DEL', KEYS[1]) end
+  return quick
+end
+
 local answers = {}
 for i = 1, count do
   KEYS[1], KEYS[2] = keys[i], keys[2 * count + i]
   local ran, answer = false, false
-  if nobody_waits then ran, answer = pcall(quick_grant, tokens[i], tokens[i], ttl, label or '', time, 'NX') end
+  if nobody_waits then ran, answer = pcall(quick_grant, tokens[i], label or '') end
   if not (ran and answer) then
     local queue = keys[count + i]
     KEYS[3], KEYS[4], ARGV[1] = queue, string.sub(queue, 1, -2) .. 'w', tokens[i]

@@ -8,12 +8,14 @@ local WATERMARK, RETENTION = KEYS[5], ARGV[5]
 local token, expiry, value, label = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local time = call('TIME')
 
---@quick
-
 -- Fast path for a free lock without waiters, if the value is fencelock's own. The record is as in fixed.lua.
-if expiry ~= '0' and string.sub(value, 1, 4) == 'fl1-' and call('EXISTS', KEYS[3]) == 0 then
-  local quick = quick_grant(value, '~' .. redis.sha1hex(value) .. '~' .. token .. '~', expiry, label, time, 'NX')
-  if quick then return {'fixed', quick, tonumber(expiry)} end
+if expiry ~= '0' and string.sub(value, 1, 4) == 'fl1-' and call('EXISTS', KEYS[1], KEYS[3]) == 0 then
+  local ttl, owner = expiry, '~' .. redis.sha1hex(value) .. '~' .. token .. '~'
+  --@quick
+  if quick then
+    call('SET', KEYS[1], value, 'PX', expiry)
+    return {'fixed', quick, tonumber(expiry)}
+  end
 end
 
 --@common

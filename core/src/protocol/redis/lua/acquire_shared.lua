@@ -8,16 +8,19 @@ local WATERMARK, RETENTION = KEYS[7], ARGV[5]
 local token, ttl, label = ARGV[1], ARGV[2], ARGV[4] or ''
 local time = call('TIME')
 
---@quick
-
 -- Fast path for a free lock without waiters. It returns before the shared functions are defined.
-local quick = quick_grant(token, token, ttl, label, time, 'NX')
-if quick then
-  if call('EXISTS', KEYS[3]) == 0 then return quick end
-  call('DEL', KEYS[1])
+if call('EXISTS', KEYS[1], KEYS[3]) == 0 then
+  local owner = token
+  --@quick
+  if quick then
+    call('SET', KEYS[1], token, 'PX', ttl)
+    return quick
+  end
 end
 
 --@common
+
+--@trim
 
 --@shared
 

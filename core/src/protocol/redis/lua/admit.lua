@@ -9,6 +9,8 @@ local time = call('TIME')
 
 --@common
 
+--@trim
+
 --@shared
 
 return try_admit_waiters()

@@ -6,6 +6,8 @@ local WATERMARK, RETENTION = KEYS[7], ARGV[4]
 
 --@retention
 
+--@trim
+
 local time = call('TIME')
 
 --@common

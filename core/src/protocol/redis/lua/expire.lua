@@ -5,6 +5,8 @@ local WATERMARK, RETENTION = KEYS[5], ARGV[7]
 
 --@retention
 
+--@trim
+
 local value, action, ms, client, number = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[4], ARGV[5]
 if call('GET', KEYS[1]) ~= value then return {-2} end
 local remaining, time = call('PTTL', KEYS[1]), call('TIME')

@@ -4,6 +4,8 @@ local WATERMARK, RETENTION = KEYS[7], ARGV[2]
 
 --@retention
 
+--@trim
+
 local holder = call('GET', KEYS[1])
 if not holder then return 0 end
 local hash = redis.sha1hex(holder)

@@ -8,6 +8,8 @@ local time = call('TIME')
 
 --@common
 
+--@trim
+
 --@shared
 
 local client, window = ARGV[1], tonumber(ARGV[2])

@@ -12,6 +12,8 @@ end
 
 --@retention
 
+--@trim
+
 local holders = call('MGET', unpack(keys, 1, count))
 local nobody_waits = call('EXISTS', unpack(keys, count + 1, 2 * count)) == 0
 local answers, freed = {}, {}

@@ -4,6 +4,8 @@ local WATERMARK, RETENTION = KEYS[7], ARGV[2]
 
 --@retention
 
+--@trim
+
 local token, holder = ARGV[1], call('GET', KEYS[1])
 if holder == token and call('EXISTS', KEYS[3]) == 0 then
   call('DEL', KEYS[1])

@@ -10,13 +10,3 @@ local function lead_over_clock(fence, time)
   local lead = (tonumber(fence) or 0) / 1000 - time[1] * 1000 - time[2] / 1000
   return math.min(math.max(0, math.ceil(lead)), 9007199254740)
 end
-
--- Shortens the record of a lock that was just freed, as the record was to outlast the whole lease.
-local function trim_record(key)
-  if is_brief then return call('PEXPIRE', key, '120000') end
-  local left = call('PTTL', key)
-  if left == -1 or left > retention + 60000 then
-    local lead = lead_over_clock(string.match(call('GET', key), '^%d+'), call('TIME'))
-    call('PEXPIRE', key, string.format('%.0f', retention + lead))
-  end
-end
