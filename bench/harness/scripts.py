@@ -10,6 +10,6 @@ WATERMARK = "watermark:fl:w"
 
 def source(name: str) -> bytes:
     text = (LUA / f"{name}.lua").read_text()
-    for part in ("retention", "quick", "common"):
+    for part in ("retention", "trim", "quick", "common"):
         text = text.replace(f"--@{part}", (LUA / f"{part}.lua").read_text(), 1)
     return text.encode()

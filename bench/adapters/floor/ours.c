@@ -21,7 +21,7 @@ static char *file(const char *name) {
 
 // Assembles a script as fencelock does (core/src/protocol/redis/scripts.rs), and loads it.
 static void load_ours(const char *name, char sha[SHA_ROOM]) {
-  static const char *const parts[] = {"retention", "quick", "common"};
+  static const char *const parts[] = {"retention", "trim", "quick", "common"};
   char mark[32], *text = file(name);
   for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
     snprintf(mark, sizeof mark, "--@%s", parts[i]);
