@@ -176,7 +176,7 @@ impl Session {
                     &age,
                 ])]
             }
-            Statement::SchemaVersion => vec![[row(&["5", "1"]), vec![None]].concat()],
+            Statement::SchemaVersion => vec![[row(&["6", "1"]), vec![None]].concat()],
             Statement::NameSession => vec![row(&["fencelock"])],
             Statement::SetChannel => {
                 self.channel = value;

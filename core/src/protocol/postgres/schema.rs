@@ -10,7 +10,7 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 
 /// The version of the schema that this client is made for. `sql/schema.sql` has the same number.
-pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION: u32 = 6;
 
 const SCHEMA_TEMPLATE: &str = include_str!("sql/schema.sql");
 const PARTS: [&str; 9] = [

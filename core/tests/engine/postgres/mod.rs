@@ -12,6 +12,7 @@ mod locks;
 mod logins;
 mod names;
 mod networks;
+mod new_names;
 mod older_schema;
 mod poolers;
 mod repair;

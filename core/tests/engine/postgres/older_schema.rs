@@ -83,10 +83,20 @@ fn a_migration_passes_grants_on_to_new_functions_and_restores_no_revoked_one() {
 }
 
 #[test]
-fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() {
+fn schema_2_is_migrated_under_busy_clients_and_an_open_transaction() {
+    assert_migrates_under_busy_clients("ef130c7e", 2);
+}
+
+#[test]
+fn schema_5_is_migrated_under_busy_clients_and_an_open_transaction() {
+    assert_migrates_under_busy_clients("d5c6ccda", 5);
+}
+
+fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
     let stage = Stage::new();
-    let dump = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/stores/ef130c7e");
-    stage.session().run(&std::fs::read_to_string(format!("{dump}/postgres.sql")).unwrap());
+    let dumps = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/stores");
+    let dump = std::fs::read_to_string(format!("{dumps}/{release}/postgres.sql")).unwrap();
+    stage.session().run(&dump);
     let (mut owner, mut backup) = (stage.session(), stage.session());
     owner.run(
         "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencelock TO app;
@@ -99,7 +109,7 @@ fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() 
          SELECT FROM fencelock.lock, fencelock.sharer, fencelock.waiter, fencelock.client, fencelock.boot",
     );
     let (is_over, inside) = (AtomicBool::new(false), [0, 0].map(AtomicU32::new));
-    let rounds = [0; 5].map(AtomicU32::new);
+    let rounds = [0; 7].map(AtomicU32::new);
     let await_rounds = || {
         let before: Vec<_> = rounds.iter().map(|count| count.load(SeqCst)).collect();
         eventually("each client goes on", || {
@@ -125,14 +135,29 @@ fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() 
                 }
             });
         }
+        for rounds in &rounds[5..] {
+            let (url, is_over) = (&url, &is_over);
+            scope.spawn(move || take_new_names(url, rounds, is_over));
+        }
         await_rounds();
-        assert_eq!(version(&stage), 2);
+        assert_eq!(version(&stage), released_version);
         owner.run(&postgres_schema());
         await_rounds();
         is_over.store(true, SeqCst);
     });
-    assert_eq!(version(&stage), 5);
+    assert_eq!(version(&stage), 6);
+    let twice = "SELECT count(*) - count(DISTINCT name) FROM fencelock.lock WHERE name ^@ 'new'";
+    assert_eq!(owner.number(twice), 0, "[broken promise] a name has two rows");
     assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
+}
+
+/// Takes the names `new0`, `new1` and so on.
+fn take_new_names(url: &str, rounds: &AtomicU32, is_over: &AtomicBool) {
+    let (client, begun) = (Client::connect(url).unwrap(), std::time::Instant::now());
+    while !is_over.load(SeqCst) && begun.elapsed() < 2 * HANG_LIMIT {
+        let lock = client.lock(format!("new{}", rounds.fetch_add(1, SeqCst)));
+        lock.acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
+    }
 }
 
 #[test]

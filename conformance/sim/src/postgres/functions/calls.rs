@@ -24,8 +24,11 @@ impl Transaction<'_> {
                 && (now..=now + 90 * SECOND).contains(&boot.marked)
                 && claim.ttl <= boot.longest.min(BRIEF)
         });
-        if is_ready
-            && slots(&claim.token).is_none()
+        let is_fast = is_ready && slots(&claim.token).is_none();
+        if is_fast && !self.tables.locks.contains_key(name) {
+            self.row(name)?;
+        }
+        if is_fast
             && self.may_mint(name)
             && let Some(lock) = self.tables.locks.get_mut(name)
             && (&lock.token, lock.waiting, lock.sharing) == (&None, 0, 0)

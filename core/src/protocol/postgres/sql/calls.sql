@@ -6,24 +6,39 @@
 CREATE OR REPLACE FUNCTION fencelock.acquire(l text, t text, ttl bigint, label text, ticket bigint, client text, push boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
-DECLARE now bigint := fencelock.clock(); f bigint; ignored text;
+DECLARE now bigint := fencelock.clock(); f bigint; place tid; is_free boolean; ignored text;
 BEGIN
+    -- The fast paths take an exclusive lock that is free or new, if the server is ready for its TTL.
     IF length(t) = 26 THEN
-        -- This takes a free lock by one statement, which waits for no row.
-        ignored := set_config('synchronous_commit', 'off', true);
-        UPDATE fencelock.lock k SET fence = greatest(k.fence + 1, now), token = t, until = now + ttl * 1000, ttl = ttl, label = label
-            WHERE k.ctid = (SELECT m.ctid FROM fencelock.lock m
-                    WHERE m.ctid = (SELECT n.ctid FROM fencelock.lock n WHERE n.name = l ORDER BY n.fence DESC LIMIT 1)
-                    AND m.token IS NULL AND m.waiting = 0 AND m.sharing = 0 FOR UPDATE SKIP LOCKED)
-                AND (SELECT b.opens <= now AND b.marked BETWEEN now AND now + 90000000 AND ttl <= least(b.longest, b.brief)
-                    FROM fencelock.boot b WHERE b.one)
-            RETURNING k.fence INTO f;
-        IF FOUND THEN RETURN f || ' 0'; END IF;
+        SELECT k.ctid, k.token IS NULL AND k.waiting = 0 AND k.sharing = 0 INTO place, is_free FROM fencelock.boot b
+            LEFT JOIN (SELECT n.ctid, n.* FROM fencelock.lock n WHERE n.name = l ORDER BY n.fence DESC LIMIT 1) k ON true
+            WHERE b.one AND b.opens <= now AND b.marked BETWEEN now AND now + 90000000 AND ttl <= least(b.longest, b.brief);
+        IF is_free THEN
+            -- This waits for no row. A row that has changed meanwhile is no longer at `place`.
+            UPDATE fencelock.lock k SET fence = greatest(k.fence + 1, now), token = t, until = now + ttl * 1000, ttl = ttl, label = label
+                WHERE k.ctid = (SELECT m.ctid FROM fencelock.lock m WHERE m.ctid = place FOR UPDATE SKIP LOCKED)
+                RETURNING k.fence INTO f;
+        ELSIF FOUND AND place IS NULL AND current_setting('transaction_isolation') = 'read committed'
+            AND pg_try_advisory_xact_lock(hashtextextended(l, 7411))
+        THEN
+            -- This makes the row as row() does. Its snapshot is taken under the advisory lock, so it shows a rival's row. If
+            -- tidy() has deleted the name's row, it also shows the floor that tidy() has raised.
+            ignored := set_config('lock_timeout', '500ms', true);
+            INSERT INTO fencelock.lock AS k (name, fence, token, until, ttl, label)
+                SELECT l, greatest((SELECT d.floor FROM fencelock.tidying d WHERE d.one) + 1, now), t, now + ttl * 1000, ttl, label
+                WHERE NOT EXISTS (SELECT FROM fencelock.lock n WHERE n.name = l)
+                RETURNING k.fence INTO f;
+            IF FOUND THEN DELETE FROM fencelock.shortcut c WHERE c.name = l; END IF;
+        END IF;
+        IF f IS NOT NULL THEN
+            ignored := set_config('synchronous_commit', 'off', true);
+            RETURN f || ' 0';
+        END IF;
     END IF;
     RETURN fencelock.contend(l, t, ttl, label, ticket, client, push);
 END $$;
 
--- The general case of acquire(), which handles only a free exclusive lock itself.
+-- The general case of acquire(), which handles only a free or new exclusive lock itself.
 CREATE OR REPLACE FUNCTION fencelock.contend(l text, t text, ttl bigint, label text, ticket bigint, client text, push boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_variable

@@ -1,4 +1,4 @@
--- The schema of fencelock, version 5. It is one statement, which may run again and beside clients: it installs, migrates
+-- The schema of fencelock, version 6. It is one statement, which may run again and beside clients: it installs, migrates
 -- or repairs the schema, and leaves one alone that is complete or newer.
 -- The text is ASCII, and has nothing that a driver or a migration tool takes for a placeholder.
 DO $install$
@@ -12,11 +12,11 @@ is_new := namespace IS NULL;
 IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE pronamespace = namespace AND proname = 'version') THEN
     installed := (fencelock.version()).version;
 END IF;
-IF installed > 5 THEN RETURN; END IF;
+IF installed > 6 THEN RETURN; END IF;
 missing := (SELECT jsonb_agg(m) FROM (
 --@missing
 ) m);
-IF installed = 5 AND missing IS NULL THEN RETURN; END IF;
+IF installed = 6 AND missing IS NULL THEN RETURN; END IF;
 
 -- The parts whose permissions stay as they are. The migration to version 2 added waiters() without any.
 kept_tables := ARRAY(SELECT oid FROM pg_catalog.pg_class WHERE relnamespace = namespace AND relkind = 'r');
@@ -44,7 +44,7 @@ owner := coalesce(owner::oid, (
 IF is_new THEN CREATE SCHEMA fencelock; END IF;
 
 -- Clients that were made for `oldest` or a later version can use this schema.
-CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) LANGUAGE sql AS 'SELECT 5, 1';
+CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) LANGUAGE sql AS 'SELECT 6, 1';
 
 --@parts
 
