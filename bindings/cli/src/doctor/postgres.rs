@@ -91,8 +91,12 @@ fn check_schema(info: &Info<'_>) -> Vec<Finding> {
         text("owner")
     );
     if version < newest {
-        let what = "the schema is older than this program's: a long transaction slows locks down";
-        findings.push(warning(what.to_owned(), install));
+        let cost = if version < Some(4) {
+            "a long transaction slows locks down"
+        } else {
+            "locks cost the server more"
+        };
+        findings.push(warning(format!("the schema is older than this program's: {cost}"), install));
     } else if version == newest && !text("missing").is_empty() {
         findings.push(error_finding(format!("the schema lacks {}", text("missing")), &install));
     }
