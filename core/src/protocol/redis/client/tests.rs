@@ -21,6 +21,8 @@ struct TestDriver {
     /// How many connections the server accepts.
     max_clients: usize,
     commands: Vec<String>,
+    /// How often the client has written, and then waited for the replies.
+    round_trips: usize,
 }
 
 impl TestDriver {
@@ -41,6 +43,7 @@ impl TestDriver {
             hangs_up_at_client: false,
             max_clients: usize::MAX,
             commands: vec![],
+            round_trips: 0,
         }
     }
 
@@ -84,6 +87,7 @@ impl TestDriver {
     }
 
     fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        self.round_trips += 1;
         if self.open.iter().skip(self.max_clients).any(|open| *open == connection) {
             let full = b"-ERR max number of clients reached\r\n";
             self.client.handle(Input::Received(connection, full), self.now);
@@ -128,6 +132,18 @@ impl TestDriver {
     fn has_sent(&self, command: &str) -> bool {
         self.commands.iter().any(|sent| sent == command)
     }
+}
+
+#[test]
+fn the_first_acquire_follows_two_round_trips_for_the_login_and_the_checks() {
+    let mut driver = TestDriver::new("redis://:secret@h:1/1");
+    let claim = Claim::new("a".into(), Token::from_bits(1), 10_000, "".into());
+    let request = Request::Attempt { claim: claim.into(), queue: false };
+    driver.client.submit(1, request, driver.now + Duration::from_secs(5), driver.now);
+    driver.settle();
+    assert!(driver.has_sent("AUTH") && driver.has_sent("SUBSCRIBE"), "{:?}", driver.commands);
+    assert_eq!(driver.commands[driver.commands.len() - 2..], ["INFO", "EVAL"]);
+    assert_eq!(driver.round_trips, 3, "{:?}", driver.commands);
 }
 
 #[test]
