@@ -87,7 +87,7 @@ class Lease(LeaseBase):
                 background until the lease ends.
         """
         try:
-            if self._lock._linger is not None and self._native.hand_on():
+            if self._lock._options.linger is not None and self._native.hand_on():
                 return
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if hub is not None:
@@ -132,7 +132,7 @@ class Lease(LeaseBase):
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
         if task_scopes:
             end_scope(self)
-        if not self._lock._confirm_release:
+        if not self._lock._options.confirm_release:
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):
                 return

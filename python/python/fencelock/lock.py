@@ -123,7 +123,10 @@ class Lock(LockBase[Lease]):
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
         # The checks below are guarded by inline conditions: most acquires need none of them, and a
         # condition is cheaper than a call.
-        if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
+        if (
+            self._options.linger is not None
+            and (lease := self._take_lingering(caller_id)) is not None
+        ):
             return lease
         if acquire_hooks and acquire_hooks[0](self):
             with _commits.wait_with_kept_leases():

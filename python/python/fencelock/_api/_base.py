@@ -146,39 +146,17 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         "__dict__",
         "__weakref__",
         "_client",
-        "_confirm_release",
         "_enter_timeout",
         "_entries",
-        "_group",
         "_key",
-        "_label",
-        "_linger",
-        "_max_hold",
-        "_min_replicas",
         "_name",
         "_native",
         "_on_lost",
+        "_options",
         "_others",
-        "_outlast_outage",
-        "_renew",
-        "_shared",
-        "_slots",
-        "_ttl",
     )
 
     _display_name: ClassVar[str]
-
-    _ttl: float
-    _renew: bool
-    _max_hold: float | None
-    _label: str
-    _group: str
-    _min_replicas: int
-    _shared: bool
-    _slots: int | None
-    _linger: float | None
-    _confirm_release: bool
-    _outlast_outage: bool
 
     def __init__(
         self, client: ClientBase, name: str, *, on_lost: OnLost[LeaseT] | None, **options: object
@@ -195,19 +173,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         Passing the keywords through `__new__` and `__init__` would cost more than all of this.
         """
         self._name = name if type(name) is str else check_str(name, "the name")
-        (
-            self._ttl,
-            self._renew,
-            self._max_hold,
-            self._label,
-            self._group,
-            self._min_replicas,
-            self._shared,
-            self._slots,
-            self._linger,
-            self._confirm_release,
-            self._outlast_outage,
-        ) = options[0]
+        self._options = options
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client
         self._entries: Entries[LeaseT] = Entries(name)
@@ -217,7 +183,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         self._others: tuple[LockBase[Any], ...] = ()
         # The timeout of a `with` in seconds. Only `once` sets it.
         self._enter_timeout: float | None = None
-        self._native = options[1].lock(client._native, name)
+        self._native = options.native.lock(client._native, name)
 
     @property
     def name(self) -> str:
@@ -227,57 +193,58 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     @property
     def ttl(self) -> float:
         """How many seconds a lease lasts without renewal."""
-        return self._client._native.default_ttl if self._ttl is DEFAULT_TTL else self._ttl
+        ttl = self._options.ttl
+        return self._client._native.default_ttl if ttl is DEFAULT_TTL else ttl
 
     @property
     def renew(self) -> bool:
         """Whether a lease is renewed in the background."""
-        return self._renew
+        return self._options.renew
 
     @property
     def max_hold(self) -> float | None:
         """The longest time that a lease is held, in seconds; None: no limit."""
-        return self._max_hold
+        return self._options.max_hold
 
     @property
     def label(self) -> str:
         """The label as it was given. If it is empty, `Client.inspect` shows host and process."""
-        return self._label
+        return self._options.label
 
     @property
     def group(self) -> str:
         """The group under which the lock's metrics are reported."""
-        return self._group
+        return self._options.group
 
     @property
     def min_replicas(self) -> int:
         """How many replicas must have the lock before it is granted."""
-        return self._min_replicas
+        return self._options.min_replicas
 
     @property
     def shared(self) -> bool:
         """Whether others may hold the lock too if they also set `shared`."""
-        return self._shared
+        return self._options.shared
 
     @property
     def slots(self) -> int | None:
         """The semaphore's number of slots; None for an exclusive or a `shared` lock."""
-        return self._slots
+        return self._options.slots
 
     @property
     def linger(self) -> float | None:
         """How many seconds this client may keep the lock while another one waits; None: never."""
-        return self._linger
+        return self._options.linger
 
     @property
     def confirm_release(self) -> bool:
         """Whether the end of a `with` waits for the server's response to its release."""
-        return self._confirm_release
+        return self._options.confirm_release
 
     @property
     def outlast_outage(self) -> bool:
         """Whether a wait without a timeout continues through an outage of any length."""
-        return self._outlast_outage
+        return self._options.outlast_outage
 
     def _with_native(self, native: _native.Lock) -> Self:
         """Returns a copy of this lock that acquires `native` instead."""
@@ -296,7 +263,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 
         This never waits, so it needs no check for a deadlock.
         """
-        native = None if self._linger is None else self._native.take_lingering()
+        native = None if self._options.linger is None else self._native.take_lingering()
         return None if native is None else self._wrap_lease(native, caller_id)
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> LeaseT:
@@ -304,7 +271,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         raise NotImplementedError
 
     def _allows_many_holders(self) -> bool:
-        return self._shared or self._slots is not None
+        return self.shared or self.slots is not None
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
 

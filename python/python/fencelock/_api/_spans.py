@@ -74,7 +74,7 @@ def _wrap_async(tracer: Tracer, take: AsyncTake) -> AsyncTake:
 
 def _start_span(tracer: Tracer, lock: LockBase[Any]) -> Span:
     """Starts a child of the current span. The child is not made current, as it has no children."""
-    attributes = {"fencelock.lock.name": lock._name, "fencelock.group": lock._group}
+    attributes = {"fencelock.lock.name": lock._name, "fencelock.group": lock.group}
     return tracer.start_span("fencelock.acquire", kind=SpanKind.CLIENT, attributes=attributes)
 
 

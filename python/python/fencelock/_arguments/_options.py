@@ -8,6 +8,7 @@ import math
 import os
 import reprlib
 from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -174,8 +175,23 @@ LOCK_OPTIONS: Final[dict[str, tuple[object, Callable[[Any, str], object]]]] = {
 }
 """The engine's name of each option, with its default in signatures and its validator."""
 
-LockOptions: TypeAlias = tuple[tuple[Any, ...], _native.Settings]
-"""The validated options of a lock: in the order of `LOCK_OPTIONS`, and for the engine."""
+
+@dataclass(frozen=True, slots=True)
+class LockOptions:
+    """The validated options of a lock. Locks with equal options share one of these objects."""
+
+    ttl: float
+    renew: bool
+    max_hold: float | None
+    label: str
+    group: str
+    min_replicas: int
+    shared: bool
+    slots: int | None
+    linger: float | None
+    confirm_release: bool
+    outlast_outage: bool
+    native: _native.Settings
 
 
 def _is_default(value: object, default: object) -> bool:
@@ -186,14 +202,14 @@ def _is_default(value: object, default: object) -> bool:
 # as an invalid value may equal a valid one, such as `ttl=True` and `ttl=1`.
 @functools.lru_cache(maxsize=128, typed=True)
 def _convert_lock_options(*given: object) -> LockOptions:
-    values, pairs = [], []
+    values: dict[str, Any] = {}
+    pairs = []
     for value, (name, (default, check)) in zip(given, LOCK_OPTIONS.items(), strict=True):
-        checked = default if _is_default(value, default) else check(value, name)
-        values.append(checked)
+        values[name] = checked = default if _is_default(value, default) else check(value, name)
         # The engine chooses its own default, which for `ttl` and `min_replicas` is the URL's.
         if not _is_default(checked, default):
             pairs.append((name, checked))
-    return tuple(values), _native.Settings(pairs)
+    return LockOptions(**values, native=_native.Settings(pairs))
 
 
 def lock_options(*given: Any) -> LockOptions:  # noqa: ANN401

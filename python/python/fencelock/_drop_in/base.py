@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import itertools
 import math
@@ -316,7 +317,7 @@ class DropInBase(Generic[ClientT]):
                 if timeout or chosen is not None:
                     raise
             else:
-                lock._renew = False
+                lock._options = dataclasses.replace(lock._options, renew=False)
                 return lock
         # The 0 is `outage`: with it, a short `blocking_timeout` doesn't cut off the first response.
         lock._native = lock._native.for_drop_in(None, None, 0, None)
@@ -326,7 +327,7 @@ class DropInBase(Generic[ClientT]):
         """Records an acquire. The lease is kept only if the token alone can't manage the lock."""
         native = lease._native
         # A token can't release a lock on ZooKeeper.
-        is_needed = lease._lock._renew or lease._lock._key[0].startswith("zookeeper")
+        is_needed = lease._lock.renew or lease._lock._key[0].startswith("zookeeper")
         stored = native.owner_token().encode() if token is None else self._to_bytes(token)
         holding = Holding(stored, native.fence, lease if is_needed else None)
         if token is None:

@@ -25,7 +25,7 @@ class Holding:
     def __init__(self, token: bytes, fence: int, lease: LeaseBase | None = None) -> None:
         self.token, self.fence = token, fence
         self.native = None if lease is None else lease._native
-        self.is_renewed = lease is not None and lease._lock._renew
+        self.is_renewed = lease is not None and lease._lock.renew
         # This keeps the client from being collected, and lets `_ending` see the lease.
         self._lease = lease
 

@@ -274,7 +274,7 @@ def _can_end_elsewhere(lease: LeaseBase | None) -> bool:
 
 def _is_held_indefinitely(lease: LeaseBase | None) -> bool:
     """Whether the lease is held and won't expire by itself: it is renewed, without `max_hold`."""
-    if lease is None or not lease._lock._renew or lease._lock._max_hold is not None:
+    if lease is None or not lease._lock.renew or lease._lock.max_hold is not None:
         return False
     return lease.is_held()
 

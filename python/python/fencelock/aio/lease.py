@@ -106,7 +106,7 @@ class Lease(LeaseBase):
                 background until the lease ends.
         """
         try:
-            if self._lock._linger is None or not self._native.hand_on():
+            if self._lock._options.linger is None or not self._native.hand_on():
                 await run_operation(self._native.begin_release, None)
         except LockLostError:
             self._keep_until_notified()
@@ -212,10 +212,10 @@ class Lease(LeaseBase):
             await self.__aexit__(type(other), other, other.__traceback__)
             raise
         end_scope(self)
-        if not self._lock._confirm_release and release_without_waiting(self._native):
+        if not self._lock._options.confirm_release and release_without_waiting(self._native):
             return
         try:
-            if self._lock._linger is None or not self._native.hand_on():
+            if self._lock._options.linger is None or not self._native.hand_on():
                 await run_uncancellable(self._native.begin_release, RELEASE_LIMIT)
         except NotHeldError:
             # The block already released the lease.

@@ -158,7 +158,10 @@ class Lock(LockBase[Lease]):
 
     async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
-        if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
+        if (
+            self._options.linger is not None
+            and (lease := self._take_lingering(caller_id)) is not None
+        ):
             return lease
         if limit != 0 and innermost_scope() is not None:
             try:
