@@ -138,7 +138,7 @@ pub(crate) fn release_held_leases(instance: &Bound<'_, PyAny>) -> PyResult<()> {
     let Some(entries) = instance.getattr_opt(intern!(py, "_entries"))? else {
         return native(instance);
     };
-    let inside = entries.getattr(intern!(py, "inside"))?.cast_into::<PyList>()?;
+    let inside = entries.cast_into::<PyList>()?;
     let Some(frame) = calling_frame(py) else { return Ok(()) };
     // This is a copy, as other threads may remove their entries meanwhile.
     for entry in inside.to_tuple() {

@@ -17,7 +17,7 @@ import redis
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, Run, Server, eventually, waiters
-from fencelock._scopes._tracking import Entries
+from fencelock._scopes._entries import Entry, find_exiting
 
 
 def test_acquire_excludes_until_release(client: fencelock.Client, name: str) -> None:
@@ -267,16 +267,16 @@ class FakeLock:
     """A fake lock that tracks its `with` blocks as `Lock` does, but excludes no caller."""
 
     def __init__(self) -> None:
-        self.entries: Entries[AlwaysHeld] = Entries("n")
+        self.entries: list[Entry[AlwaysHeld]] = []
         self.left: list[AlwaysHeld] = []
 
     def __enter__(self) -> AlwaysHeld:
         lease = AlwaysHeld()
-        self.entries.inside.append((sys._getframe().f_back, lease, None))
+        self.entries.append((sys._getframe().f_back, lease, None))
         return lease
 
     def __exit__(self, *_: object) -> None:
-        entry = self.entries.find_exiting()
+        entry = find_exiting(self.entries, "n")
         self.entries.remove(entry)
         self.left.append(entry[1])
 
@@ -333,7 +333,7 @@ def test_an_ambiguous_exit_is_rejected() -> None:
         next(user)
     with pytest.raises(fencelock.NotHeldError, match="which of them"):
         next(users[0])
-    assert len(lock.entries.inside) == 2
+    assert len(lock.entries) == 2
 
 
 def test_async_with_releases_its_own_lease(run: Run, url: str, name: str) -> None:

@@ -75,9 +75,9 @@ def pay(*_request: object) -> int:
 
 def lose(client: fencelock.Client, name: str = "a") -> None:
     """Takes a lock away, and waits until its holder knows."""
-    leases = [one() for one in fencelock._process._ending.leases.copy()]
+    leases = fencelock._process._leases.find_all_held()
     client.force_release(name)
-    eventually(lambda: not any(one and one.name == name and one.is_held() for one in leases))
+    eventually(lambda: not any(one.name == name and one.is_held() for one in leases))
 
 
 def losing_job(client: fencelock.Client) -> Callable[[fencelock.Lease], None]:

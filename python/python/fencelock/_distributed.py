@@ -21,13 +21,12 @@ from fencelock._arguments._options import (
     to_seconds,
 )
 from fencelock._process import _events, _greenlets
+from fencelock._process._leases import LockKey
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
-    Entries,
-    FrameInfo,
-    LockKey,
     current_caller,
     deadlock_error,
     enclosing_leases,
@@ -246,7 +245,7 @@ class DistributedLock:
             self._current_lock()
         self._lease_cells = _LeaseCells(self._thread_local)
         self._has_tried = False
-        self._entries: Entries[_BlockLease] = Entries(self.lock_name)
+        self._entries: list[Entry[_BlockLease]] = []
 
     @property
     def _lease_cell(self) -> _ThreadCell | _LeaseCell:
@@ -446,7 +445,7 @@ class DistributedLock:
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`."""
-        frame, inside = sys._getframe().f_back, self._entries.inside
+        frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         cell, block = self._lease_cell, _BlockLease()
         before = cell.lease
@@ -470,15 +469,15 @@ class DistributedLock:
         Raises:
             LockLostError: The block raised no exception, but the lease was lost.
         """
-        if self._entries.inside:
-            entry = self._entries.find_exiting()
+        if self._entries:
+            entry = find_exiting(self._entries, self.lock_name)
             try:
                 exit_scope(lambda: self._release_block(entry[1]), exc)
             except LockLostError:
-                self._entries.remove(entry)
+                remove_entry(self._entries, entry)
                 raise
             # Not in a `finally`, for the reason given in `Lock.__exit__`.
-            self._entries.remove(entry)
+            remove_entry(self._entries, entry)
         else:
             # The program used `ExitStack.push` after `acquire()`.
             exit_scope(self.release, exc)
@@ -493,7 +492,7 @@ class DistributedLock:
 
     def _was_reacquired(self, cell: _ThreadCell | _LeaseCell, block: _BlockLease) -> bool:
         """Whether the body of a `with` has released the lock and acquired it again."""
-        others = [entry[1].lease for entry in self._entries.inside.copy()]
+        others = [entry[1].lease for entry in self._entries.copy()]
         return (
             cell.lease is not None
             and cell.caller_id == block.caller_id

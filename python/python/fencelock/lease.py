@@ -13,7 +13,7 @@ from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._process import _events, _greenlets
 from fencelock._process._clients import has_cut_off
-from fencelock._scopes._tracking import begin_scope, current_caller, end_scope, task_scopes
+from fencelock._scopes._tracking import begin_scope, current_caller
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 
@@ -130,8 +130,6 @@ class Lease(LeaseBase):
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
-        if task_scopes:
-            end_scope(self)
         if not self._lock._options.confirm_release:
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):

@@ -13,20 +13,19 @@ from fencelock._api._base import LockBase
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
-from fencelock._process import _ending, _events, _greenlets
+from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _commits, _own_waits
 from fencelock._scopes._commits import CommitGuard, acquire_hooks, call_scope
-from fencelock._scopes._own_waits import explain_own_wait, this_thread
+from fencelock._scopes._entries import FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
     CallerId,
-    FrameInfo,
     begin_scope,
     check_holder_not_blocked,
     check_not_nested,
     current_caller,
-    innermost_scope,
-    task_scopes,
+    this_thread,
 )
 from fencelock.errors import LockLostError, WouldDeadlockError
 from fencelock.lease import Lease, exit_scope
@@ -131,8 +130,9 @@ class Lock(LockBase[Lease]):
         if acquire_hooks and acquire_hooks[0](self):
             with _commits.wait_with_kept_leases():
                 return self._take_untraced(limit, caller_id)
-        key, waits = self._key, limit != 0
-        if waits and innermost_scope() is not None:
+        key, thread = self._key, this_thread.leases
+        may_wait_for_itself = limit != 0 and thread.by_lock.get(key)
+        if may_wait_for_itself:
             try:
                 check_not_nested(key, has_timeout=limit is not None)
             except WouldDeadlockError:
@@ -150,20 +150,13 @@ class Lock(LockBase[Lease]):
         if "greenlet" in sys.modules and (hub := _greenlets.current_hub()) is not None:
             return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
-        checked = self if limit is None and _ending.is_secondary_thread() else None
-        if "asyncio" not in sys.modules:
-            return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
-        if waits and task_scopes:
+        checked = self if limit is None and thread.is_secondary else None
+        if may_wait_for_itself and "asyncio" in sys.modules:
             check_holder_not_blocked(key, has_timeout=limit is not None)
-        own_leases = this_thread.leases
-        if waits and own_leases.holds(key):
-            with explain_own_wait(key):
-                native = self._native.acquire(limit, checked)
-        else:
-            native = self._native.acquire(limit, checked)
-        lease = self._wrap_lease(native, caller_id)
-        own_leases.add(key, lease)
-        return lease
+            if has_acquired(key):
+                with explain_own_wait(key):
+                    return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
@@ -225,7 +218,7 @@ class Lock(LockBase[Lease]):
         Raises:
             FencelockError: The same errors as `acquire`.
         """
-        frame, inside = sys._getframe().f_back, self._entries.inside
+        frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         lease = self._take(self._enter_timeout, current_caller())
         # The caller owns the lease from here on, as in `_acquire`. `+=` replaces `append`, because
@@ -246,16 +239,15 @@ class Lock(LockBase[Lease]):
         Raises:
             LockLostError: The block raised no exception, but the lease was lost.
         """
-        entries = self._entries
-        entry = entries.find_exiting()
+        entry = find_exiting(self._entries, self._name)
         try:
             exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            entries.remove(entry)
+            remove_entry(self._entries, entry)
             raise
         # Not in a `finally`: if a signal handler's exception interrupts the release,
         # `_native.Leaving` needs the entry to find the lease.
-        entries.remove(entry)
+        remove_entry(self._entries, entry)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.

@@ -24,10 +24,9 @@ from fencelock._arguments._options import (
 from fencelock._process import _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
-    Entries,
-    FrameInfo,
     check_not_nested,
     current_caller,
 )
@@ -162,7 +161,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: Entries[Leases] = Entries(self._first.name)
+        self._entries: list[Entry[Leases]] = []
 
     def acquire(self, timeout: Duration | None = None) -> Leases:
         """Acquires all locks, and waits in the queue of each that is taken.
@@ -211,7 +210,7 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: The same errors as `acquire`.
         """
-        frame, inside = sys._getframe().f_back, self._entries.inside
+        frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         leases = self._acquire(None, current_caller())
         # `+=` instead of `append`, for the reason given in `Lock.__enter__`.
@@ -230,13 +229,13 @@ class Locks(LocksBase[Lock]):
         Raises:
             LockLostError: The block raised no exception, but a lease was lost.
         """
-        entry = self._entries.find_exiting()
+        entry = find_exiting(self._entries, self._first.name)
         try:
             exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            self._entries.remove(entry)
+            remove_entry(self._entries, entry)
             raise
-        self._entries.remove(entry)
+        remove_entry(self._entries, entry)
 
 
 class Election:

@@ -6,7 +6,6 @@ import itertools
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
-from weakref import ref
 
 from fencelock import _native
 from fencelock._arguments import _hints, _options
@@ -20,7 +19,7 @@ from fencelock._arguments._options import (
     lock_options,
     optional_seconds,
 )
-from fencelock._process import _ending, _events, _greenlets, _workers
+from fencelock._process import _events, _greenlets, _workers
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import (
     CredentialsFunction,
@@ -28,9 +27,11 @@ from fencelock._process._credentials import (
     RunCoroutine,
     run_in_new_loop,
 )
+from fencelock._process._leases import LockKey, ThreadLeases
 from fencelock._redis._clients import Provider
 from fencelock._scopes import _tracking
-from fencelock._scopes._tracking import CallerId, Entries, LockKey
+from fencelock._scopes._entries import Entry
+from fencelock._scopes._tracking import CallerId, this_thread
 from fencelock.errors import LossReason
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
@@ -176,7 +177,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         self._options = options
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client
-        self._entries: Entries[LeaseT] = Entries(name)
+        self._entries: list[Entry[LeaseT]] = []
         server, prefix = client._store
         self._key: LockKey = (server, prefix, name)
         # The locks that `lock_all` acquires together with this one.
@@ -255,7 +256,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
                     setattr(lock, slot, getattr(self, slot))
         lock._native, lock._name = native, native.name
         lock._key = (*self._client._store, native.name)
-        lock._entries = Entries(native.name)
+        lock._entries = []
         return lock
 
     def _take_lingering(self, caller_id: CallerId | None) -> LeaseT | None:
@@ -305,7 +306,15 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 class LeaseBase(metaclass=_hints.HintedMeta):
     """The state and the non-waiting methods of both `Lease` classes."""
 
-    __slots__ = ("__dict__", "__weakref__", "_callbacks", "_lock", "_native")
+    __slots__ = (
+        "__dict__",
+        "__weakref__",
+        "_callbacks",
+        "_lock",
+        "_native",
+        "_task_thread",
+        "_thread",
+    )
 
     _display_name: ClassVar[str]
 
@@ -315,7 +324,14 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         # Keep the lock, and through it the client, alive for as long as the lease exists.
         self._lock = lock
         self._callbacks: dict[int, Callable[[Any], object]] = {}
-        _ending.leases.add(ref(self, _ending.leases.discard))
+        # The thread of the task that has entered this lease's scope, if a task has.
+        self._task_thread: ThreadLeases | None = None
+        self._thread = this_thread.leases
+        self._thread.add(self)
+
+    def _is_held_indefinitely(self) -> bool:
+        """Whether the lease is held and won't expire: it is renewed, without `max_hold`."""
+        return self._lock.renew and self._lock.max_hold is None and self._native.is_held()
 
     def _add_callback(self, callback: Callable[[Any], object]) -> int:
         """Stores an `on_lost` callback for the lifetime of the lease, and returns its id."""

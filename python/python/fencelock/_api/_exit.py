@@ -6,7 +6,7 @@ import atexit
 import threading
 
 from fencelock import client
-from fencelock._process import _clients, _ending, _events, _workers
+from fencelock._process import _clients, _events, _leases, _workers
 
 
 def _shut_down() -> None:
@@ -37,9 +37,8 @@ class _ExitHandler:
         _events.run_exit_hooks()
         if _workers.will_be_joined():
             # A `multiprocessing` worker that waits for one of our leases would block the exit.
-            for lease_ref in _ending.leases.copy():
-                if (lease := lease_ref()) is not None and lease.is_held():
-                    lease._lock._client._native.close()
+            for lease in _leases.find_all_held():
+                lease._lock._client._native.close()
 
     def __del__(self) -> None:
         # A new `multiprocessing` worker drops the handlers uncalled and keeps running: don't close

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencelock import _native
-from fencelock._process import _events, _forks, _frames, _greenlets, _stalls
+from fencelock._process import _events, _forks, _frames, _greenlets, _leases, _stalls
 from fencelock._process._clients import live_clients
 from fencelock._process._stalls import LoopWait, Stall, Wait
 from fencelock.errors import WouldDeadlockError
@@ -36,9 +36,6 @@ _REQUIRED_REPEATS: Final = 3
 """How many checks in a row must find the same stalls. A woken thread looks stalled until it runs.
 """
 
-leases: set[ref[LeaseBase]] = set()
-"""Every live lease. A `WeakSet` would be slower, and can't be copied atomically."""
-
 loop_waits: set[ref[LoopWait]] = set()
 """The waits without a timeout of all tasks that run outside the main thread."""
 
@@ -52,19 +49,6 @@ hook has not been registered.
 
 _forks.after_fork(_waits.clear)
 _forks.after_fork(loop_waits.clear)
-
-
-class _CurrentThread(threading.local):
-    """Caches for each thread whether it is the main thread, and registers the exit hook."""
-
-    def __init__(self) -> None:
-        self.is_secondary_thread = threading.current_thread() is not threading.main_thread()
-        register_exit_hook()
-
-
-def is_secondary_thread() -> bool:
-    """Whether the calling thread is not the main thread, and so may outlive it."""
-    return _current_thread.is_secondary_thread
 
 
 def register_exit_hook() -> None:
@@ -165,7 +149,8 @@ class _Watcher:
             own = [wait for wait in waits if wait.thread is thread]
             if stall := _stalls.classify_thread(own, frames.get(thread.ident or 0)):
                 stalls[thread] = stall
-        blockers = _stalls.find_blockers(stalls, _unexpiring_leases())
+        unexpiring = [lease for lease in _leases.find_all_held() if lease._is_held_indefinitely()]
+        blockers = _stalls.find_blockers(stalls, unexpiring)
         overdue = {wait: lease for wait, lease in blockers.items() if self._is_overdue(lease)}
         non_daemon_stalls = [stalls.get(other) for other in threads if not other.daemon]
         if all(other in stalls and stalls[other].is_certain for other in threads):
@@ -215,18 +200,5 @@ def _fail_waits(blockers: dict[Wait, LeaseBase]) -> None:
         wait.fail(WouldDeadlockError(text, lock=lease.name))
 
 
-def _unexpiring_leases() -> list[LeaseBase]:
-    """Returns the held leases that never expire: those renewed and without `max_hold`."""
-    return [
-        lease
-        for weak in leases.copy()
-        if (lease := weak()) is not None
-        if lease._lock.renew and lease._lock.max_hold is None and lease.is_held()
-    ]
-
-
 def _is_fencelock_thread(thread: threading.Thread) -> bool:
     return thread.daemon and thread.name.startswith("fencelock-")
-
-
-_current_thread = _CurrentThread()

@@ -1,7 +1,7 @@
 """Detects free-threaded Python.
 
 Without the GIL, reading the frame of another running thread may crash the interpreter. So each
-`with` records what is needed from its own frame (`_tracking.FrameInfo`).
+`with` records what is needed from its own frame (`_entries.FrameInfo`).
 """
 
 from __future__ import annotations

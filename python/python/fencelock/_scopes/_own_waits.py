@@ -11,62 +11,25 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
-from weakref import ref
 
 from fencelock._process import _events
-from fencelock._scopes._tracking import deadlock_error
+from fencelock._scopes._tracking import deadlock_error, this_thread
 from fencelock.errors import AcquireTimeoutError
 
 if TYPE_CHECKING:
-    from fencelock._scopes._tracking import LockKey
-    from fencelock.lease import Lease
+    from fencelock._process._leases import LockKey
 
 WARN_AFTER: Final = 2.0
 """How many seconds a thread waits for its own lock before a warning is logged."""
-
-PRUNE_AT: Final = 64
-"""How many leases are tracked for a thread before the ended ones are first pruned."""
 
 acquire_code: object = None
 """The code object of `Lock._take`, which identifies the stack frames of blocking acquires."""
 
 
-class LeaseTable:
-    """Weak references to the leases that one thread acquired, by lock."""
-
-    __slots__ = ("_leases", "_prune_at")
-
-    def __init__(self) -> None:
-        self._leases: dict[LockKey, ref[Lease]] = {}
-        self._prune_at = PRUNE_AT
-
-    def add(self, key: LockKey, lease: Lease) -> None:
-        """Tracks a lease, and prunes ended ones when the table has grown."""
-        tracked = self._leases
-        tracked[key] = ref(lease)
-        if len(tracked) > self._prune_at:
-            self._leases = {
-                key: weak
-                for key, weak in tracked.copy().items()
-                if (known := weak()) is not None and known._native.is_held()
-            }
-            self._prune_at = max(PRUNE_AT, 2 * len(self._leases))
-
-    def holds(self, key: LockKey) -> bool:
-        """Whether the thread holds this lock."""
-        tracked = self._leases.get(key)
-        lease = None if tracked is None else tracked()
-        return lease is not None and lease._native.is_held()
-
-
-class _ThreadLeases(threading.local):
-    """The calling thread's leases. They are tracked only if the program has imported asyncio."""
-
-    def __init__(self) -> None:
-        self.leases = LeaseTable()
-
-
-this_thread = _ThreadLeases()
+def has_acquired(key: LockKey) -> bool:
+    """Whether the calling thread has acquired a lease of this lock that is still held."""
+    thread = this_thread.leases
+    return any(lease._thread is thread for lease in thread.find_held(key))
 
 
 def refuse_behind_interrupted() -> None:

@@ -10,7 +10,7 @@ from weakref import ref
 from fencelock._api._base import LeaseBase
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
-from fencelock._scopes._tracking import begin_scope, current_caller, end_scope
+from fencelock._scopes._tracking import begin_scope, current_caller
 from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio._port import (
     call_on_loss,
@@ -211,7 +211,6 @@ class Lease(LeaseBase):
             self._cancellers.append(CancelOnLoss(None, None))
             await self.__aexit__(type(other), other, other.__traceback__)
             raise
-        end_scope(self)
         if not self._lock._options.confirm_release and release_without_waiting(self._native):
             return
         try:

@@ -23,17 +23,15 @@ from fencelock._api._base import ClientBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
-from fencelock._process import _ending
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
-    FrameInfo,
     begin_scope,
     check_not_nested,
     current_caller,
-    find_with_frame,
-    innermost_scope,
+    this_thread,
 )
 from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering
@@ -163,7 +161,8 @@ class Lock(LockBase[Lease]):
             and (lease := self._take_lingering(caller_id)) is not None
         ):
             return lease
-        if limit != 0 and innermost_scope() is not None:
+        thread = this_thread.leases
+        if limit != 0 and thread.by_lock.get(self._key):
             try:
                 # Report the error as a timeout too, as an enclosing `asyncio.timeout` or `wait_for`
                 # can't be detected here.
@@ -175,7 +174,7 @@ class Lock(LockBase[Lease]):
                     if native is not None:
                         return self._wrap_lease(native, caller_id)
                 raise
-        if limit is None and _ending.is_secondary_thread():
+        if limit is None and thread.is_secondary:
             return self._wrap_lease(await _unbounded.acquire(self), caller_id)
         return self._wrap_lease(await run_operation(self._native.begin_acquire, limit), caller_id)
 
@@ -225,7 +224,7 @@ class Lock(LockBase[Lease]):
         caller_id = current_caller(task)
         lease = self._take_fast(caller_id) or await self._acquire(None, caller_id)
         lease._cancel_block_on_loss(task)
-        self._entries.inside.append((frame, lease, FrameInfo(frame) if NO_GIL else None))
+        self._entries.append((frame, lease, FrameInfo(frame) if NO_GIL else None))
         return lease
 
     def __aexit__(
@@ -239,8 +238,8 @@ class Lock(LockBase[Lease]):
         Raises:
             LockLostError: The lease was lost, and the block raised no other exception.
         """
-        entry = self._entries.find_exiting()
-        self._entries.remove(entry)
+        entry = find_exiting(self._entries, self._name)
+        remove_entry(self._entries, entry)
         return entry[1].__aexit__(exc_type, exc, traceback)
 
     def __call__(

@@ -13,13 +13,11 @@ from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, find_with_frame, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
-    Entries,
-    FrameInfo,
     begin_scope,
     current_caller,
-    find_with_frame,
 )
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -112,7 +110,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: Entries[Leases] = Entries(self._first.name)
+        self._entries: list[Entry[Leases]] = []
 
     def acquire(self, timeout: Duration | None = None) -> Entering[Leases]:
         """Acquires all locks. Await the call, or use it in `async with`.
@@ -157,7 +155,7 @@ class Locks(LocksBase[Lock]):
         leases = await self._acquire(None, current_caller(task))
         for lease in leases:
             lease._cancel_block_on_loss(task)
-        self._entries.inside.append((frame, leases, FrameInfo(frame) if NO_GIL else None))
+        self._entries.append((frame, leases, FrameInfo(frame) if NO_GIL else None))
         return leases
 
     async def __aexit__(
@@ -171,8 +169,8 @@ class Locks(LocksBase[Lock]):
         Raises:
             LockLostError: A lease was lost, and the block raised no other exception.
         """
-        entry = self._entries.find_exiting()
-        self._entries.remove(entry)
+        entry = find_exiting(self._entries, self._first.name)
+        remove_entry(self._entries, entry)
         await entry[1].__aexit__(exc_type, exc, traceback)
 
 

@@ -1,0 +1,74 @@
+"""The table of this process's leases, by thread and lock.
+
+The checks for deadlocks and the interpreter's exit both read it. Only a thread itself adds to its
+part, so the table needs no mutex, which a forked child could inherit locked.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final, TypeAlias
+from weakref import ref
+
+if TYPE_CHECKING:
+    from fencelock._api._base import LeaseBase
+
+LockKey: TypeAlias = tuple[str, str, str]
+"""A lock's server, prefix and name: the same for all objects of one lock."""
+
+PRUNE_AT: Final = 64
+"""How many locks a thread lists before those without leases are first removed."""
+
+_threads: set[ref[ThreadLeases]] = set()
+"""Each thread's part of the table. A `WeakSet` can't be copied atomically."""
+
+
+class ThreadLeases:
+    """The leases that one thread has acquired or entered.
+
+    The object lasts as long as its thread, or a lease that the thread acquired. It also identifies
+    the thread, as the system's thread ids are soon reused.
+
+    Attributes:
+        by_lock: The leases of each lock, which may have ended. They are weak references, so that a
+            lease that the program discards is collected, and expires.
+        is_secondary: Whether the thread is not the main thread, and so may outlive it.
+    """
+
+    __slots__ = ("__weakref__", "_prune_at", "by_lock", "is_secondary")
+
+    def __init__(self) -> None:
+        self.by_lock: dict[LockKey, set[ref[LeaseBase]]] = {}
+        self.is_secondary = threading.get_ident() != threading.main_thread().ident
+        self._prune_at = PRUNE_AT
+        _threads.add(ref(self, _threads.discard))
+
+    def add(self, lease: LeaseBase) -> None:
+        """Lists a lease until it is collected. Only this object's thread may call this."""
+        if len(self.by_lock) >= self._prune_at:
+            self.by_lock = {key: refs for key, refs in self.by_lock.copy().items() if refs}
+            self._prune_at = max(PRUNE_AT, 2 * len(self.by_lock))
+        refs = self.by_lock.setdefault(lease._lock._key, set())
+        # The callback is no Python function, as Python would drop a KeyboardInterrupt raised in it.
+        refs.add(ref(lease, refs.discard))
+
+    def find_held(self, key: LockKey) -> list[LeaseBase]:
+        """Returns the held leases of a lock, and unlists the others. Any thread may call this."""
+        held, refs = [], self.by_lock.get(key, set())
+        for weak in refs.copy():
+            if (lease := weak()) is not None and lease._native.is_held():
+                held.append(lease)
+            else:
+                refs.discard(weak)
+        return held
+
+
+def find_all_held() -> set[LeaseBase]:
+    """Returns the held leases of all threads, also of those that have ended."""
+    return {
+        lease
+        for weak in _threads.copy()
+        if (thread := weak()) is not None
+        for key in thread.by_lock.copy()
+        for lease in thread.find_held(key)
+    }
