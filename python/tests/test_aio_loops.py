@@ -155,8 +155,7 @@ def test_nothing_of_a_closed_loop_is_kept(new_loop: NewLoop, url: str, name: str
         loop.close()
         del loop, client
     gc.collect()
-    alive = [port for known in _port._ports.values() if (port := known()) is not None]
-    assert len(alive) <= before
+    assert len(_port._ports) <= before
 
 
 class NoReaders(asyncio.SelectorEventLoop):

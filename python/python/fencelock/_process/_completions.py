@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
+from typing import Any, Generic, Protocol, TypeAlias, TypeVar, TypeVarTuple
 
 from fencelock import _native
 
-P = ParamSpec("P")
-BeginOperation: TypeAlias = Callable[Concatenate[_native.Port, int, P], object]
+Ts = TypeVarTuple("Ts")
+BeginOperation: TypeAlias = Callable[[_native.Port, int, *Ts], object]
 """A `begin_*` function of the extension. It takes the port and the id to report the result with."""
 
 

@@ -15,14 +15,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, ParamSpec
+from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
 from fencelock._process import _forks
-from fencelock._process._completions import BeginOperation, CompletionQueue
-
-P = ParamSpec("P")
+from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
 
 
 class Waiter:
@@ -69,21 +67,19 @@ class Hub(CompletionQueue[Waiter]):
         """Stops watching the descriptor, which is closed in a forked child."""
         raise NotImplementedError
 
-    def run(self, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Any:  # noqa: ANN401
+    def run(self, begin: BeginOperation[*Ts], *args: *Ts) -> Any:  # noqa: ANN401
         """Runs an operation and returns its result. A `kill` or a `Timeout` cancels it cleanly."""
-        result = self.finish(*self.begin(begin, *args, **kwargs))
+        result = self.finish(*self.begin(begin, *args))
         # The greenlet may resume long after the grant, so the engine decides whether the lease is
         # still usable or the acquire must continue.
         while isinstance(result, _native.Lease) and not result.accept():
             result = self.finish(*self.begin(result.begin_resume))
         return result
 
-    def begin(
-        self, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs
-    ) -> tuple[int, Waiter, object]:
+    def begin(self, begin: BeginOperation[*Ts], *args: *Ts) -> tuple[int, Waiter, object]:
         """Starts an operation. Pass the returned tuple to `finish` to wait for it."""
         operation_id, waiter = next(self.operation_ids), self.new_waiter()
-        operation = begin(self.native, operation_id, *args, **kwargs)
+        operation = begin(self.native, operation_id, *args)
         self.receivers[operation_id] = waiter
         if self.native.take_unsent():
             self.native.flush()

@@ -10,18 +10,18 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import sys
-from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeAlias, cast
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _native
 from fencelock._process import _events, _forks
-from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver
+from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver, Ts
 from fencelock._scopes._tracking import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import UnsupportedError
 
-P = ParamSpec("P")
 Future: TypeAlias = "asyncio.Future[Any]"
 Receivers: TypeAlias = dict[int, Receiver]
 
@@ -196,24 +196,17 @@ def _cancel_operation(operation_id: int, operation: object, future: Future) -> N
             outcome.give_back()
 
 
-def run_operation(
-    begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs
-) -> Coroutine[Any, Any, Any]:
-    """Runs an operation and returns its result. Cancelling leaves no waiter or lease behind."""
-    return run_observed(None, begin, *args, **kwargs)
-
-
-async def run_observed(
-    on_future: Callable[[Future], object] | None,
-    begin: BeginOperation[P],
-    *args: P.args,
-    **kwargs: P.kwargs,
+async def run_operation(
+    begin: BeginOperation[*Ts], *args: *Ts, on_future: Callable[[Future], object] | None = None
 ) -> Any:  # noqa: ANN401
-    """Like `run_operation`, but passes each awaited future to `on_future`, which may fail it."""
+    """Runs an operation and returns its result. Cancelling leaves no waiter or lease behind.
+
+    `on_future` gets each awaited future, and may fail it.
+    """
     loop = running_loop()
     port, future = get_port(loop), loop.create_future()
     operation_id = next(port.operation_ids)
-    operation = begin(port.native, operation_id, *args, **kwargs)
+    operation = begin(port.native, operation_id, *args)
     port.register(operation_id, future)
     # Drop this frame's reference, as the port must be freed with its loop.
     del port
@@ -236,7 +229,7 @@ async def run_observed(
         del port
 
 
-async def run_uncancellable(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> None:
+async def run_uncancellable(begin: BeginOperation[*Ts], *args: *Ts) -> None:
     """Runs an operation to completion, even if the task is cancelled.
 
     A cancelled scope of trio or anyio takes effect at the task's next wait.
@@ -248,7 +241,7 @@ async def run_uncancellable(begin: BeginOperation[P], *args: P.args, **kwargs: P
     port = get_port(loop)
     future = port.uncancellable_future(loop=loop)
     future.operation_id = operation_id = next(port.operation_ids)
-    begin(port.native, operation_id, *args, **kwargs)
+    begin(port.native, operation_id, *args)
     port.register(operation_id, future)
     del port
     try:
@@ -288,14 +281,13 @@ def release_without_waiting(lease: _native.Lease) -> bool:
     return lease.leave_at_once(get_port(running_loop()).native)
 
 
-_ports: dict[int, ref[Port]] = {}
-"""The ports by the `id` of their loops. An `id` can be reused, so lookups check the loop too."""
+_ports: dict[ref[asyncio.AbstractEventLoop], ref[Port]] = {}
+"""The port of each loop. An entry is removed with its port."""
 
 
 def _find_port(loop: asyncio.AbstractEventLoop) -> Port | None:
-    port_ref = _ports.get(id(loop))
-    port = None if port_ref is None else port_ref()
-    return port if port is not None and port.loop() is loop else None
+    port_ref = _ports.get(ref(loop))
+    return None if port_ref is None else port_ref()
 
 
 def active_loops() -> list[asyncio.AbstractEventLoop]:
@@ -316,11 +308,12 @@ def get_port(loop: asyncio.AbstractEventLoop) -> Port:
     """Returns the running loop's port. The first call opens it."""
     if _forks.generation != _native.fork_generation():
         _forks.check_for_fork()
-    port = _find_port(loop)
-    if port is None:
+    # `_find_port` is inlined here to save a call.
+    port_ref = _ports.get(ref(loop))
+    if port_ref is None or (port := port_ref()) is None:
         _events.start()
         port = Port(loop)
-        _ports[id(loop)] = ref(port)
+        _ports[port.loop] = ref(port, partial(_ports.pop, port.loop))
     return port
 
 

@@ -54,8 +54,8 @@ async def acquire(lock: LockBase[Any]) -> _native.Lease:
     wait_ref: ref[LoopWait] = ref(wait)
     _ending.loop_waits.add(wait_ref)
     try:
-        lease: _native.Lease = await _port.run_observed(
-            wait.set_future, lock._native.begin_acquire, None
+        lease: _native.Lease = await _port.run_operation(
+            lock._native.begin_acquire, None, on_future=wait.set_future
         )
     finally:
         _ending.loop_waits.discard(wait_ref)

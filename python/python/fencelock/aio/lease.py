@@ -73,14 +73,15 @@ class Lease(LeaseBase):
         refused
     """
 
-    __slots__ = ("_cancellers", "_cancels_on_loss")
+    __slots__ = ("_cancellers",)
 
     _display_name = "fencelock.aio.Lease"
+
+    _lock: Lock
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
         """Not for direct use: call `Lock.acquire`."""
         LeaseBase.__init__(self, native, lock)
-        self._cancels_on_loss = lock._on_loss == "cancel"
         self._cancellers: list[CancelOnLoss] = []
 
     async def renew(self) -> None:
@@ -166,7 +167,7 @@ class Lease(LeaseBase):
 
     def _cancel_block_on_loss(self, task: Any) -> None:  # noqa: ANN401 -- an asyncio or trio task
         """Makes a loss cancel the task's `async with` block, if `on_loss` is "cancel"."""
-        watched = self._native if self._cancels_on_loss else None
+        watched = self._native if self._lock._on_loss == "cancel" else None
         if task is None or hasattr(task, "get_loop"):
             self._cancellers.append(CancelOnLoss(task, watched))
         else:
