@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import _thread
 import asyncio
 import signal
 import sys
@@ -254,6 +255,14 @@ def test_with_that_ends_in_another_thread_releases_only_its_own_lease(
         assert lease.is_held()
         assert one.submit(next, second, None).result(HANG_LIMIT) is None
         assert not lease.is_held()
+
+
+def test_a_lock_is_entered_without_a_calling_frame(client: fencelock.Client, name: str) -> None:
+    lock = client.lock(name)
+    _thread.start_new_thread(lock.__enter__, ())
+    eventually(lambda: lock._entries, "the thread has entered")
+    lock.__exit__(None, None, None)
+    assert not client.inspect(name).holders
 
 
 class AlwaysHeld:

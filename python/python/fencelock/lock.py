@@ -131,7 +131,7 @@ class Lock(LockBase[Lease]):
             with _commits.wait_with_kept_leases():
                 return self._take_untraced(limit, caller_id)
         key, thread = self._key, this_thread.leases
-        may_wait_for_itself = limit != 0 and thread.by_lock.get(key)
+        may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and bool(thread.find_held(key))
         if may_wait_for_itself:
             try:
                 check_not_nested(key, has_timeout=limit is not None)
@@ -218,13 +218,17 @@ class Lock(LockBase[Lease]):
         Raises:
             FencelockError: The same errors as `acquire`.
         """
-        frame, inside = sys._getframe().f_back, self._entries
+        try:
+            # `_getframe().f_back` would also create an object for this frame, which is slow.
+            frame = sys._getframe(1)
+        except ValueError:  # This is the first function of a thread or greenlet.
+            frame = None
         frame_info = FrameInfo(frame) if NO_GIL else None
         lease = self._take(self._enter_timeout, current_caller())
         # The caller owns the lease from here on, as in `_acquire`. `+=` replaces `append`, because
         # Python may raise KeyboardInterrupt after any call, and the lease would then stay held.
         lease._native.has_reached_caller = True
-        inside += [(frame, lease, frame_info)]
+        self._entries += [(frame, lease, frame_info)]
         return lease
 
     @_native.Leaving
