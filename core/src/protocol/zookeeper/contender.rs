@@ -244,8 +244,11 @@ impl Contender {
         };
         let current_offset = match fences {
             None if session.fence_offset() == known => Some(offset),
-            None => None,
-            Some(fences) => self.read_offset(&stat, fences.reply().await).await?,
+            // If the offset has changed before the node was made, the claim can keep its place.
+            fences => {
+                let fences = fences.unwrap_or_else(|| session.send(read()));
+                self.read_offset(&stat, fences.reply().await).await?
+            }
         };
         // The offset has just been raised, so the caller deletes this node and creates another.
         let Some(current_offset) = current_offset else { return Ok(None) };

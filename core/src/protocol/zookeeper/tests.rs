@@ -39,6 +39,7 @@ struct Simulation {
     queue: Vec<String>,
     /// The queue as a follower shows it until it catches up with the leader.
     stale_queue: Option<Vec<String>>,
+    deletions: usize,
     events: Vec<Event>,
 }
 
@@ -60,6 +61,7 @@ impl Simulation {
             unserved: Vec::new(),
             queue: Vec::new(),
             stale_queue: None,
+            deletions: 0,
             events: Vec::new(),
         }
     }
@@ -151,6 +153,7 @@ impl Simulation {
                 stat(header.text(&path))
             }
             DELETE => {
+                self.deletions += 1;
                 let path = request.text().unwrap();
                 self.queue.retain(|node| !path.ends_with(node));
                 header
@@ -202,6 +205,21 @@ fn grant_and_renewal_count_from_the_request_and_not_from_its_response() {
     let Response::Extended(renewed) = simulation.response() else { panic!("not renewed") };
     let until = renewed[0].1.clone().unwrap();
     assert_eq!(until, Some(valid_until(sent, TIMEOUT / 2)), "[broken promise]");
+}
+
+#[test]
+fn a_waiter_keeps_its_node_if_the_fence_offset_was_raised_just_before() {
+    let mut simulation = Simulation::connected();
+    simulation.attempt();
+    simulation.serve();
+    simulation.attempt();
+    simulation.flush();
+    // A watch reports that the data has changed, ahead of the reply to the node's creation.
+    let raised = Writer::new().int(-1).long(-1).int(0).int(3).int(3).text("/fencelock%").finish();
+    simulation.client.handle(Input::Received(simulation.connection, &raised), simulation.now);
+    simulation.serve();
+    assert!(matches!(simulation.response(), Response::Attempt(Answer::Queued { .. })));
+    assert_eq!(simulation.deletions, 0, "[broken promise]");
 }
 
 #[test]
