@@ -98,6 +98,21 @@ impl Machine {
         self.begin_marker_stage(caller, MarkerStage::AfterBusy);
     }
 
+    /// Ends an acquire whose last lease has ended before its caller could use it. Other locks count
+    /// as taken then, but for a job that would mean that it runs elsewhere, or is not due.
+    pub(super) fn finish_after_ended_lease(&mut self, caller: Caller, acquire: PendingAcquire) {
+        if acquire.lock.options.every.is_some() {
+            let error = Error::unavailable("the lease ended twice before the job could start")
+                .advise("give a longer TTL if the server is slow, or the process is often paused");
+            self.report_outcome(caller, &acquire, Err(error));
+        } else if acquire.lock.options.once.is_some() && self.check_open_for(caller).is_ok() {
+            self.pending_acquires.insert(caller, acquire);
+            self.finish_without_lock(caller, None);
+        } else {
+            self.report_outcome(caller, &acquire, Ok(None));
+        }
+    }
+
     pub(super) fn begin_marker_stage(&mut self, caller: Caller, stage: MarkerStage) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.stage = AcquireStage::Marker(stage);
@@ -120,7 +135,9 @@ impl Machine {
         };
         let deadline = match stage {
             MarkerStage::BeforeAttempt => {
-                acquire.wait_limit.deadline(acquire.since, self.now, self.response_timeout)
+                // The time of a resumed acquire counts from now, as its caller was blocked.
+                let (wait_limit, since) = acquire.limit(self.now);
+                wait_limit.deadline(since, self.now, self.response_timeout)
             }
             _ => self.now + self.response_timeout,
         };
@@ -265,3 +282,6 @@ impl Machine {
         gives_up
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -145,7 +145,7 @@ impl Machine {
         acquire.phases = Some(Box::new(Phases::new(phase, resumed, !has_time && !is_offer)));
         acquire.wait = wait;
         if is_last && !is_offer {
-            self.report_outcome(Caller::Call(call), &acquire, Ok(None));
+            self.finish_after_ended_lease(Caller::Call(call), acquire);
         } else {
             self.start_acquire(Caller::Call(call), acquire);
         }
