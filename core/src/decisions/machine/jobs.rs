@@ -69,7 +69,15 @@ impl Machine {
             self.leases.set_job(job, Job::Marked);
         }
         match outcome {
-            Ok(Some(marker)) => self.let_lapse(marker, Some(call), Lapse::AtExpiry),
+            Ok(Some(marker)) if self.is_held(marker, self.now) => {
+                self.leases.unschedule_marker(marker);
+                self.let_lapse(marker, Some(call), Lapse::AtExpiry);
+            }
+            // The marker was stored, and the next run has replaced it before the response was read.
+            Ok(Some(marker)) => {
+                self.release_and_forget(marker);
+                self.done(call);
+            }
             // The marker exists: an earlier holder lost the lock but still finished the job.
             Ok(None) => self.done(call),
             Err(error) => {

@@ -131,3 +131,21 @@ fn a_finished_tick_whose_leases_end_too_soon_is_not_busy() {
     let lease = stage.lease();
     assert!(stage.machine.lease_info(lease).unwrap().is_done);
 }
+
+#[test]
+fn a_client_keeps_nothing_of_a_marker() {
+    let mut stage = Stage::periodic();
+    let lease = stage.lease();
+    stage.machine.mark_done(lease, CALL, stage.now);
+    assert!(matches!(stage.result(), Event::Done { .. }));
+    assert!(!stage.machine.leases.has_token(&stage.last_token.unwrap()));
+}
+
+#[test]
+fn marking_ends_if_the_marker_is_replaced_before_its_grant_is_read() {
+    let mut stage = Stage::periodic();
+    let lease = stage.lease();
+    stage.ends_early = true;
+    stage.machine.mark_done(lease, CALL, stage.now);
+    assert!(matches!(stage.result(), Event::Done { .. }));
+}

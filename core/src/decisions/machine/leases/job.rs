@@ -70,6 +70,13 @@ impl Leases {
         Ok(Some(lock.done_marker(ttl, label)))
     }
 
+    /// Takes a done marker out of the schedule, which would keep an entry for each run for weeks.
+    pub(in crate::decisions::machine) fn unschedule_marker(&mut self, marker: LeaseId) {
+        if let Some(marker) = self.all.get(&marker) {
+            self.schedule.remove(&marker.claim.token);
+        }
+    }
+
     /// The id of the done marker that this lease's periodic job has to replace.
     pub(in crate::decisions::machine) fn last_marker(&self, lease: LeaseId) -> Option<Arc<str>> {
         match &self.all.get(&lease)?.job {
