@@ -17,6 +17,8 @@ pub enum PlantedBug {
     DeadlineFromMessage,
     /// A lease is valid for a TTL from the reply, not from the request.
     DeadlineFromReply,
+    /// A periodic job is due a period after the start of its last run, even if that was early.
+    DueTimeFromStart,
     /// An acquire returns a lease that ended before its caller resumed.
     EndedLeaseAccepted,
     /// A fencing token is taken from a source other than the grant.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::options::whole_ms;
+use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::Holder;
 
 /// The suffix of the marker's name. It differs from that of `--once-every`, whose callers would skip
@@ -74,11 +75,9 @@ impl Turn {
         let length = whole_ms(period);
         let due = marker.and_then(|marker| due_time(marker, length, now)).unwrap_or(now);
         let replaces = marker.map(|marker| marker.id.as_str().into());
-        (due <= now + length / 2).then(|| Self {
-            period,
-            next_due: due.max(now) + length,
-            replaces,
-        })
+        let is_forgetful = planted_bug::is_active(PlantedBug::DueTimeFromStart);
+        let next_due = if is_forgetful { now } else { due.max(now) } + length;
+        (due <= now + length / 2).then_some(Self { period, next_due, replaces })
     }
 
     /// The label of the marker for a run by `host`.
