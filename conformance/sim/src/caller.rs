@@ -1,6 +1,7 @@
 //! A thread or task of a user's program: it acquires a lock, holds it, and releases it.
 
 mod following;
+mod jobs;
 mod lengths;
 mod outcomes;
 mod passing;
@@ -23,7 +24,7 @@ use crate::host::Process;
 use crate::ms;
 use crate::plan::WORK_TIME;
 use crate::rng::Rng;
-use crate::rules::{self, Backing, End};
+use crate::rules::{self, Backing, End, periodic};
 use crate::violation::Rule;
 use crate::workload::{Role, SLOTS, Task, Wait};
 use crate::world::Context;
@@ -168,7 +169,7 @@ impl Caller {
         cx.io.note(|| format!("{} acquires {}", self.id, summary(&task)));
         let has_more = task.has_requests_after_wait(cx.profile);
         // The lookup of a finished job is retried for one response timeout.
-        let extra = RESPONSE_TIMEOUT * (u32::from(has_more) + u32::from(task.tick.is_some()));
+        let extra = RESPONSE_TIMEOUT * (u32::from(has_more) + u32::from(task.is_job()));
         let limit = match task.wait {
             Wait::Try => {
                 let timeout =
@@ -200,7 +201,11 @@ impl Caller {
         let lingers =
             locks.iter().any(|lock| cx.history.lingering.contains(&(client, lock.clone())));
         let (caller, acquire) = ((self.role, self.id), (&*task, locks.clone()));
-        task.settings.label = Some(cx.history.acquires.begin(caller, acquire, lingers, cx.io.now));
+        let label = cx.history.acquires.begin(caller, acquire, lingers, cx.io.now);
+        if task.settings.every.is_some() {
+            periodic::called(self.id, label.clone(), cx);
+        }
+        task.settings.label = Some(label);
         for lock in &locks {
             rules::look_at(lock, cx);
         }
@@ -266,6 +271,7 @@ impl Caller {
             (Step::Acquire, Event::Acquired { lease, .. }) => self.accept(lease, process, cx),
             (Step::Acquire, result) => {
                 self.check_failed_adoption(&result, cx);
+                self.check_refused_job(&result, cx);
                 self.end_task(cx);
             }
             (Step::Detach, result) => self.end_detach(&result, process, cx),
@@ -284,10 +290,7 @@ impl Caller {
             }
             (_, result) => {
                 if step == Step::MarkDone && matches!(result, Event::Done { .. }) {
-                    // After a loss, the next holder may have looked for the note before it was there.
-                    let is_lost = self.leases.iter().any(|lease| lease.is_lost);
-                    let from = if is_lost { cx.io.now } else { Duration::ZERO };
-                    cx.history.job_finished(lock, call.began, from);
+                    self.note_success(call.began, cx);
                 }
                 self.step = Step::Release;
                 self.finish(process, cx);
@@ -310,6 +313,9 @@ impl Caller {
             cx.history.acquires.set_pending(self.id, true);
             return process.client.resume(first, call, moment);
         }
+        if self.skip_without_lock(first, process, cx) {
+            return;
+        }
         let others = std::iter::from_fn(|| process.client.next(first));
         let ids: Vec<u32> = std::iter::once(first).chain(others).collect();
         self.step = if task.extends { Step::Extend } else { Step::Release };
@@ -328,12 +334,7 @@ impl Caller {
                 let message = format!("{id} got a lease of {lock} that has ended or has no slot");
                 cx.io.fail(Rule::LeaseIsHeld, Some(&lock), message);
             }
-            if task.tick.is_some() && !process.client.is_done(lease) {
-                cx.history.job_started(cx.io, &holding);
-                self.step = Step::MarkDone;
-            } else if task.tick.is_some() {
-                cx.history.job_skipped(cx.io, &holding);
-            }
+            self.start_job((lease, &holding), &task, process, cx);
             self.check_grant(&holding, cx);
             cx.history.acquired(cx.io, holding);
             let handle = if task.settings.expiry.is_some() {
@@ -416,6 +417,9 @@ impl Caller {
         {
             let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
             cx.history.marked_jobs.insert(self.lock_name());
+            if let Some(period) = self.period() {
+                periodic::marking(self.id, period, cx);
+            }
             return process.client.mark_done(lease, call, moment);
         }
         if self.detach(process, cx) {
@@ -546,6 +550,7 @@ fn summary(task: &Task) -> String {
     let settings = &task.settings;
     let options = [
         (settings.shared, "shared"),
+        (settings.every.is_some(), "periodic"),
         (settings.adopt.is_some(), "adoption"),
         (settings.outlast_outage == Some(true), "outlast_outage"),
         (settings.expiry.is_some(), "fixed expiry"),

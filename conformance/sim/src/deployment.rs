@@ -32,6 +32,12 @@ pub trait Deployment {
     /// can tell.
     fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState>;
 
+    /// How much two clients' readings of the servers' clock can differ at one moment.
+    fn clock_error(&self) -> Duration {
+        // A due time is rounded to a ms.
+        crate::ms(1)
+    }
+
     /// The [`Entry::id`] of an owner token.
     fn entry_id(&self, token: &str) -> String {
         token.to_owned()
@@ -79,6 +85,7 @@ pub trait Deployment {
     fn inject(&mut self, io: &mut Io, fault: &Fault);
 
     /// Describes the locks, waiters and other data that should be gone when no client is at work.
+    /// The one marker of the periodic job stays.
     fn leftovers(&mut self, io: &mut Io) -> Vec<String>;
 }
 

@@ -9,7 +9,9 @@ use crate::caller::Detached;
 use crate::disturbance::{Disturbance, Subject};
 use crate::io::Io;
 use crate::ms;
+use crate::rules::periodic::Periodic;
 use crate::rules::{Acquires, Backing, heartbeat};
+use crate::tally::Tally;
 use crate::violation::Rule;
 
 /// A waiter that began this much earlier than another is ahead of it, even if no look has seen it.
@@ -121,6 +123,16 @@ pub(crate) struct Waiting {
     pub(crate) returns_by: Option<Duration>,
 }
 
+/// A tick that was marked as done.
+#[derive(Clone, Copy, Debug)]
+struct FinishedJob {
+    /// When the call that marked it began, and when it ended.
+    requested: Duration,
+    confirmed: Duration,
+    /// Whether its lease was lost by then, so that the next holder may have missed the marker.
+    was_lost: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) holdings: Vec<Holding>,
@@ -130,9 +142,10 @@ pub(crate) struct History {
     pub(crate) waiters: BTreeMap<CallerId, Waiting>,
     /// The locks that each client has let linger. Its callers may wait for them inside the client.
     pub(crate) lingering: BTreeSet<(usize, Rc<str>)>,
-    /// For each finished job, by the name of its lock: when it was requested, and from when on an
-    /// acquire must find it finished.
-    finished_jobs: BTreeMap<Rc<str>, (Duration, Duration)>,
+    /// The finished jobs, by the name of their lock.
+    finished_jobs: BTreeMap<Rc<str>, FinishedJob>,
+    pub(crate) periodic: Periodic,
+    pub(crate) tally: Tally,
     /// The jobs that a caller has begun to mark as done.
     pub(crate) marked_jobs: BTreeSet<Rc<str>>,
     /// The leases whose detach has succeeded.
@@ -210,19 +223,46 @@ impl History {
             holding.abandon();
         }
         self.waiters.retain(|caller, _| caller.client != client);
+        self.periodic.forget_client(client);
     }
 
-    pub(crate) fn job_finished(&mut self, lock: Rc<str>, requested: Duration, from: Duration) {
-        self.finished_jobs.insert(lock, (requested, from));
+    pub(crate) fn job_finished(
+        &mut self,
+        lock: Rc<str>,
+        (requested, confirmed): (Duration, Duration),
+        was_lost: bool,
+    ) {
+        self.finished_jobs.insert(lock, FinishedJob { requested, confirmed, was_lost });
+    }
+
+    /// Checks that a job which is reported as busy or timed out had not finished when its caller
+    /// `began`.
+    pub(crate) fn job_refused(
+        &mut self,
+        io: &mut Io,
+        caller: CallerId,
+        lock: &str,
+        began: Duration,
+    ) {
+        let Some(job) = self.finished_jobs.get(lock).filter(|job| job.confirmed <= began) else {
+            return self.tally.count("tick: busy, and not finished");
+        };
+        let subject = Subject { client: caller.client, lock, shard: None };
+        let mut faults = io.disturbances.affecting(subject, job.requested, io.now);
+        if faults.any(|one| one.loses_data || one.breaks_exclusion) {
+            return self.tally.count("tick: busy, excused by lost data");
+        }
+        drop(faults);
+        io.fail(Rule::JobRunsOnce, Some(lock), format!("{caller} finds the finished {lock} busy"));
     }
 
     /// Checks that the job which a caller is about to run has not finished before.
     pub(crate) fn job_started(&self, io: &mut Io, holding: &Holding) {
-        let Some(&(finished, from)) = self.finished_jobs.get(&holding.lock) else { return };
-        if holding.began < from {
+        let Some(job) = self.finished_jobs.get(&holding.lock) else { return };
+        if job.was_lost && holding.began < job.confirmed {
             return;
         }
-        let from = finished.min(holding.began);
+        let from = job.requested.min(holding.began);
         // The note of a finished job may be on another shard than the job's lock.
         let subject = Subject { shard: None, ..holding.subject() };
         let mut faults = io.disturbances.affecting(subject, from, io.now);
@@ -234,10 +274,10 @@ impl History {
     }
 
     /// Checks that the job which a caller is told to skip has run.
-    pub(crate) fn job_skipped(&self, io: &mut Io, holding: &Holding) {
-        if !self.marked_jobs.contains(&holding.lock) {
-            let message = format!("{} skips {}, which has not run", holding.caller, holding.lock);
-            io.fail(Rule::JobRunsOnce, Some(&holding.lock), message);
+    pub(crate) fn job_skipped(&self, io: &mut Io, caller: CallerId, lock: &str) {
+        if !self.marked_jobs.contains(lock) {
+            let message = format!("{caller} skips {lock}, which has not run");
+            io.fail(Rule::JobRunsOnce, Some(lock), message);
         }
     }
 

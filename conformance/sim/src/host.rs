@@ -30,6 +30,8 @@ const BURST_SIZE: usize = 18;
 const CLOSE_TIME: Duration = ms(1_500);
 /// How long responses can prolong a close.
 const MAX_RELEASE_TIME: Duration = ms(20_000);
+/// How long a process that has crashed in a job takes to start again.
+const RESTART_TIME: Duration = ms(500);
 
 thread_local! {
     /// The randomness and the time of day for the clients, which take plain functions for both.
@@ -96,6 +98,8 @@ pub(crate) struct Process {
     closing: Option<(u32, Duration)>,
     /// When the grace period of that close may end.
     grace_end: Duration,
+    /// When the process crashes.
+    pub(crate) crash_at: Duration,
     /// The leases that are being released, by call. A binding frees them when the call ends.
     releases: BTreeMap<u32, u32>,
     /// The index of each forced release among the disturbances, by call.
@@ -207,6 +211,7 @@ impl Host {
             close_at: close_at.unwrap_or(Duration::MAX),
             closing: None,
             grace_end: Duration::MAX,
+            crash_at: Duration::MAX,
             releases: BTreeMap::new(),
             forced: BTreeMap::new(),
             answers: Vec::new(),
@@ -226,6 +231,7 @@ impl Host {
             roles.extend([Role::Burst; BURST_SIZE]);
         }
         roles.extend(plan.extra_roles(number));
+        roles.extend(plan.timer_roles(number));
         self.process = Some(process);
         for role in roles {
             self.add_caller(role, now);
@@ -324,6 +330,10 @@ impl Host {
     /// Runs the client's timers and the callers until neither has anything left to do now.
     pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
         let now = cx.io.now;
+        if self.process.as_ref().is_some_and(|process| process.crash_at <= now) {
+            cx.io.note(|| format!("FAULT client {} crashes in its job", self.number));
+            return self.stop(cx, now + RESTART_TIME);
+        }
         if self.process.is_none() {
             self.start(cx);
         }
@@ -375,7 +385,7 @@ impl Host {
         let answers = process.answers.iter().map(|answer| answer.at);
         callers
             .chain(answers)
-            .chain([probe, timer, process.close_at])
+            .chain([probe, timer, process.close_at, process.crash_at])
             .chain((self.blocked_until > now).then_some(self.blocked_until))
             .min()
             .unwrap_or(Duration::MAX)

@@ -26,7 +26,9 @@ pub mod rng;
 mod rules;
 mod search;
 mod secrets;
+mod tally;
 mod timeline;
+mod timers;
 mod violation;
 mod workload;
 mod world;
@@ -37,6 +39,7 @@ pub use direct::Direct;
 pub use host::FUNCTIONS;
 pub use plan::{BACKENDS, Backend, Fault, Feature, Plan};
 pub use search::{Failure, Search, shrink};
+pub use tally::Tally;
 pub use violation::{Rule, Violation};
 pub use world::{Outcome, run, run_with_timeline};
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use fencelock::model::{PlantedBug, with_planted_bug};
-use fencelock_sim::{BACKENDS, Backend, Failure, Plan, Search, run_with_timeline, shrink};
+use fencelock_sim::{BACKENDS, Backend, Failure, Plan, Search, Tally, run_with_timeline, shrink};
 
 // The system's allocator would take a large part of each run, as Lua also allocates through it.
 #[global_allocator]
@@ -17,11 +17,12 @@ sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on
 sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
 --keep-going  does not shrink a failure, and continues the search
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
+--periodic    runs only the seeds with a periodic job
 --threads N   searches on this many threads
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const BUGS: [PlantedBug; 7] = [
+const BUGS: [PlantedBug; 8] = [
     PlantedBug::OpenedDespiteLoading,
     PlantedBug::UnsubscribedInStall,
     PlantedBug::SilentNodeBlocksAll,
@@ -29,9 +30,11 @@ const BUGS: [PlantedBug; 7] = [
     PlantedBug::AttemptAfterWithdrawal,
     PlantedBug::WatermarkOmitted,
     PlantedBug::WithdrawnAttemptLeased,
+    PlantedBug::DueTimeFromStart,
 ];
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 struct Options {
     seed: Option<u64>,
     from: Option<u64>,
@@ -44,6 +47,7 @@ struct Options {
     /// Whether to list failing seeds without shrinking them, until the time is over.
     keep_going: bool,
     needs_extras: bool,
+    needs_periodic_job: bool,
 }
 
 fn parse() -> Result<Options, String> {
@@ -61,6 +65,7 @@ fn parse() -> Result<Options, String> {
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
             "--extras" => options.needs_extras = true,
+            "--periodic" => options.needs_periodic_job = true,
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),
         }
@@ -145,6 +150,7 @@ fn search(options: &Options) -> bool {
     let work = |offset| {
         let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };
         search.needs_extras = options.needs_extras;
+        search.needs_periodic_job = options.needs_periodic_job;
         let mut failures = 0_u64;
         while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
             failures += 1;
@@ -154,15 +160,21 @@ fn search(options: &Options) -> bool {
             }
             println!("{} {}: {violation}", plan.backend.name, plan.seed);
         }
-        [search.runs, search.leases, failures]
+        ([search.runs, search.leases, failures], search.tally)
     };
+    let mut tally = Tally::default();
     let [runs, leases, failures] = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads)
             .map(|offset| scope.spawn(move || with_planted_bug(options.bug, || work(offset))))
             .collect();
-        let counts = workers.into_iter().map(|worker| worker.join().unwrap_or([0, 0, 1]));
+        let counts = workers.into_iter().map(|worker| {
+            let (counts, cases) = worker.join().unwrap_or(([0, 0, 1], Tally::default()));
+            tally.add(&cases);
+            counts
+        });
         counts.fold([0; 3], |sum, counts| [0, 1, 2].map(|at| sum[at] + counts[at]))
     });
     println!("{runs} runs with {leases} leases in {:.0?}; {failures} failed", began.elapsed());
+    print!("{tally}");
     failures == 0
 }

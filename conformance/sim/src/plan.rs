@@ -99,6 +99,8 @@ pub enum Feature {
     Watch,
     /// Campaigns with and without `outlast_outage`, in an outage of more than 30 s.
     OutlastOutage,
+    /// A job that each client's timer calls, and that runs once in each period.
+    Periodic,
 }
 
 const FEATURES: [Feature; 17] = {
@@ -205,6 +207,7 @@ impl Plan {
         .with_lagging_replicas(profile.faults)
         .with_aimed_faults(profile.ttls)
         .with_extras(deployment.extras())
+        .with_periodic_job(profile.unsupported)
     }
 
     /// Lets some plans have a split or a move of a slot that outlasts the TTLs, and dropped leases.

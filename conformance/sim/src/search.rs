@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::plan::{Backend, Plan};
+use crate::plan::{Backend, Feature, Plan};
+use crate::tally::Tally;
 use crate::timeline::excerpt;
 use crate::violation::{Rule, Violation};
 use crate::world::{run, run_with_timeline};
@@ -11,7 +12,7 @@ use crate::world::{run, run_with_timeline};
 const EXCERPT_LINES: usize = 35;
 
 /// Runs seeds one after another.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Search {
     /// The seed of the next run.
     pub seed: u64,
@@ -21,16 +22,29 @@ pub struct Search {
     pub backend: Option<Backend>,
     /// Whether to skip the seeds without [extras](crate::extras).
     pub needs_extras: bool,
+    /// Whether to skip the seeds without the periodic job.
+    pub needs_periodic_job: bool,
     /// The number of runs so far.
     pub runs: u64,
     /// The number of leases in those runs.
     pub leases: u64,
+    /// How often the rules about jobs have applied in those runs.
+    pub tally: Tally,
 }
 
 impl Search {
     /// Starts a search with consecutive seeds.
     pub fn new(seed: u64, backend: Option<Backend>) -> Self {
-        Self { seed, step: 1, backend, needs_extras: false, runs: 0, leases: 0 }
+        Self {
+            seed,
+            step: 1,
+            backend,
+            needs_extras: false,
+            needs_periodic_job: false,
+            runs: 0,
+            leases: 0,
+            tally: Tally::default(),
+        }
     }
 
     /// Runs seeds until one breaks a rule, for as long as `continues` returns true.
@@ -38,12 +52,15 @@ impl Search {
         while continues(self) {
             let plan = Plan::new(self.seed, self.backend);
             self.seed = self.seed.wrapping_add(self.step);
-            if self.needs_extras && !plan.has_extras() {
+            if self.needs_extras && !plan.has_extras()
+                || self.needs_periodic_job && !plan.has(Feature::Periodic)
+            {
                 continue;
             }
             let outcome = run(&plan);
             self.runs += 1;
             self.leases += outcome.leases;
+            self.tally.add(&outcome.tally);
             if let Some(violation) = outcome.violation {
                 return Some((plan, violation));
             }

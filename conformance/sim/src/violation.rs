@@ -10,8 +10,15 @@ pub enum Rule {
     Exclusion,
     /// Fencing tokens grow.
     Fencing,
-    /// A job that is marked as done doesn't run again, and no other job is skipped.
+    /// A job that is marked as done doesn't run again, is not reported as busy, and no other job is
+    /// skipped.
     JobRunsOnce,
+    /// A periodic job succeeds at most once in each period.
+    JobRate,
+    /// A periodic job is skipped only while it runs, or is not due.
+    SkipHasCause,
+    /// After a success, the servers have the marker of that run, and no other.
+    JobIsRecorded,
     /// Waiters are served first come, first served.
     Order,
     /// An acquire returns no lease that has ended.

@@ -11,12 +11,15 @@ use crate::history::{Access, CallerId};
 use crate::ms;
 use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
+use crate::timers::{JOB, Timer};
 
 pub(crate) const EXCLUSIVE_LOCKS: [&str; 3] = ["alpha", "beta", "gamma"];
 pub(crate) const ELECTION: &str = "leader";
 /// How the names of all locks begin.
-pub(crate) const LOCK_NAMES: [&str; 10] =
-    ["alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-", "shard-"];
+pub(crate) const LOCK_NAMES: [&str; 11] = [
+    "alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-", "shard-",
+    JOB,
+];
 pub(crate) const SLOTS: u16 = 2;
 /// The callers of a burst start at the same multiple of this time.
 const BURST_PERIOD: Duration = ms(7_000);
@@ -45,6 +48,8 @@ pub(crate) enum Role {
     Watcher,
     /// Campaigns once, from a moment in the long outage on.
     Campaigner { at: Duration, outlasts: bool },
+    /// Calls the periodic job whenever its timer fires.
+    Timer(Timer),
 }
 
 /// How long an acquire waits.
@@ -84,6 +89,7 @@ impl Role {
             }
             Self::Campaigner { at, .. } if now < at => at,
             Self::Campaigner { .. } => Duration::MAX,
+            Self::Timer(timer) => timer.next(rng, now),
             _ if rng.one_in(4) => now,
             _ => now + rng.millis(0..2_500),
         }
@@ -113,6 +119,13 @@ impl Task {
             Role::Adopter => Self::plain("", ttl, Wait::Try, rng.millis(0..1_000)),
             Role::Watcher => unreachable!("a watcher acquires nothing"),
             Role::Campaigner { .. } => Self::plain(ELECTION, ttl, Wait::Forever, ms(500)),
+            Role::Timer(Timer { period, .. }) => {
+                let is_slow = rng.one_in(10);
+                let hold = if is_slow { period * rng.pick(&[3, 7, 12, 25]) / 10 } else { ms(0) };
+                let mut task = Self::plain(JOB, ttl, Wait::Try, hold + rng.millis(0..50));
+                task.settings.every = Some(period);
+                task
+            }
             Role::Probe => {
                 Self::plain(&own("probe-"), ms(10_000), Wait::For(profile.recovery), ms(0))
             }
@@ -197,7 +210,12 @@ impl Task {
     /// Whether the acquire is one request, and a wait in one queue.
     pub(crate) fn is_simple(&self) -> bool {
         let LockSettings { expiry, linger, .. } = &self.settings;
-        self.names.len() == 1 && self.tick.is_none() && expiry.is_none() && linger.is_none()
+        self.names.len() == 1 && !self.is_job() && expiry.is_none() && linger.is_none()
+    }
+
+    /// Whether the lock is that of a job with a done marker.
+    pub(crate) fn is_job(&self) -> bool {
+        self.tick.is_some() || self.settings.every.is_some()
     }
 
     pub(crate) fn has_requests_after_wait(&self, profile: &Profile) -> bool {

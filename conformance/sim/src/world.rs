@@ -11,6 +11,7 @@ use crate::ms;
 use crate::network::{Direction, SocketId};
 use crate::plan::{Feature, Plan, WORK_TIME};
 use crate::rules::{self, LOOK_INTERVAL};
+use crate::tally::Tally;
 use crate::violation::{Rule, Violation};
 
 /// How long after the work everything must be over: waits behind dead holders have ended, and the
@@ -30,6 +31,8 @@ pub struct Outcome {
     pub events: u64,
     /// The number of leases that acquires have returned.
     pub leases: u64,
+    /// How often the rules about jobs have applied.
+    pub tally: Tally,
     /// A line for each event; empty unless the run came from [`run_with_timeline`].
     pub timeline: Vec<String>,
 }
@@ -117,6 +120,7 @@ impl<'a> World<'a> {
             digest: self.io.timeline.digest(),
             events: self.events,
             leases: self.history.leases,
+            tally: self.history.tally,
             timeline: self.io.timeline.take_lines(),
         }
     }

@@ -55,6 +55,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 108, "a waiter that had watched a dead holder for longer passed an earlier one"),
     ("pooler", 844_078_565, "a waiter that got no turn did not give up in a long outage"),
     ("zookeeper", 807_931_555, "a waiter that got no turn did not give up in a long outage"),
+    ("zookeeper", 5919, "a waiter joined again because the fence offset had just been raised"),
     ("zookeeper", 3_000_413, "an acquire of several locks left one taken whose lease had expired"),
 ];
 
@@ -65,6 +66,12 @@ fn random_seeds_break_no_rule() {
         panic!("{BROKEN_PROMISE} {}", shrink(plan, violation));
     }
     assert!(search.leases > 20 * RANDOM_RUNS, "the clients got only {} leases", search.leases);
+    // Faults must not excuse a rule about the periodic job more than once in five times.
+    for rule in ["overlap", "fence", "rate", "skip", "marker"] {
+        let [checked, excused] =
+            ["checked", "excused"].map(|case| search.tally.of(&format!("{rule}: {case}")));
+        assert!(checked > 4 * excused, "{rule} is seldom checked:\n{}", search.tally);
+    }
 }
 
 #[test]
@@ -182,6 +189,11 @@ fn finds_records_that_expire_without_a_watermark() {
 #[test]
 fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
     find(PlantedBug::WithdrawnAttemptLeased, "redis", 220, &[Rule::LeaseIsBacked, Rule::Exclusion]);
+}
+
+#[test]
+fn finds_a_periodic_job_that_runs_too_often() {
+    find(PlantedBug::DueTimeFromStart, "redis", 0, &[Rule::JobRate]);
 }
 
 #[test]

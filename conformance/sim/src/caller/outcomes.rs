@@ -160,6 +160,8 @@ impl Caller {
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
         let (rule, problem) = match (result, self.released.as_ref(), extended) {
+            // `rules/periodic.rs` checks a skip.
+            (Event::Busy { .. }, ..) if self.period().is_some() => return,
             (Event::Busy { .. }, ..)
                 if !(cx.history.acquires.had_rival(self.id) || has_old_primary) =>
             {
@@ -190,7 +192,7 @@ impl Caller {
     fn is_release_of_taken_lease(&self, held: &Holding, cx: &Context<'_>) -> bool {
         let mut faults = cx.io.disturbances.affecting(held.subject(), held.began, cx.io.now);
         // The loss of a finished job's lease is no failure.
-        self.task.as_ref().is_some_and(|(task, _)| task.tick.is_none())
+        self.task.as_ref().is_some_and(|(task, _)| !task.is_job())
             && held.backing.missing_since.is_some()
             && !held.lingers
             && faults.all(|one| one.ends_leases && one.outage.is_zero())

@@ -44,6 +44,10 @@ impl Locks {
         );
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     pub(super) fn state(&self, lock: &str) -> LockState {
         self.0.get(lock).map(|(.., state)| state.clone()).unwrap_or_default()
     }

@@ -19,6 +19,7 @@ use crate::ms;
 use crate::network::{NodeId, SocketId};
 use crate::plan::{Fault, Feature};
 use crate::rng::Rng;
+use crate::timers::{JOB, MARKER};
 
 const HOST: &str = "kubernetes";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/sim/leases";
@@ -214,6 +215,11 @@ impl Deployment for Kubernetes {
         Some(self.locks.state(lock))
     }
 
+    fn clock_error(&self) -> Duration {
+        // `Date` has whole seconds, and the first fence of a Lease is up to a second ahead.
+        ms(2_000) + self.skew
+    }
+
     fn entry_id(&self, token: &str) -> String {
         holders::id_of(token)
     }
@@ -268,6 +274,9 @@ impl Deployment for Kubernetes {
     /// The entries of a killed client stay until the lock's next grant, so only watches count.
     fn leftovers(&mut self, _io: &mut Io) -> Vec<String> {
         let watched = self.connections.values().filter_map(|of| of.watched.as_ref());
-        watched.map(|name| format!("a watch of {name}")).collect()
+        // Other Leases stay until they are tidied, but a job must not leave one for each run.
+        let of_job = self.locks.names().filter(|name| name.starts_with(JOB));
+        let further = of_job.filter(|name| ![JOB, MARKER].contains(name)).map(str::to_owned);
+        watched.map(|name| format!("a watch of {name}")).chain(further).collect()
     }
 }

@@ -14,6 +14,7 @@ use crate::ms;
 use crate::network::NodeId;
 use crate::plan::Fault;
 use crate::rng::Rng;
+use crate::timers::{JOB, MARKER};
 
 /// Only a pooler has the last two faults. Those that are listed twice are chosen more often.
 const NAMES: [&str; 16] = [
@@ -184,7 +185,8 @@ impl Postgres {
         let (server, now) = (&self.endpoint.server, io.now);
         let (new, clock) = (&server.database.tables, server.clock(now));
         for lease in old.leases(clock).filter(|lease| !new.leases(clock).any(|it| it == *lease)) {
-            let job = lease.name.strip_suffix(":done");
+            let job =
+                if lease.name == MARKER { Some(JOB) } else { lease.name.strip_suffix(":done") };
             let outlasts_pause = lease.until > clock + micros(self.next_pause());
             if job.is_some() || outlasts_pause {
                 io.disturb(Disturbance {

@@ -31,6 +31,7 @@ use crate::ms;
 use crate::network::{NodeId, SocketId};
 use crate::plan::{Fault, Feature};
 use crate::rng::Rng;
+use crate::timers::MARKER;
 use crate::workload::ELECTION;
 
 const HOST: &str = "postgres.test";
@@ -203,8 +204,8 @@ impl Deployment for Postgres {
         let server = &self.endpoint.server;
         let (tables, clock) = (&server.database.tables, server.clock(io.now));
         // The rows of dead holders and waiters stay until the lock's next use, or for an hour.
-        let mut leftovers: Vec<_> =
-            tables.leases(clock).map(|lease| format!("{lease:?}")).collect();
+        let leases = tables.leases(clock).filter(|lease| lease.name != MARKER);
+        let mut leftovers: Vec<_> = leases.map(|lease| format!("{lease:?}")).collect();
         let alive = tables.clients.iter().filter(|(_, client)| client.heard >= clock);
         leftovers.extend(alive.map(|(id, _)| format!("a heartbeat of {id}")));
         for lock in tables.locks.values() {

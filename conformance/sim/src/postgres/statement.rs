@@ -40,6 +40,9 @@ const BEGINNINGS: [(&str, Statement); 14] = [
 
 impl Statement {
     pub(super) fn parse(sql: &str) -> Self {
+        if sql.starts_with("SELECT coalesce((SELECT fencelock.force_release(held.name) FROM ") {
+            return Self::Function("release_holder".into());
+        }
         let call = sql.strip_prefix("SELECT fencelock.");
         let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));
         if let Some((function, _)) = call.and_then(|call| call.split_once('(')) {

@@ -28,6 +28,7 @@ use crate::ms;
 use crate::network::{NodeId, SocketId};
 use crate::plan::{Fault, Feature};
 use crate::rng::Rng;
+use crate::timers::MARKER;
 
 /// The port of node 0. The other nodes follow.
 const FIRST_PORT: u16 = 7000;
@@ -373,10 +374,12 @@ impl Deployment for Redis {
         let mut leftovers = Vec::new();
         let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
         let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
+        let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
         for node in 0..self.servers.len() {
             let keyspace = self.keyspace(node, io.now);
             for (key, entry) in keyspace.keys() {
                 let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
+                    Some(_) if marker_keys.iter().any(|own| own.as_bytes() == &key[..]) => true,
                     Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life

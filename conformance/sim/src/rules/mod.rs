@@ -5,6 +5,7 @@ mod acquires;
 mod backing;
 mod bounds;
 mod leftovers;
+pub(crate) mod periodic;
 mod progress;
 
 use std::rc::Rc;
@@ -40,4 +41,5 @@ pub(crate) fn look_at(lock: &Rc<str>, cx: &mut Context<'_>) {
 /// moment of a waiter in its queue. Call it whenever the servers have acted.
 pub(crate) fn glance(cx: &mut Context<'_>) {
     progress::note_rivals_and_places(cx);
+    periodic::note_holders(cx);
 }

@@ -173,7 +173,12 @@ impl Deployment for Ensemble {
         Profile {
             nodes: SIZE,
             faults: faults::NAMES,
-            unsupported: &[Feature::FixedExpiry, Feature::ChosenToken, Feature::Once],
+            unsupported: &[
+                Feature::FixedExpiry,
+                Feature::ChosenToken,
+                Feature::Once,
+                Feature::Periodic,
+            ],
             // A server shortens a TTL of more than 20 ticks.
             ttls: if self.tick_ms < 2_000 {
                 &[4_000, 10_000]

@@ -84,6 +84,12 @@ impl<'a> Transaction<'a> {
             }
             "reclaim" => self.reclaim(text(0), &claim(3, 4), integer(2), integer(5))?.to_owned(),
             "force_release" => boolean(self.force_release(text(0))?),
+            // The client has this as a statement of its own, around `force_release`.
+            "release_holder" => {
+                let token = self.tables.locks.get(text(0)).and_then(|lock| lock.token.as_deref());
+                let is_meant = token.is_some_and(|token| holder_id(token) == text(1));
+                boolean(is_meant && self.force_release(text(0))?)
+            }
             "use" => boolean(self.record_use(integer(0))),
             "tidy" => boolean(self.tidy()?),
             "inspect" => return Ok(self.inspect(text(0))),
