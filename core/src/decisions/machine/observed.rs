@@ -4,6 +4,7 @@ use super::Machine;
 use crate::base::clock::Moment;
 use crate::base::ids::LeaseId;
 use crate::base::token::Token;
+use crate::decisions::periodic::MARKER_SUFFIX;
 
 /// A lease that its client believes it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,8 @@ impl Machine {
         self.attempts.is_empty()
             && self.pending_acquires.is_empty()
             && self.token_calls.is_empty()
-            && self.background_jobs.claims().next().is_none()
+            // The last cancel of a request is due a TTL later: for a periodic job's marker, in weeks.
+            && self.background_jobs.claims().all(|claim| claim.name.ends_with(MARKER_SUFFIX))
             && self.leases.is_empty()
     }
 }
