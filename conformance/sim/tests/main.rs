@@ -168,7 +168,7 @@ fn finds_a_client_that_is_dead_after_loading() {
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 126, &[Rule::Order]);
+    find(PlantedBug::UnsubscribedInStall, "redis", 370, &[Rule::Order]);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
 
 #[test]
 fn finds_a_periodic_job_that_runs_too_often() {
-    find(PlantedBug::DueTimeFromStart, "redis", 0, &[Rule::JobRate]);
+    find(PlantedBug::DueTimeFromStart, "redis", 12, &[Rule::JobRate]);
 }
 
 #[test]

@@ -204,10 +204,12 @@ fn check_rate(at: usize, period: Duration, cx: &mut Context<'_>) {
     let (runs, error) = (&cx.history.periodic.runs, cx.deployment.clock_error());
     let (end, now) = (runs[at].call.started.unwrap_or_default(), cx.io.now);
     let counts = |run: &&Run| {
+        // A run whose lease a fault has taken may be marked as done after a later one.
+        let since = run.call.began.min(runs[at].call.began);
         run.is_recorded
             && !run.call.may_be_ahead
-            && !may_have_lost(run.call.began, cx)
-            && !cx.plan.has_fault("clock-", run.call.began, now)
+            && !may_have_lost(since, cx)
+            && !cx.plan.has_fault("clock-", since, now)
     };
     let mut earlier = 0;
     for first in runs[..at].iter().rev().take_while(counts).filter(|_| error <= period / 2) {
