@@ -35,9 +35,7 @@ NUMBERS = itertools.count()
 
 Case = Callable[[fencelock.Client], object]
 CASES: dict[str, Case] = {
-    "a pair with a new name": lambda on: (
-        on.lock(f"order-{next(NUMBERS)}").acquire().release()
-    ),
+    "a pair with a new name": lambda on: on.lock(f"order-{next(NUMBERS)}").acquire().release(),
     "a pair with the same name": lambda on: on.lock("same").acquire().release(),
     "an attempt at a held lock": lambda on: on.lock("held").try_acquire(),
 }
@@ -54,19 +52,13 @@ class Database:
         if not schema:
             fencelock.connect(url, connect_timeout=60).close()
         sql = f"{schema}; {EMPTY} {GRANTS}"
-        subprocess.run(
-            [*PSQL, url], input=sql, text=True, stdout=subprocess.DEVNULL, check=True
-        )
+        subprocess.run([*PSQL, url], input=sql, text=True, stdout=subprocess.DEVNULL, check=True)
         as_app = f"postgres://app@{url.rpartition('@')[2]}"
-        self._client = stack.enter_context(
-            fencelock.connect(as_app, connect_timeout=60)
-        )
+        self._client = stack.enter_context(fencelock.connect(as_app, connect_timeout=60))
         self._client.lock("warm", ttl=30).acquire().release()
         stack.enter_context(self._client.lock("held", ttl=3600).acquire())
         name = url.rpartition("/")[2]
-        pid = server.sql(
-            f"SELECT min(pid) FROM pg_stat_activity WHERE datname = '{name}'"
-        )
+        pid = server.sql(f"SELECT min(pid) FROM pg_stat_activity WHERE datname = '{name}'")
         self._stat = Path(f"/proc/{pid}/schedstat")
 
     def cpu_us(self, case: Case, calls: int) -> float:
@@ -91,28 +83,20 @@ def compare(schemas: dict[str, str], rounds: int, calls: int) -> None:
             sep="\n",
         )
         for description, case in CASES.items():
-            times: dict[Database, list[float]] = {
-                database: [] for database in databases
-            }
+            times: dict[Database, list[float]] = {database: [] for database in databases}
             for _ in range(rounds):
                 for database in random.sample(databases, len(databases)):
                     times[database].append(database.cpu_us(case, calls))
             first, *others = times.values()
             cells = [f"{median(first):.0f}"]
             for own in others:
-                low, ratio, high = quantiles(
-                    a / b for a, b in zip(own, first, strict=True)
-                )
-                cells.append(
-                    f"{median(own):.0f}: {ratio:.2f} ({low:.2f} to {high:.2f})"
-                )
+                low, ratio, high = quantiles(a / b for a, b in zip(own, first, strict=True))
+                cells.append(f"{median(own):.0f}: {ratio:.2f} ({low:.2f} to {high:.2f})")
             print(row(description, *cells), flush=True)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__.splitlines()[0] if __doc__ else None
-    )
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
     parser.add_argument("--rounds", type=int, default=31, help="turns of each schema")
     parser.add_argument("--calls", type=int, default=100, help="calls in a turn")
     options = parser.parse_args()
