@@ -410,6 +410,10 @@ test("a job that a call would not run is refused, and does not count as done", a
     async function* generator() {}
     const refused = { name: "InvalidArgumentError", message: /generator/ };
     await assert.rejects(client.every("generated", 3_600_000, generator), refused);
+    await assert.rejects(
+        client.every("generated", 3_600_000, () => generator()),
+        refused,
+    );
     await assert.rejects(client.once("generated", "monday", generator), refused);
     await assert.rejects(
         client.every("generated", Number.NaN, () => 0),

@@ -31,6 +31,22 @@ def test_a_job_that_a_call_would_not_run_is_refused(
     assert client.every(name, timedelta(hours=1), lambda: None)
 
 
+def test_a_job_that_only_returns_its_work_has_failed(
+    run: Run, client: fencelock.Client, url: str, name: str
+) -> None:
+    def job() -> object:
+        return (print(row) for row in range(3))
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as other:
+            await other.every(name, HOUR, job)
+
+    for call in [lambda: client.every(name, HOUR, job), lambda: run(main())]:
+        with pytest.raises(TypeError, match="without the lock"):
+            call()
+    assert client.every(name, HOUR, lambda: None)
+
+
 def test_a_decorator_checks_its_period_before_the_first_call(client: fencelock.Client) -> None:
     with pytest.raises(fencelock.InvalidArgumentError, match="the period is"):
         client.every("cleanup", 0)

@@ -193,7 +193,13 @@ export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unk
 /** Runs a periodic job if it is this caller's turn. Returns whether the job ran here. @internal */
 export async function runIfDue(lock: Lock, job: Body<unknown>): Promise<boolean> {
     const lease = await lock.tryAcquire();
-    return lease !== null && (await runJob(lock, lease, job));
+    const checked: Body<void> = async (held) => {
+        if (Object.prototype.toString.call(await job(held)).endsWith("Generator]")) {
+            const text = "the job of every() has returned a generator, which nothing runs; loop over it in the job";
+            throw new InvalidArgumentError(text, { lock: lock.name });
+        }
+    };
+    return lease !== null && (await runJob(lock, lease, checked));
 }
 
 function runJob(lock: Lock, lease: Lease, job: Body<unknown>): Promise<boolean> {

@@ -330,12 +330,15 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     return True
 
 
-def run_job(job: Job, lease: Lease) -> None:
-    """Runs a job in the scope of its lease, and marks it as done."""
+def run_job(job: Job, lease: Lease, *, strict: bool = False) -> None:
+    """Runs a job in the scope of its lease, and marks it as done.
+
+    With `strict`, the job fails if it returns any generator or future, which would run unlocked.
+    """
     if (transaction := open_transaction()) is not None:
         transaction.watch(lease)
     with CommitGuard(lease):
-        refuse_deferred_work(job, job(*job_arguments(job, lease)))
+        refuse_deferred_work(job, job(*job_arguments(job, lease)), strict=strict)
     _mark_done(lease._native)
 
 

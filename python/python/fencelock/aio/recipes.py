@@ -260,15 +260,15 @@ async def run_if_due(lock: Lock, job: Job) -> bool:
     if lease is None:
         return False
     async with lease:
-        await _run_job(job, lease)
+        await _run_job(job, lease, strict=True)
     return True
 
 
-async def _run_job(job: Job, lease: Lease) -> None:
-    """Runs a job in the scope of its lease, and marks it as done."""
+async def _run_job(job: Job, lease: Lease, *, strict: bool = False) -> None:
+    """As `fencelock.recipes.run_job`, for a job that may be a coroutine function."""
     with CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         if inspect.isawaitable(result):
             result = await result
-    refuse_deferred_work(job, result)
+    refuse_deferred_work(job, result, strict=strict)
     await run_operation(lease._native.begin_mark_done)
