@@ -2,7 +2,7 @@
 //! hands.
 
 use fencelock::blocking::Client;
-use fencelock::{Error, Holder, Inspection};
+use fencelock::{Error, Holder, Inspection, LastSuccess};
 
 use crate::wording::{NOBODY_HELD, holder_summary};
 
@@ -19,7 +19,10 @@ pub(crate) enum ForceOutcome {
 impl ForceOutcome {
     pub(crate) fn message(&self) -> String {
         match self {
-            Self::Lost(holders) => format!("{} has lost the lock", holder_summary(holders)),
+            Self::Lost(holders) => match holders.first().and_then(LastSuccess::of) {
+                Some(_) => format!("forgot the job's last run, on {}", holder_summary(holders)),
+                None => format!("{} has lost the lock", holder_summary(holders)),
+            },
             Self::NotHeld => NOBODY_HELD.to_owned(),
             Self::Kept(holders) => {
                 format!("not released: the lock has changed hands, to {}", holder_summary(holders))

@@ -64,5 +64,6 @@ def test_show_has_the_last_success_and_its_host() -> None:
     assert (last["label"], last["period"]) == ("web 1\x1b", 3600)
     assert before - 0.01 <= last["time"] <= after + 0.01
     assert fencelock("ls", "--json").stdout == ""
-    assert fencelock("release", "report:every:done", "--force").stdout.startswith("web 1")
+    forgotten = fencelock("release", "report:every:done", "--force").stdout
+    assert forgotten.startswith("forgot the job's last run, on web 1")
     assert fencelock(*EVERY, "--", "echo", "ran").stdout == "ran\n"
