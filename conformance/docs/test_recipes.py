@@ -168,7 +168,7 @@ def test_oauth_token_survives_sparse_and_failed_responses(stage: Stage) -> None:
     sparse = {"access_token": "a2", "refresh_token": None, "expires_in": "1"}
     assert host.answer(sparse) == ["returned", "a2"]
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
-    assert host.answer({"error": "slow_down"})[0] == "raised"
+    assert host.answer({"access_token": None, "error": "slow_down"})[0] == "raised"
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     assert host.answer({"access_token": "a3", "refresh_token": "r3"}) == ["returned", "a3"]
     assert stored_refresh_token(stage) == "r3"
