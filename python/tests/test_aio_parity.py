@@ -39,6 +39,7 @@ PAIRS = [
     (fencelock.FencedFile, fencelock.aio.FencedFile),
 ]
 BLOCKING_METHODS = {
+    "every",
     "acquire",
     "try_acquire",
     "release",
