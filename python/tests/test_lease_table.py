@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fencelock
-from conftest import HANG_LIMIT
+import fencelock.aio
+from conftest import HANG_LIMIT, Run
 from fencelock._process._leases import PRUNE_AT, find_all_held
 from fencelock._scopes._tracking import this_thread
 
@@ -70,3 +71,16 @@ def test_a_task_is_found_with_a_lease_of_another_thread(
             await asyncio.create_task(wait("another task"))
 
     asyncio.run(main())
+
+
+def test_a_blocking_reader_joins_a_reading_task_of_its_thread(
+    run: Run, client: fencelock.Client, url: str, name: str
+) -> None:
+    async def read() -> None:
+        client.lock(name, shared=True).acquire().release()
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as other, other.lock(name, shared=True):
+            await asyncio.create_task(read())
+
+    run(main())

@@ -130,11 +130,17 @@ class Lock(LockBase[Lease]):
         if acquire_hooks and acquire_hooks[0](self):
             with _commits.wait_with_kept_leases():
                 return self._take_untraced(limit, caller_id)
+        if _events.started_generation != _native.fork_generation():
+            _events.start()
         key, thread = self._key, this_thread.leases
         may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and bool(thread.find_held(key))
+        hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
+        may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
         if may_wait_for_itself:
             try:
                 check_not_nested(key, has_timeout=limit is not None)
+                if may_block_holder:
+                    check_holder_not_blocked(key, has_timeout=limit is not None)
             except WouldDeadlockError:
                 # A shared lock or a semaphore may admit this caller again, so try without waiting.
                 lease = (
@@ -145,17 +151,13 @@ class Lock(LockBase[Lease]):
                 if lease is None:
                     raise
                 return lease
-        if _events.started_generation != _native.fork_generation():
-            _events.start()
-        if "greenlet" in sys.modules and (hub := _greenlets.current_hub()) is not None:
+        if hub is not None:
             return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
-        if may_wait_for_itself and "asyncio" in sys.modules:
-            check_holder_not_blocked(key, has_timeout=limit is not None)
-            if has_acquired(key):
-                with explain_own_wait(key):
-                    return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        if may_block_holder and has_acquired(key):
+            with explain_own_wait(key):
+                return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
         return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
