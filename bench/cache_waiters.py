@@ -24,10 +24,10 @@ from importlib import import_module
 from pathlib import Path
 
 import fencelock
-from distance import Proxy
 from harness import pinned
-from harness.contenders import BENCH, CC, OUT
+from harness.contenders import BENCH
 from harness.figures import row, table_header
+from harness.proxy import Proxy
 from harness.server import Server
 
 PAGE = BENCH.parent / "docs/guides/recipes.md"
@@ -122,8 +122,6 @@ def measure(
 
 
 def main(args: argparse.Namespace) -> None:
-    OUT.mkdir(exist_ok=True)
-    subprocess.run([*CC, str(BENCH / "harness/delay.c"), "-o", str(OUT / "delay")], check=True)
     os.sched_setaffinity(0, {CORE})
     # Each waiter has a connection of redis-py, for which the proxy needs two descriptors.
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -134,9 +132,9 @@ def main(args: argparse.Namespace) -> None:
         write_modules(Path(folder))
         server = Server("redis-server", CORE)
         stack.callback(server.stop)
-        proxy = Proxy(server)
+        proxy = Proxy(server, min(pinned.ALLOWED))
         stack.callback(proxy.stop)
-        proxy.set_delay(args.ms)
+        proxy.set_round_trip(args.ms)
         sys.path.insert(0, folder)
         os.environ["FENCELOCK_URL"] = proxy.url
         command = [sys.executable, __file__, f"--wait={folder}", f"--threads={args.threads}"]
