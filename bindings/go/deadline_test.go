@@ -125,6 +125,10 @@ var contextCalls = map[string]func(p pausable) contextCall{
 		finished := p.silenceAfter(func(context.Context) error { return nil })
 		return func(ctx context.Context) error { return onlyError(p.Once(ctx, "a", "1", finished, TTL(time.Hour))) }
 	},
+	"Client.Every": func(p pausable) contextCall {
+		finished := p.silenceAfter(func(context.Context) error { return nil })
+		return func(ctx context.Context) error { return onlyError(p.Every(ctx, "a", time.Hour, finished, TTL(time.Hour))) }
+	},
 	"Election.Campaign": func(p pausable) contextCall {
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(p.Election("a", TTL(time.Hour)).Campaign(ctx)) }
