@@ -107,7 +107,7 @@ impl Machine {
     }
 
     /// Ends an acquire whose last lease has ended before its caller could use it. Other locks count
-    /// as taken then, but for a job that would mean that it runs elsewhere, or is not due.
+    /// as taken then. A job's caller would conclude that the job runs elsewhere, or is not due.
     pub(super) fn finish_after_ended_lease(&mut self, caller: Caller, acquire: PendingAcquire) {
         if acquire.lock.options.every.is_some() {
             let error = Error::unavailable("the lease ended twice before the job could start")
