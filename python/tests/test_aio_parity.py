@@ -103,6 +103,9 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
     if sync.__name__ == "watch":
         assert result == f"Async{expected}"
         return
+    if sync.__name__ == "every":  # Without a job, it returns a decorator and is not awaited.
+        assert result == "Coroutine[Any, Any, bool] | AsyncDecorator"
+        return
     if sync.__name__ == "locked":  # It decorates coroutine functions.
         assert result == expected.replace("R]", "Coroutine[Any, Any, R]]")
         return

@@ -41,9 +41,10 @@ def test_a_job_that_only_returns_its_work_has_failed(
         async with fencelock.aio.connect(url) as other:
             await other.every(name, HOUR, job)
 
-    for call in [lambda: client.every(name, HOUR, job), lambda: run(main())]:
-        with pytest.raises(TypeError, match="without the lock"):
-            call()
+    with pytest.raises(TypeError, match="without the lock"):
+        client.every(name, HOUR, job)
+    with pytest.raises(TypeError, match="without the lock"):
+        run(main())
     assert client.every(name, HOUR, lambda: None)
 
 
