@@ -134,6 +134,12 @@ fn a_loading_server_behind_a_proxy_gets_no_flood_of_connections() {
 }
 
 #[test]
+fn a_flush_is_reported_at_once_after_the_server_has_been_loading() {
+    let plan = |seed| Plan::new(seed, Some(Backend::named("redis").unwrap()));
+    assert_no_rule_is_broken([1002, 1058, 1102].into_iter().map(plan));
+}
+
+#[test]
 fn one_seed_gives_one_digest() {
     for &backend in BACKENDS {
         let [plan, other] = [0, 1].map(|seed| Plan::new(seed, Some(backend)));
@@ -168,7 +174,7 @@ fn finds_a_client_that_is_dead_after_loading() {
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 370, &[Rule::Order]);
+    find(PlantedBug::UnsubscribedInStall, "redis", 588, &[Rule::Order]);
 }
 
 #[test]

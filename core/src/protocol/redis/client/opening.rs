@@ -38,6 +38,7 @@ pub(super) struct Opening {
     left: usize,
     /// Whether the subscription has a reply. Each channel gets one, and only the first counts.
     is_subscribed: bool,
+    has_sent_tracking: bool,
     /// Whether messages arrive, according to the tests so far.
     messages_arrive: bool,
     /// The error with which the server refused the subscription or a test.
@@ -84,6 +85,7 @@ impl Servers {
             is_second_try,
             left: 0,
             is_subscribed: false,
+            has_sent_tracking: false,
             messages_arrive: true,
             refused: None,
             proofs: 0,
@@ -127,6 +129,7 @@ impl Servers {
             // got no reply, this connection goes without.
             server.is_tracking_unanswered = !server.is_tracking_unanswered;
             if server.is_tracking_unanswered {
+                opening.has_sent_tracking = true;
                 opening.left += 1;
                 let mut tracking = Command::new("CLIENT");
                 state.command(
@@ -340,6 +343,9 @@ impl Servers {
         let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
+        // If a connection also breaks without CLIENT TRACKING, or the server has given a reason,
+        // that command was not the cause.
+        server.is_tracking_unanswered &= opening.has_sent_tracking && !why.is_refusal();
         let has_second_try = opening.is_reconnect || server.is_tracking_unanswered;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.
         if let HelloHangUp::Probing(count) = server.hello_hang_up {
