@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from datetime import timedelta
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -41,11 +42,19 @@ def test_a_job_that_only_returns_its_work_has_failed(
         async with fencelock.aio.connect(url) as other:
             await other.every(name, HOUR, job)
 
-    with pytest.raises(TypeError, match="without the lock"):
+    with pytest.raises(TypeError, match="never ran"):
         client.every(name, HOUR, job)
-    with pytest.raises(TypeError, match="without the lock"):
+    with pytest.raises(TypeError, match="never ran"):
         run(main())
     assert client.every(name, HOUR, lambda: None)
+
+
+def test_a_job_may_return_a_context_manager(run: Run, url: str, name: str) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as client:
+            assert await client.every(name, HOUR, mock.AsyncMock(return_value=mock.MagicMock()))
+
+    run(main())
 
 
 def test_a_decorator_checks_its_period_before_the_first_call(client: fencelock.Client) -> None:
@@ -112,7 +121,8 @@ def test_a_cancelled_or_lost_job_is_run_by_the_next_caller(run: Run, url: str, n
                 lease.check()
 
             # Schedulers await only what they take for a coroutine function.
-            assert inspect.iscoroutinefunction(clean) and inspect.iscoroutinefunction(client.every)
+            assert inspect.iscoroutinefunction(clean)
+            assert inspect.iscoroutinefunction(client.every)
             assert list(inspect.signature(client.every).parameters)[:3] == ["name", "period", "job"]
             assert [await clean(), await clean()] == [True, False]
 

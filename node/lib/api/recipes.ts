@@ -194,7 +194,7 @@ export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unk
 export async function runIfDue(lock: Lock, job: Body<unknown>): Promise<boolean> {
     const lease = await lock.tryAcquire();
     const checked: Body<void> = async (held) => {
-        if (Object.prototype.toString.call(await job(held)).endsWith("Generator]")) {
+        if (/ (Async)?Generator]$/.test(Object.prototype.toString.call(await job(held)))) {
             const text = "the job of every() has returned a generator, which nothing runs; loop over it in the job";
             throw new InvalidArgumentError(text, { lock: lock.name });
         }

@@ -42,7 +42,7 @@ def run_if_due(lock: Lock, job: Job) -> bool:
     if lease is None:
         return False
     with lease:
-        run_job(job, lease, strict=True)
+        run_job(job, lease, is_periodic=True)
     return True
 
 

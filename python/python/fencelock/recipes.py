@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from fencelock import _native
 from fencelock._api._base import LeaseBase, LockBase
 from fencelock._api._watch import Watch
-from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import (
     Duration,
     check_callback,
@@ -330,15 +330,15 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     return True
 
 
-def run_job(job: Job, lease: Lease, *, strict: bool = False) -> None:
-    """Runs a job in the scope of its lease, and marks it as done.
-
-    With `strict`, the job fails if it returns any generator or future, which would run unlocked.
-    """
+def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
+    """Runs a job in the scope of its lease, and marks it as done."""
     if (transaction := open_transaction()) is not None:
         transaction.watch(lease)
     with CommitGuard(lease):
-        refuse_deferred_work(job, job(*job_arguments(job, lease)), strict=strict)
+        result = job(*job_arguments(job, lease))
+        refuse_deferred_work(job, result)
+        if is_periodic:
+            refuse_unstarted_generator(result)
     _mark_done(lease._native)
 
 

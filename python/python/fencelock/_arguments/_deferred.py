@@ -95,6 +95,22 @@ def _streams_generator(result: object) -> bool:
     )
 
 
+def refuse_unstarted_generator(result: object) -> None:
+    """Refuses the result of a periodic job if it is a generator that nothing will run.
+
+    Raises:
+        TypeError: The result is refused.
+    """
+    if isinstance(result, GeneratorType):
+        is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
+    else:
+        is_new = isinstance(result, AsyncGeneratorType) and _is_unstarted(result)
+    if is_new:
+        raise TypeError(
+            f"the job has returned {result!r}, which never ran; loop over it in the job"
+        )
+
+
 def refuse_deferred_work(
     function: Callable[..., object], result: object, *, strict: bool = False
 ) -> None:

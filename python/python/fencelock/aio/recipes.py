@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
@@ -260,15 +260,17 @@ async def run_if_due(lock: Lock, job: Job) -> bool:
     if lease is None:
         return False
     async with lease:
-        await _run_job(job, lease, strict=True)
+        await _run_job(job, lease, is_periodic=True)
     return True
 
 
-async def _run_job(job: Job, lease: Lease, *, strict: bool = False) -> None:
+async def _run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
     """As `fencelock.recipes.run_job`, for a job that may be a coroutine function."""
     with CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         if inspect.isawaitable(result):
             result = await result
-    refuse_deferred_work(job, result, strict=strict)
+    refuse_deferred_work(job, result)
+    if is_periodic:
+        refuse_unstarted_generator(result)
     await run_operation(lease._native.begin_mark_done)
