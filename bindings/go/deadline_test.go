@@ -127,7 +127,9 @@ var contextCalls = map[string]func(p pausable) contextCall{
 	},
 	"Client.Every": func(p pausable) contextCall {
 		finished := p.silenceAfter(func(context.Context) error { return nil })
-		return func(ctx context.Context) error { return onlyError(p.Every(ctx, "a", time.Hour, finished, TTL(time.Hour))) }
+		return func(ctx context.Context) error {
+			return onlyError(p.Every(ctx, "a", time.Hour, finished, TTL(time.Hour)))
+		}
 	},
 	"Election.Campaign": func(p pausable) contextCall {
 		p.silence()
