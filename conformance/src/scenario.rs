@@ -30,7 +30,7 @@ pub struct Scenario {
     pub(crate) tier: Tier,
     /// Whether it needs more than `make test` may require.
     pub(crate) needs_tools: bool,
-    /// The languages whose runtime can't bear its fault.
+    /// The languages that lack its feature, or whose runtime can't bear its fault.
     not_for: &'static [&'static str],
     pub(crate) body: fn(&Stage),
 }
@@ -132,9 +132,14 @@ impl Scenario {
         self.on.is_none_or(|on| on == backend) && self.not_on & (1 << backend as u16) == 0
     }
 
+    /// Whether this language can have any role.
+    pub(crate) fn is_for(&self, language: &Language) -> bool {
+        !self.not_for.contains(&language.name)
+    }
+
     /// Whether this language can have the first role.
     pub(crate) fn can_be_led_by(&self, language: &Language) -> bool {
-        !self.not_for.contains(&language.name)
+        self.is_for(language)
             && self.needs.is_none_or(|capability| language.capabilities.contains(&capability))
     }
 }

@@ -76,6 +76,7 @@ impl Selection {
         {
             casts.extend([vec![current, &LAST_RELEASE], vec![&LAST_RELEASE, current]]);
         }
+        casts.retain(|cast| cast.iter().all(|language| scenario.is_for(language)));
         casts.retain(|cast| scenario.can_be_led_by(cast[0]) && self.admits(scenario, cast));
         casts
     }
