@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs fencelock from its sources as users do, and takes a lock on a file and on Redis: from a git URL, which is a clone
-# of HEAD, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default the unoptimised one.
-#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo c maven sdists crate; by default all
+# Installs fencelock from its sources as users do, and takes a lock on a file and on Redis: from a clone of HEAD, as in
+# docs/start/install.md, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default dev.
+#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo command c maven sdists crate; by default all
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -16,7 +16,8 @@ CARGO_BUILD_TARGET="$(rustc --print host-tuple)"
 export CARGO_TARGET_DIR="$CROSS/sources" CARGO_BUILD_TARGET MATURIN_PEP517_ARGS="--profile $FENCELOCK_PROFILE"
 git init --quiet --bare --initial-branch=main fencelock.git
 git -C "$ROOT" push --quiet "$work/fencelock.git" HEAD:refs/heads/main
-url="file://$work/fencelock.git"
+url="file://$work/fencelock.git" clone="$work/clone"
+git clone --quiet "$url" "$clone"
 start_redis
 
 # expect_failure TEXT COMMAND…: checks that the command fails, and prints TEXT.
@@ -60,21 +61,23 @@ from_go() (
     sizes Go "$GOMODCACHE/$module@v$version" "$GOMODCACHE/cache/download/$module/@v/v$version.zip"
 )
 
+# Installs a package into a new project, and enters it: npm_install FOLDER PACKAGE
 npm_install() {
     npm_project "$1"
     cd "$1"
-    npm install --no-audit --no-fund --loglevel=error "git+$url"
+    npm install --no-audit --no-fund --loglevel=error "$2"
 }
 
 from_npm_without_rust() (
     forbid_rust
-    npm_install npm-wasm
+    npm_install npm-wasm "git+$url"
     on_redis node example.mjs
     expect_failure "has no locks on files" node example.mjs
 )
 
 from_npm() (
-    npm_install npm
+    (cd "$clone/node" && npm pack --silent)
+    npm_install npm "$clone/node/fencelock-$version.tgz"
     FENCELOCK_MODULE=native on_each_store node example.mjs
     node -e 'require.resolve("fencelock/otel")'
 )
@@ -88,8 +91,9 @@ pip_install() {
 }
 
 from_pip() {
-    pip_install "git+$url"
-    pip_install "git+$url#subdirectory=python" "git+$url#subdirectory=bindings/cli"
+    python3 -m pip wheel --quiet --no-cache-dir --no-deps "$clone"
+    pip_install fencelock-*.whl
+    pip_install "$clone/python" "$clone/bindings/cli"
     venv/bin/fencelock run a -- true
 }
 
@@ -122,12 +126,16 @@ cargo_add() (
     on_each_store cargo run --quiet
 )
 
-from_cargo() { cargo_add by-git --git "$url"; }
+from_cargo() { cargo_add by-path --path "$clone/core"; }
 from_crate() { tar -xzf "$dist/fencelock-$version.crate" && cargo_add by-crate --path "$work/fencelock-$version"; }
 
+from_command() {
+    cargo install --quiet --locked --path "$clone/bindings/cli" --profile "$FENCELOCK_PROFILE" --root installed
+    on_each_store installed/bin/fencelock run a -- true
+}
+
 from_c() {
-    git clone --quiet "$url" clone-c
-    quiet make -C clone-c install PREFIX="$work/prefix"
+    quiet make -C "$clone" install PREFIX="$work/prefix"
     run_c_programs "$work/prefix"
     on_each_store prefix/bin/fencelock run a -- true
 }
@@ -138,15 +146,14 @@ from_maven() {
     # Install into a copy of the local repository, which has the plugins, but no earlier build of ours.
     cp -R "$HOME/.m2/repository" "$repository"
     rm -rf "${repository:?}/$group"
-    git clone --quiet "$url" clone-maven
-    quiet mvn --batch-mode --file clone-maven/bindings/jvm -Dmaven.repo.local="$repository" \
+    quiet mvn --batch-mode --file "$clone/bindings/jvm" -Dmaven.repo.local="$repository" \
         -Dnative.profile="$FENCELOCK_PROFILE" install
     cp "$repository/$group/fencelock/$version/fencelock-$version.jar" jars
     # shellcheck disable=SC2119 # The arguments are optional.
     java_lock
 }
 
-[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo c maven sdists crate
+[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo command c maven sdists crate
 for part; do
     declare -F "from_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"
     first_lock "from the sources, $part" "from_$part"
