@@ -118,11 +118,17 @@ pub struct Entry {
     pub is_holder: bool,
     /// When the lease ends, in true time; `Duration::MAX` if the entry has no end of its own.
     pub until: Duration,
+    /// The fencing token of the grant. Only Redis reports it.
+    pub fence: Option<u64>,
 }
 
 impl Entry {
+    pub(crate) fn holder(id: &str, label: &str, until: Duration) -> Self {
+        Self { id: id.to_owned(), label: label.to_owned(), is_holder: true, until, fence: None }
+    }
+
     pub(crate) fn waiter(id: &str, label: &str) -> Self {
-        Self { id: id.to_owned(), label: label.to_owned(), is_holder: false, until: Duration::MAX }
+        Self { is_holder: false, ..Self::holder(id, label, Duration::MAX) }
     }
 }
 

@@ -178,6 +178,15 @@ fn finds_a_stall_that_skips_the_first_waiter() {
 }
 
 #[test]
+fn a_forced_release_explains_a_loss_even_if_a_late_acquire_follows() {
+    // The planted bug only leads this seed to that order of requests.
+    let plan = Plan::new(502, Some(Backend::named("redis").unwrap()));
+    with_planted_bug(Some(PlantedBug::UnsubscribedInStall), || {
+        assert_no_rule_is_broken(std::iter::once(plan));
+    });
+}
+
+#[test]
 fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
     find(PlantedBug::SilentNodeBlocksAll, "cluster", 114, &[Rule::LeaseIsKept]);
 }

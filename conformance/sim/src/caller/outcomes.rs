@@ -12,7 +12,7 @@ use crate::history::Holding;
 use crate::host::Process;
 use crate::ms;
 use crate::plan::Feature;
-use crate::rules::{End, PROMPT, is_on_server};
+use crate::rules::{End, PROMPT, is_granted_again, is_on_server};
 use crate::violation::Rule;
 use crate::workload::{Role, Task, Wait};
 use crate::world::Context;
@@ -273,7 +273,8 @@ fn is_loss_explained(
     let is_gone = is_on_server(holding, cx) != Some(true)
         || holding.backing.missing_since.is_some()
         || recent.clone().any(|one| one.undoes_writes);
-    if holding.may_be_taken(cx.io) && is_gone {
+    // A late copy of the acquire can take the lock again, right after a forced release.
+    if holding.may_be_taken(cx.io) && (is_gone || is_granted_again(holding, cx)) {
         return true;
     }
     if !is_gone && matches!(reason, LossReason::Refused | LossReason::FailedOver) {

@@ -15,7 +15,7 @@ impl Postgres {
         let holder = |token: &str, label: &str, until: i64| {
             let rest = u64::try_from(until - clock).ok().filter(|rest| *rest > 0)?;
             let until = now + Duration::from_micros(rest);
-            Some(Entry { id: token.to_owned(), label: label.to_owned(), is_holder: true, until })
+            Some(Entry::holder(token, label, until))
         };
         let owner = tables.locks.get(name);
         let owner = owner.and_then(|it| holder(it.token.as_deref()?, &it.label, it.until));

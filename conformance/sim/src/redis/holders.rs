@@ -48,21 +48,24 @@ impl Redis {
             }
             _ => None,
         };
-        let holder =
-            |id: &str, label, until| Entry { id: id.to_owned(), label, is_holder: true, until };
+        // A note on a grant begins with its fencing token.
+        let holder = |id, note: &str, words, until| Entry {
+            fence: note.split(' ').next().and_then(|fence| fence.parse().ok()),
+            ..Entry::holder(id, label_after(words, note), until)
+        };
         let mut entries = Vec::new();
         match get(lock) {
             Some((Data::Text(value), until)) if value.starts_with(b"fl1-=:") => {
                 let (Some(Data::Zset(sharers)), notes) = (part("h"), part("i")) else {
                     // The sharers were evicted, and the lock stays taken without them.
                     return LockState {
-                        entries: vec![holder("", String::new(), until)],
+                        entries: vec![Entry::holder("", "", until)],
                         is_frozen: true,
                     };
                 };
                 entries.extend(sharers.iter().filter_map(|(score, token)| {
-                    let label = field(notes, token, 2).unwrap_or_default();
-                    Some(holder(text(token), label, end(score / SLOT_RANGE)?.min(until)))
+                    let note = field(notes, token, 0).unwrap_or_default();
+                    Some(holder(text(token), &note, 2, end(score / SLOT_RANGE)?.min(until)))
                 }));
             }
             Some((Data::Text(value), until)) => {
@@ -70,8 +73,7 @@ impl Redis {
                     if let Some(Data::Text(record)) = part("f") { text(record) } else { "" };
                 let owner = label_after(2, record);
                 let is_own = owner.starts_with(text(value)) || owner.starts_with('~');
-                let label = if is_own { label_after(3, record) } else { "" };
-                entries.push(holder(text(value), label.to_owned(), until));
+                entries.push(holder(text(value), if is_own { record } else { "" }, 3, until));
             }
             _ => {}
         }

@@ -41,6 +41,13 @@ pub(crate) fn is_on_server(holding: &Holding, cx: &Context<'_>) -> Option<bool> 
     Some(find(holding, &state, cx.io.now).is_some())
 }
 
+/// Whether the servers have a lease's owner token under a later fencing token.
+pub(crate) fn is_granted_again(holding: &Holding, cx: &Context<'_>) -> bool {
+    let state = cx.deployment.lock_state(&holding.lock, cx.io.now);
+    let fence = state.and_then(|state| find(holding, &state, cx.io.now)?.fence);
+    fence.is_some_and(|fence| fence > holding.fence)
+}
+
 /// When a lease ends on the servers that are in charge, if they have it.
 pub(crate) fn end_on_server(holding: &Holding, cx: &Context<'_>) -> Option<Duration> {
     let state = cx.deployment.lock_state(&holding.lock, cx.io.now)?;

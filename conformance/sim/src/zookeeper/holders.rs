@@ -18,6 +18,7 @@ impl Tree {
             label: String::from_utf8_lossy(data).lines().next().unwrap_or_default().to_owned(),
             is_holder: true,
             until: Duration::MAX,
+            fence: None,
         };
         let entries = self.children(&format!("/{lock}")).into_iter().map(entry).collect();
         LockState { entries, is_frozen: false }
