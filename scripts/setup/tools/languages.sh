@@ -1,21 +1,20 @@
 # The oldest and newest supported version of each language, and the other JavaScript runtimes. Sourced by tool.sh.
 # shellcheck shell=bash disable=SC2154 # tool.sh sets `into`, and gems.sh `apt` and `work`.
 
-# Python with the packages that its tests import, in the versions of .venv.
+# Python with the packages of .venv, except for tools that no test imports: install_python VERSION CHECKSUM [OMITTED_PACKAGE]
 install_python() {
-    local packages=(pytest pytest-xdist redis valkey uvloop eventlet celery django{,-redis,-valkey} fastapi filelock gunicorn trio
-        trustme mypy opentelemetry-{sdk,instrumentation})
+    local omitted="matplotlib|maturin|ruff|opentelemetry-exporter-otlp-proto-http${3:+|$3}"
     from_conda "$1"
-    # gevent has no build for free-threaded Python.
-    [[ "$1" == *t ]] || packages+=(gevent)
     "$into/bin/python" -m pip --quiet --disable-pip-version-check --no-input install --root-user-action ignore --no-compile \
-        --constraint <(grep -oE '^[A-Za-z0-9._-]+==[^ ;]+' python/requirements-dev.lock) "${packages[@]}"
+        --constraint <(grep -oE '^[A-Za-z0-9._-]+==[^ ;]+' python/requirements-dev.lock) \
+        --requirement <(grep -vE "^($omitted)==" python/requirements-dev.txt)
 }
-requirements="$(cksum <python/requirements-dev.lock)"
+requirements="$(cat python/requirements-dev.{txt,lock} | cksum)"
 tool python-3.11 install_python 'python=3.11.*' "$requirements"
 tool python-3.14 install_python 'python=3.14.8=*_cp314' "$requirements"
-tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements"
-tool python-3.15 install_python 'python=3.15.1=*_cp315' "$requirements"
+# gevent has no wheel for free-threaded Python, and lupa has none for 3.15.
+tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" gevent
+tool python-3.15 install_python 'python=3.15.1=*_cp315' "$requirements" lupa
 
 # The gem ffi has a part in C, which must be built for each Ruby. Its source is that of Debian 13, as other gems are Debian's.
 install_ffi() (
