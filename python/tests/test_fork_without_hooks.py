@@ -29,7 +29,10 @@ def await_idle_threads():
     # A thread on its way into a system call can't notice that its descriptor is being closed.
     def statuses():
         tasks = pathlib.Path("/proc/self/task").iterdir()
-        return [(task / "status").read_text() for task in tasks if task.name != str(os.getpid())]
+        try:
+            return [(it / "status").read_text() for it in tasks if it.name != str(os.getpid())]
+        except (FileNotFoundError, ProcessLookupError):
+            return ["a thread has just ended"]
 
     before, now = None, statuses()
     while now != before or any("S (sleeping)" not in status for status in now):

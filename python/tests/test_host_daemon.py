@@ -118,7 +118,10 @@ CLOCK_MONOTONIC_COARSE = 6
 def others():
     tasks = [Path("/proc/self/task", task) for task in os.listdir("/proc/self/task")]
     own = str(threading.get_native_id())
-    return [(task / "status").read_text() for task in tasks if task.name != own]
+    try:
+        return [(task / "status").read_text() for task in tasks if task.name != own]
+    except (FileNotFoundError, ProcessLookupError):
+        return ["a thread has just ended"]
 
 client = fencelock.connect(response_timeout=HANG_LIMIT)
 lock = client.lock(sys.argv[1], ttl=SHORT_TTL)
