@@ -15,6 +15,9 @@ use crate::real::{self, RealServer, Received};
 /// A script that runs its arguments as a command.
 const CALL: &str = "return redis.call(unpack(ARGV))";
 const PCALL: &str = "return redis.pcall(unpack(ARGV))";
+/// The clock stays below this time, in the year 2198. The key of a huge fencing token expires
+/// after 2255, when a time in µs is no longer exact as a number in Lua.
+const LATEST_US: i64 = 7_200_000_000_000_000;
 
 /// A step's reply, and the messages that it caused.
 type StepResult = (Value, Received);
@@ -130,7 +133,7 @@ fn compare(real: &mut RealServer, fake: &mut Fake, old: bool, ops: &[Op]) -> Res
             Op::ToExpiry(by) => fake.keyspace.next_expiry().map(|at| at + by),
             _ => None,
         };
-        if let Some(now_us) = target {
+        if let Some(now_us) = target.filter(|time| *time < LATEST_US) {
             real.set_clock(now_us);
             fake.keyspace.set_clock(now_us);
         }
