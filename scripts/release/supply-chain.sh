@@ -39,13 +39,13 @@ listed_is_locked() {
 for list in "${lists[@]}"; do check listed_is_locked "$list"; done
 
 cargo_deny="$(tool_folder cargo-deny)/bin/cargo-deny"
-deny() { "$cargo_deny" --config deny.toml --manifest-path "$1" --locked check "${@:2}"; }
+deny() { "$cargo_deny" --manifest-path "$1" --locked check "${@:2}"; }
 for manifest in "${manifests[@]}"; do check deny "$manifest" licenses bans sources; done
 
 # Known vulnerabilities.
 
 say "vulnerabilities of crates (RustSec's database, a repository on GitHub)"
-if "$cargo_deny" --config deny.toml fetch db >/dev/null 2>&1; then
+if "$cargo_deny" fetch db >/dev/null 2>&1; then
     for manifest in "${manifests[@]}"; do
         check deny "$manifest" advisories
         check "$(tool_folder cargo-audit)/bin/cargo-audit" audit --deny warnings --file "${manifest%.toml}.lock"
