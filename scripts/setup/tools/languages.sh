@@ -1,7 +1,7 @@
 # The oldest and newest supported version of each language, and the other JavaScript runtimes. Sourced by tool.sh.
 # shellcheck shell=bash disable=SC2154 # tool.sh sets `into`, and gems.sh `apt` and `work`.
 
-# Python with the packages of .venv, except for tools that no test imports: install_python VERSION CHECKSUM [OMITTED_PACKAGE]
+# Python with the packages of .venv, except for tools that no test imports: install_python VERSION CHECKSUM [OMITTED|…]
 install_python() {
     local omitted="matplotlib|maturin|ruff|opentelemetry-exporter-otlp-proto-http${3:+|$3}"
     from_conda "$1"
@@ -12,8 +12,8 @@ install_python() {
 requirements="$(cat python/requirements-dev.{txt,lock} | cksum)"
 tool python-3.11 install_python 'python=3.11.*' "$requirements"
 tool python-3.14 install_python 'python=3.14.8=*_cp314' "$requirements"
-# gevent has no wheel for free-threaded Python, and lupa has none for 3.15.
-tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" gevent
+# gevent has no wheel for free-threaded Python, where hiredis would turn the GIL on. lupa has no wheel for 3.15.
+tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" 'gevent|hiredis'
 tool python-3.15 install_python 'python=3.15.1=*_cp315' "$requirements" lupa
 
 # The gem ffi has a part in C, which must be built for each Ruby. Its source is that of Debian 13, as other gems are Debian's.
