@@ -104,7 +104,8 @@ impl Call {
     /// call continues in the background.
     pub(crate) fn block_briefly(&mut self) -> Option<Result<Outcome>> {
         let end = Moment::now() + BRIEF_BLOCK_LIMIT;
-        let interrupt: Option<Interrupt<'_>> = Some(&mut || Moment::now() >= end);
+        let mut has_ended = || Moment::now() >= end;
+        let interrupt: Option<Interrupt<'_>> = Some(&mut has_ended);
         let mut limit = Limit {
             interrupt,
             runs_handlers: false,
