@@ -60,6 +60,15 @@ class TestJobLock < Minitest::Test
     assert_nil holder
   end
 
+  # Only some replacements are quick enough to complete on the caller's thread.
+  def test_a_job_keeps_its_lock_through_many_retries
+    assert enqueue(job("a"))
+    50.times do
+      job("a").tap { |worker| worker.run(nil, fetched: true) { nil } }.finish(again: true)
+      assert_equal "queued job a", holder&.label, "[broken promise] a job that awaits its retry has lost its lock"
+    end
+  end
+
   def test_no_duplicate_slips_in_while_a_worker_of_an_earlier_release_takes_the_lock_over
     assert enqueue(job("a"))
     guard = "fencelock:job-guard:#{Zlib.crc32(name) % 256}"

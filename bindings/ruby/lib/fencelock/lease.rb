@@ -28,13 +28,13 @@ module Fencelock
     attr_reader :waited
 
     # @api private
-    def initialize(client, name, handle, fence, waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6)
+    def initialize(client, name, handle, fence)
       @client = client
       @name = name
       # The finalizer shares this array, as it must not refer to the lease itself.
       @handle_box = [handle]
       @fence = fence
-      @waited = waited
+      @waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6
       @loss_callbacks = nil
       @loss_report = nil
       ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box))

@@ -178,7 +178,7 @@ module Fencelock
         if (lease = outcome[:lease]).zero?
           waiting.push(number, outcome[:cancel])
         else
-          accept(leases, waiting, number, lease) { Lease.new(@client, @name, lease, outcome[:fence], 0.0) }
+          accept(leases, waiting, number, lease) { Lease.new(@client, @name, lease, outcome[:fence]) }
         end
       end
     end

@@ -41,10 +41,9 @@ public class Lease internal constructor(
      * resource with each write, and have the resource reject a token that is smaller than one it has seen.
      */
     public val fence: Long,
-    mayHaveWaited: Boolean,
 ) : AutoCloseable {
     /** The time that the acquire spent in the queue; zero if its first attempt got the lock. */
-    public val waited: Duration = if (mayHaveWaited) readWaited(handle) else Duration.ZERO
+    public val waited: Duration = readWaited(handle)
 
     private val state = LeaseState(handle)
     private val cleanable = cleaner.register(this, state)
@@ -232,7 +231,7 @@ public class Lease internal constructor(
         val (next, fence) = LongArray(1) to LongArray(1)
         Native.fencelock_lease_next(state.handle, next, null)
         Native.fencelock_lease_fence(next[0], fence, null)
-        return Lease(client, name, next[0], fence[0], mayHaveWaited = true)
+        return Lease(client, name, next[0], fence[0])
     }
 
     @InternalFencelockApi

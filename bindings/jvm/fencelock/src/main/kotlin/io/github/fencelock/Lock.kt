@@ -390,7 +390,7 @@ public class Lock private constructor(
             pending.span?.failed(outcome.failure)
             throw outcome.failure
         }
-        return Lease(client, name, outcome.lease, outcome.fence, pending.mayWait).also { pending.span?.acquired(it) }
+        return Lease(client, name, outcome.lease, outcome.fence).also { pending.span?.acquired(it) }
     }
 
     private fun beginAcquire(timeout: Long, mayBlock: Boolean): PendingAcquire {
@@ -432,7 +432,7 @@ public class Lock private constructor(
 
 /** An acquire that has started. `token` is its cancellation handle, or 0 if it completed at once. */
 private class PendingAcquire(val outcome: CompletableFuture<Outcome>, private val token: Long, val span: AcquireSpan?) {
-    /** False if the first attempt completed the acquire on the caller's thread. */
+    /** False if the acquire completed on the caller's thread. */
     val mayWait: Boolean get() = token != 0L
 
     /** Cancels the acquire, unless it has already completed. */
