@@ -53,6 +53,12 @@ pub trait Deployment {
         false
     }
 
+    /// Whether a caller claims a lock with a fixed expiry by a renewal, which has no guard against
+    /// late copies.
+    fn claims_by_renewal(&self) -> bool {
+        false
+    }
+
     /// The exclusive holder of a lock, by the servers that are in charge.
     fn holder(&self, _lock: &str, _now: Duration) -> Option<Holder> {
         None

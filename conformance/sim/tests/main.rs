@@ -57,6 +57,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 807_931_555, "a waiter that got no turn did not give up in a long outage"),
     ("zookeeper", 5919, "a waiter joined again because the fence offset had just been raised"),
     ("zookeeper", 3_000_413, "an acquire of several locks left one taken whose lease had expired"),
+    ("pooler", 3_692_170_267, "the checks blamed an extension for a late copy of a claim"),
+    ("redis", 3_692_171_210, "the checks missed that two runs overlapped after a clock step"),
 ];
 
 #[test]

@@ -38,8 +38,13 @@ impl Caller {
         let Some(holding) = cx.history.holding(self.id, &lease.lock) else { return };
         let (full, now) = (self.called + task.ttl, cx.io.now);
         let mut faults = cx.io.disturbances.affecting(holding.subject(), holding.began, now);
-        let is_unclear =
-            faults.any(|one| one.breaks_exclusion || one.undoes_writes || one.steps_clock_back);
+        // PostgreSQL's claim of a lock is a renewal, of which a delayed copy can arrive only now.
+        let has_late_claim = cx.deployment.claims_by_renewal()
+            && faults.clone().any(|one| {
+                one.delays_requests && one.from <= holding.returned && self.called <= one.until
+            });
+        let is_unclear = has_late_claim
+            || faults.any(|one| one.breaks_exclusion || one.undoes_writes || one.steps_clock_back);
         drop(faults);
         let (end, expected) = match (&lease.handle, extension.old_end) {
             // Only a part of a session's timeout counts, and `max_hold` cuts a lease short.

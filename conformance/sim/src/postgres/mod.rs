@@ -152,6 +152,10 @@ impl Deployment for Postgres {
         true
     }
 
+    fn claims_by_renewal(&self) -> bool {
+        true
+    }
+
     fn holder(&self, lock: &str, now: Duration) -> Option<Holder> {
         let server = &self.endpoint.server;
         let lock = server.database.tables.locks.get(lock)?;

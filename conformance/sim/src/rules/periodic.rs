@@ -38,6 +38,8 @@ struct Call {
 struct Run {
     caller: CallerId,
     call: Call,
+    /// When the caller began to mark the run as done.
+    marked_at: Duration,
     /// Whether the servers had the run's marker when its caller, still with the lease, was told so.
     is_recorded: bool,
 }
@@ -157,7 +159,7 @@ pub(crate) fn marking(caller: CallerId, period: Duration, cx: &mut Context<'_>) 
     // A run starts at most half a period before its due time.
     let due = job.latest_due.unwrap_or(started).clamp(started, started + period / 2);
     job.latest_due = job.latest_due.max(Some(due + period));
-    job.runs.push(Run { caller, call, is_recorded: false });
+    job.runs.push(Run { caller, call, marked_at: cx.io.now, is_recorded: false });
 }
 
 /// Checks the marker and the rate after a run was marked as done.
@@ -186,7 +188,10 @@ fn check_marker(at: usize, cx: &mut Context<'_>) -> bool {
         "marker: excused by lost data"
     } else if found.as_ref().is_some_and(|all| all.len() == 1)
         && previous.is_some_and(|run| {
-            !run.is_recorded || has_fault(run.call.began, cx, |one| one.delays_requests)
+            !run.is_recorded
+                || has_fault(run.call.began, cx, |one| one.delays_requests)
+                // A holder that doesn't know yet that its lease is gone still marks its run.
+                || call.began < run.marked_at && may_have_lost(run.call.began, cx)
         })
     {
         "marker: excused by a late request of the run before"
