@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use crate::protocol::tasks::{now, sleep_until, timeout_at};
 const MAX_CONNECTIONS: usize = 8;
 /// How long an unused connection is trusted. Load balancers drop older ones in silence.
 const MAX_IDLE: Duration = Duration::from_secs(60);
+/// How often a request looks for an idle connection while its new one is opening.
+const SLOW_OPENING: Duration = Duration::from_millis(250);
 /// How often the token is read. The kubelet replaces it at least two minutes before it expires.
 const TOKEN_AGE: Duration = Duration::from_secs(60);
 /// The pause after a 429 without `Retry-After`, and the shortest one.
@@ -298,12 +301,25 @@ impl Api {
         Connection::open(dial).await.inspect_err(|_| self.state.lock().readiness.note_outage(now()))
     }
 
-    async fn connection(&self, deadline: Moment) -> Result<Connection> {
+    async fn take_idle(&self) -> Option<Connection> {
         loop {
-            let idle = self.state.lock().idle.pop();
-            let Some((mut connection, used)) = idle else { return self.open(deadline).await };
+            let (mut connection, used) = self.state.lock().idle.pop()?;
             if now() < used + MAX_IDLE && connection.is_usable().await {
+                return Some(connection);
+            }
+        }
+    }
+
+    /// Returns an idle connection or a new one. If the new one is slow to open, one that has become
+    /// idle meanwhile takes its place, as a server may accept no more and still serve the old ones.
+    async fn connection(&self, deadline: Moment) -> Result<Connection> {
+        let mut opening = pin!(self.open(deadline));
+        loop {
+            if let Some(connection) = self.take_idle().await {
                 return Ok(connection);
+            }
+            if let Ok(opened) = timeout_at(now() + SLOW_OPENING, &mut opening).await {
+                return opened;
             }
         }
     }

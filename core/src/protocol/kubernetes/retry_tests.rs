@@ -1,4 +1,4 @@
-//! Tests when refused requests are sent again, with a mock API server and a simulated clock.
+//! Tests when refused or held-up requests are sent, with a mock API server and a simulated clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +37,7 @@ struct Simulation {
     requests: Vec<String>,
     /// The connection of the open watch.
     watch: Option<ConnectionId>,
+    accepts_connections: bool,
 }
 
 impl Simulation {
@@ -55,6 +56,7 @@ impl Simulation {
             refusal: ("", "", Moment::PAST),
             requests: Vec::new(),
             watch: None,
+            accepts_connections: true,
         }
     }
 
@@ -101,7 +103,7 @@ impl Simulation {
         loop {
             let mut bytes = Vec::new();
             match self.client.poll_event(self.now) {
-                Some(Event::Connect(connection, _)) => {
+                Some(Event::Connect(connection, _)) if self.accepts_connections => {
                     self.client.handle(Input::Connected { connection, local: None }, self.now);
                 }
                 Some(Event::Response { response, .. }) => self.response = Some(response),
@@ -215,4 +217,22 @@ fn a_follower_gets_no_response_from_memory_while_requests_fail() {
     simulation.call(follow()).unwrap();
     simulation.call(Request::Extend { claims: vec![claim] }).unwrap();
     assert_eq!(simulation.call(follow()).unwrap_err().kind(), ErrorKind::Denied);
+}
+
+#[test]
+fn requests_share_the_open_connections_if_no_other_opens() {
+    let mut simulation = Simulation::new();
+    simulation.acquire().unwrap();
+    simulation.accepts_connections = false;
+    let (names, now) = (["a", "b", "c", "d"], simulation.now);
+    for (id, name) in (100..).zip(names) {
+        let claim = Claim::new(name.into(), Token::generate().unwrap(), 10_000, "".into());
+        let request = Request::Attempt { claim: Arc::new(claim), queue: false };
+        simulation.client.submit(id, request, now + TIMEOUT, now);
+    }
+    simulation.serve();
+    simulation.pass(seconds(2));
+    for name in names {
+        assert!(simulation.count(&format!("/leases/{name}")) > 0, "{:?}", simulation.requests);
+    }
 }
