@@ -59,6 +59,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 3_000_413, "an acquire of several locks left one taken whose lease had expired"),
     ("pooler", 3_692_170_267, "the checks blamed an extension for a late copy of a claim"),
     ("redis", 3_692_171_210, "the checks missed that two runs overlapped after a clock step"),
+    ("kubernetes", 826_418_680, "the checks did not add up two steps of the clock"),
+    ("kubernetes", 826_420_836, "a renewal waited for a new connection while an old one was idle"),
 ];
 
 #[test]

@@ -39,6 +39,7 @@ pub(super) struct Troubles {
     throttling_until: Duration,
     slow_until: Duration,
     lagging_until: Duration,
+    stepped_forward: Duration,
     has_stepped_back: bool,
     has_deleted: bool,
     watches_ended_at: Option<Duration>,
@@ -124,7 +125,10 @@ impl Kubernetes {
             }
             _ => {
                 self.epoch += fault.length;
-                Disturbance { breaks_exclusion: self.skew + fault.length > ms(9_000), ..instant }
+                // One lease can last through several steps.
+                troubles.stepped_forward += fault.length;
+                let breaks_exclusion = self.skew + troubles.stepped_forward > ms(9_000);
+                Disturbance { breaks_exclusion, ..instant }
             }
         };
         io.disturb(disturbance);
