@@ -12,8 +12,8 @@ install_python() {
 requirements="$(cat python/requirements-dev.{txt,lock} | cksum)"
 tool python-3.11 install_python 'python=3.11.*' "$requirements"
 tool python-3.14 install_python 'python=3.14.8=*_cp314' "$requirements"
-# gevent has no wheel for free-threaded Python, where hiredis would turn the GIL on. lupa has no wheel for 3.15.
-tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" 'gevent|hiredis'
+# gevent has no wheel for free-threaded Python, where hiredis and lupa would turn the GIL on. lupa has no wheel for 3.15.
+tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" 'gevent|hiredis|lupa'
 tool python-3.15 install_python 'python=3.15.1=*_cp315' "$requirements" lupa
 
 # The gem ffi has a part in C, which must be built for each Ruby. Its source is that of Debian 13, as other gems are Debian's.
