@@ -61,6 +61,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 3_692_171_210, "the checks missed that two runs overlapped after a clock step"),
     ("kubernetes", 826_418_680, "the checks did not add up two steps of the clock"),
     ("kubernetes", 826_420_836, "a renewal waited for a new connection while an old one was idle"),
+    ("kubernetes", 53_164_133, "the checks expected a watch while it backed off after an outage"),
 ];
 
 #[test]

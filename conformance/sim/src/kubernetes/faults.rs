@@ -105,12 +105,15 @@ impl Kubernetes {
             "end-watches" => {
                 let last_end = troubles.watches_ended_at.replace(now);
                 self.end_watches(io);
-                // This must cost nothing, not even a place in a queue, unless it repeats. Then the
-                // watches back off, and the clients read the Leases meanwhile.
-                if last_end.is_none_or(|at| at + MAX_WATCH_BACKOFF < now) {
+                // This must cost nothing, not even a place in a queue, unless it repeats or follows
+                // an outage. Then the watches back off, and the clients read the Leases meanwhile.
+                let outages = io.disturbances.0.iter().filter(|one| !one.outage.is_zero());
+                let last_end = outages.map(|one| one.until).chain(last_end).max();
+                if last_end.is_none_or(|at| at.saturating_add(MAX_WATCH_BACKOFF) < now) {
                     return;
                 }
-                Disturbance::outage(now, READ_PERIOD)
+                let until = now + MAX_WATCH_BACKOFF;
+                Disturbance { until, ..Disturbance::outage(now, READ_PERIOD) }
             }
             "delete-lease" => self.delete_lease(io, fault.rng().pick(&EXCLUSIVE_LOCKS)),
             "clock-back" => {
