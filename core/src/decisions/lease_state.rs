@@ -59,6 +59,8 @@ impl LeasePhase {
     pub(crate) fn withdrawal_delay(self, ttl: Duration) -> Duration {
         match self {
             Self::Released => Duration::ZERO,
+            // The client releases this lease, so only that release has to arrive first.
+            Self::Lost(LossReason::MaxHold) => ttl.min(Duration::from_secs(1)),
             // The server may still hold a lease that was lost, so delay the withdrawal by a TTL,
             // until that lease has expired.
             _ => ttl,
@@ -156,5 +158,13 @@ mod tests {
         assert_eq!(state(LeasePhase::Held, 5, 9).overdue(at(5)), Some(LossReason::Expired));
         assert_eq!(state(LeasePhase::Held, 9, 5).overdue(at(5)), Some(LossReason::MaxHold));
         assert_eq!(state(LeasePhase::Releasing, 5, 9).overdue(at(6)), None);
+    }
+
+    #[test]
+    fn a_late_request_is_withdrawn_soon_after_max_hold() {
+        let ttl = Duration::from_secs(30);
+        let delay = |reason| LeasePhase::Lost(reason).withdrawal_delay(ttl);
+        assert_eq!(delay(LossReason::MaxHold), Duration::from_secs(1));
+        assert_eq!(delay(LossReason::Expired), ttl);
     }
 }
