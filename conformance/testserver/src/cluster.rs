@@ -168,18 +168,22 @@ impl TestCluster {
         &self.servers
     }
 
+    fn unpaused(&self) -> impl Iterator<Item = &TestServer> {
+        self.servers.iter().filter(|server| !server.is_paused())
+    }
+
     /// The slot of a key.
     pub fn slot_of(&self, key: &str) -> usize {
         eventually("a server knows the slot of a key", || {
             let query_slot = |server: &TestServer| query(server, &["CLUSTER", "KEYSLOT", key]).ok();
-            self.servers.iter().find_map(query_slot)
+            self.unpaused().find_map(query_slot)
         })
     }
 
     /// Returns each live primary's view of itself, newest epoch first. A server's view of other
     /// nodes may be stale.
     fn primary_nodes(&self) -> Vec<Node> {
-        let reports = self.servers.iter().filter_map(nodes).flatten();
+        let reports = self.unpaused().filter_map(nodes).flatten();
         let is_self_report = |node: &Node| node.flags.contains("myself") && node.is_primary();
         let mut primaries: Vec<_> = reports.filter(is_self_report).collect();
         primaries.sort_by_key(|node| std::cmp::Reverse(node.epoch));

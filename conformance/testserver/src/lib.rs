@@ -31,7 +31,7 @@ mod zookeeper;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -66,6 +66,7 @@ pub struct TestServer {
     args: Vec<String>,
     clock: Option<Clock>,
     child: Mutex<Child>,
+    is_paused: AtomicBool,
 }
 
 impl TestServer {
@@ -149,7 +150,8 @@ impl TestServer {
             match launch(port, &dir, &args, clock.as_ref()) {
                 Ok(child) => {
                     let child = Mutex::new(child);
-                    return Self { port, tls_port, dir, args, clock, child };
+                    let is_paused = AtomicBool::new(false);
+                    return Self { port, tls_port, dir, args, clock, child, is_paused };
                 }
                 Err(reason) => failure = reason,
             }
@@ -213,12 +215,19 @@ impl TestServer {
 
     /// Suspends the server with SIGSTOP. Connections stay open, but get no responses.
     pub fn pause(&self) {
+        self.is_paused.store(true, Ordering::Relaxed);
         self.signal(Signal::STOP);
     }
 
     /// Resumes a paused server with SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
+        self.is_paused.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the server is paused, so that a query would block.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 
     /// Sets the server's wall clock `ahead_ms` ahead of the real time.
@@ -248,6 +257,7 @@ impl TestServer {
     pub fn restart(&self) {
         let mut child = self.child();
         kill_and_reap(&mut child);
+        self.is_paused.store(false, Ordering::Relaxed);
         // A child of the killed server, such as one that writes a snapshot, may still have the port.
         let give_up = Instant::now() + HANG_LIMIT;
         loop {

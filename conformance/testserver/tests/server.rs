@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fencelock_testserver::TestServer;
 use fencelock_testserver::report::HANG_LIMIT;
+use fencelock_testserver::{TestCluster, TestServer};
 
 fn is_running(pid: u32) -> bool {
     PathBuf::from(format!("/proc/{pid}")).exists()
@@ -136,4 +136,13 @@ fn a_server_does_not_survive_a_killed_program() {
         }
     }
     panic!("the server still runs");
+}
+
+#[test]
+fn a_paused_server_does_not_block_the_lookups_in_a_cluster() {
+    let cluster = TestCluster::start(2, 0);
+    cluster.servers()[0].pause();
+    let started = Instant::now();
+    assert_eq!(cluster.owner_of(cluster.slot_of("a")).port(), cluster.servers()[1].port());
+    assert!(started.elapsed() < HANG_LIMIT);
 }
