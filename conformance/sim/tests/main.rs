@@ -63,6 +63,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 826_420_836, "a renewal waited for a new connection while an old one was idle"),
     ("kubernetes", 53_164_133, "the checks expected a watch while it backed off after an outage"),
     ("sentinel", 616_344_604, "a late acquire kept a lock for a TTL after max_hold had freed it"),
+    ("proxy", 418_759_568, "a waiter's cancel was given up while the proxy reported an outage"),
 ];
 
 #[test]

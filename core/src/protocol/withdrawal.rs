@@ -26,6 +26,8 @@ const MAX_STALL: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Withdrawal {
     ttl: Duration,
+    /// Whether the claim may have a place in a queue.
+    is_waiter: bool,
     step: Step,
 }
 
@@ -55,14 +57,16 @@ impl Withdrawal {
     pub(crate) fn new(ttl: Duration, straggling: bool, now: Moment) -> Self {
         let unread = if straggling { MAX_STALL } else { PAUSE };
         let lapses_at = now + ttl + unread;
-        Self { ttl, step: Step::First { at: now, lapses_at, straggling, allows_stall: straggling } }
+        let step = Step::First { at: now, lapses_at, straggling, allows_stall: straggling };
+        Self { ttl, is_waiter: false, step }
     }
 
     /// Starts the withdrawal of a waiter, which is retried through a long outage. A place in a queue
     /// does not end with the TTL: the heartbeats of the client's other waiters keep it alive.
     pub(crate) fn of_waiter(ttl: Duration, straggling: bool, now: Moment) -> Self {
         let lapses_at = now + ttl + MAX_STALL;
-        Self { ttl, step: Step::First { at: now, lapses_at, straggling, allows_stall: true } }
+        let step = Step::First { at: now, lapses_at, straggling, allows_stall: true };
+        Self { ttl, is_waiter: true, step }
     }
 
     /// Starts the withdrawal of a lease that the server may have extended to `keep`.
@@ -74,7 +78,8 @@ impl Withdrawal {
     /// last request reached the server.
     pub(crate) fn late(ttl: Duration, now: Moment) -> Self {
         let at = now + PAUSE;
-        Self { ttl, step: Step::Repeat { at, last: false, until: at + ttl + MAX_STALL } }
+        let step = Step::Repeat { at, last: false, until: at + ttl + MAX_STALL };
+        Self { ttl, is_waiter: false, step }
     }
 
     /// Returns when to send the next cancel; `None` if the withdrawal is finished.
@@ -101,6 +106,8 @@ impl Withdrawal {
         let is_refused = response.as_ref().is_err_and(|error| match error.kind() {
             ErrorKind::Unavailable => false,
             ErrorKind::Denied => !error.is_retryable(),
+            // A proxy reports an outage by an error of its own, and the place outlasts that.
+            ErrorKind::Backend if self.is_waiter => !error.is_retryable(),
             _ => true,
         });
         let is_in_time = |until: Moment, allows_stall: bool| {
@@ -225,6 +232,13 @@ mod tests {
         let mut withdrawal = Withdrawal::of_waiter(TTL, false, START);
         assert!(!withdrawal.answered(&refused, after(20)));
         assert_eq!(withdrawal.next(), Some(after(21)));
+    }
+
+    #[test]
+    fn an_error_from_a_proxy_ends_only_the_withdrawal_of_a_single_attempt() {
+        let failed = Err(Error::new(ErrorKind::Backend, "upstream failure", "wait").retryable());
+        assert!(!Withdrawal::of_waiter(TTL, false, START).answered(&failed, after(20)));
+        assert!(Withdrawal::new(TTL, true, START).answered(&failed, after(20)));
     }
 
     #[test]
