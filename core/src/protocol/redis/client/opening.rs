@@ -344,8 +344,10 @@ impl Servers {
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
         // If a connection also breaks without CLIENT TRACKING, or the server has given a reason,
-        // that command was not the cause.
-        server.is_tracking_unanswered &= opening.has_sent_tracking && !why.is_refusal();
+        // that command was not the cause. Nor was it if the command before it has timed out.
+        let was_slow = opening.deadline <= now && !opening.is_subscribed;
+        server.is_tracking_unanswered &=
+            opening.has_sent_tracking && !why.is_refusal() && !was_slow;
         let has_second_try = opening.is_reconnect || server.is_tracking_unanswered;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.
         if let HelloHangUp::Probing(count) = server.hello_hang_up {
