@@ -64,6 +64,10 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 53_164_133, "the checks expected a watch while it backed off after an outage"),
     ("sentinel", 616_344_604, "a late acquire kept a lock for a TTL after max_hold had freed it"),
     ("proxy", 418_759_568, "a waiter's cancel was given up while the proxy reported an outage"),
+    ("zookeeper", 710_687_385, "the checks missed that a new leader prolongs a lost session"),
+    ("redis", 586_635_042, "the checks missed that closing can interrupt the marking of a job"),
+    ("sentinel", 586_636_503, "the checks missed that closing releases an unconfirmed marker"),
+    ("redis", 586_635_940, "a connection that timed out left the next one without flush notices"),
 ];
 
 #[test]

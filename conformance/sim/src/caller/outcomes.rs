@@ -44,6 +44,8 @@ impl Caller {
         let has_fault = |name| cx.plan.faults.iter().any(|fault| fault.name == name);
         let is_explained = match error.kind() {
             ErrorKind::Closed => process.is_closing(),
+            // Closing ends the job's lease, and a marker that is not confirmed yet.
+            _ if self.step == Step::MarkDone && process.is_closing() => true,
             _ if self.role == Role::Probe && self.step == Step::Acquire => {
                 let message = format!("{} can't acquire after the last fault: {error}", self.id);
                 return cx.io.fail(Rule::Recovery, Some(&lock), message);
