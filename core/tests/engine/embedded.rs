@@ -307,7 +307,8 @@ fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = fencelock::Client::connect(&folder.url()).await.unwrap();
-        let locks: Vec<_> = (0..TASKS).map(|i| client.lock(format!("lock {i}").as_str())).collect();
+        let lock = |number| client.lock(format!("lock {number}")).ttl(LONG_TTL);
+        let locks: Vec<_> = (0..TASKS).map(lock).collect();
         let other = rusqlite::Connection::open(folder.file()).unwrap();
         other.execute_batch("BEGIN IMMEDIATE").unwrap();
         let all = futures_util::future::join_all(locks.iter().map(fencelock::Lock::acquire));
@@ -315,8 +316,9 @@ fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_
         assert!(waited.is_err(), "somebody else writes");
         assert!(pooled_threads() < TASKS / 2);
         other.execute_batch("ROLLBACK").unwrap();
+        // An attempt that was already running gets its lock now, and is withdrawn afterwards.
         for lock in &locks {
-            lock.try_acquire().await.unwrap().unwrap().release().await.unwrap();
+            lock.acquire().timeout(HANG_LIMIT).await.unwrap().release().await.unwrap();
         }
     });
 }
