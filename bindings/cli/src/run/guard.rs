@@ -89,11 +89,14 @@ impl Guard {
     }
 
     /// Makes the guard start the command. The command inherits `files`, and so keeps them open.
+    ///
+    /// The first time limit is in the same write, as this process may stall right after it.
     pub(super) fn begin(
         &self,
         environment: &[String; VARIABLES.len()],
         command: &[OsString],
         files: &[File],
+        time_limit: Duration,
     ) -> Result<(), Failure> {
         let mut text = format!("run {}\n", environment.len() + command.len()).into_bytes();
         let words = environment.iter().map(OsStr::new);
@@ -101,6 +104,7 @@ impl Guard {
             text.extend_from_slice(word.as_bytes());
             text.push(0);
         }
+        text.extend_from_slice(format!("go {}\n", time_limit.as_millis()).as_bytes());
         let files: Vec<BorrowedFd<'_>> = files.iter().map(File::as_fd).take(1).collect();
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -169,5 +173,25 @@ impl Guard {
     fn send_line(&self, what: &str) {
         // If the write fails, the guard has exited, which is reported as an event.
         let _ = (&self.socket).write_all(format!("{what}\n").as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn the_command_comes_with_its_time_limit() {
+        let (socket, mut other_end) = UnixStream::pair().unwrap();
+        let guard = Guard { pid: None, socket, child: Cell::new(None) };
+        let environment = VARIABLES.map(|_| String::new());
+        let begun = guard.begin(&environment, &["true".into()], &[], Duration::from_secs(2));
+        assert!(begun.is_ok());
+        drop(guard);
+        let mut sent = String::new();
+        other_end.read_to_string(&mut sent).unwrap();
+        assert!(sent.ends_with("true\0go 2000\n"), "{sent:?}");
     }
 }

@@ -381,7 +381,7 @@ impl Run {
         let foreground = system::Foreground::ours();
         // If we are killed, these files make a `file:` store keep the lock until the command exits.
         let liveness_files = system::liveness_files();
-        guard.begin(&environment, &self.command, &liveness_files)?;
+        guard.begin(&environment, &self.command, &liveness_files, limits.time_for_guard(lease))?;
         let supervisor =
             supervisor::Supervisor { lease, guard, limits, prints_notices: self.prints_notices() };
         let outcome = supervisor.supervise(sender, events)?;

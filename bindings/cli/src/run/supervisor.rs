@@ -35,6 +35,12 @@ impl Limits {
         (self.ttl / 10).min(Duration::from_secs(1))
     }
 
+    /// Returns how much longer the guard lets the command run. Its deadline is later than the
+    /// supervisor's, so it acts only if this process stalls.
+    pub(super) fn time_for_guard(self, lease: &Lease) -> Duration {
+        lease.remaining().saturating_sub(self.safety_margin() / 2)
+    }
+
     /// Returns how long before the end of the lease the command gets SIGTERM.
     fn termination_lead(self) -> Duration {
         self.grace + self.safety_margin()
@@ -105,9 +111,7 @@ impl Supervisor<'_> {
                 outcome.was_terminated = true;
             }
             if !left.is_zero() {
-                // The guard's deadline is later than ours, so it acts only if this process stalls.
-                let time = self.lease.remaining().saturating_sub(self.limits.safety_margin() / 2);
-                self.guard.set_time_limit(time);
+                self.guard.set_time_limit(self.limits.time_for_guard(self.lease));
             }
             // The lease is renewed at each third of its TTL, and the guard gets the new time.
             let mut pause = if left_behind.is_some() { NOTICE_DELAY } else { self.limits.ttl / 6 };

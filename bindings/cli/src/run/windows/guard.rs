@@ -86,13 +86,15 @@ impl Guard {
         environment: &[String; VARIABLES.len()],
         command: &[OsString],
         _files: &[File],
+        time_limit: Duration,
     ) -> Result<(), Failure> {
         let written = program::as_written(command.get(1..).unwrap_or_default());
         let words = environment.iter().map(OsStr::new).chain([written.as_os_str()]);
         let words = words.chain(command.iter().map(OsString::as_os_str));
         // A Windows string need not be valid Unicode, so it is sent as UTF-16 code units.
         let words: Value = words.map(|word| word.encode_wide().collect::<Value>()).collect();
-        self.send_line(&format!("run {words}")).map_err(|error| {
+        // The first time limit is in the same write, as this process may stall right after it.
+        self.send_line(&format!("run {words}\ngo {}", time_limit.as_millis())).map_err(|error| {
             let what = format!("the process that guards the command was killed: {error}");
             Failure::new(NOT_EXECUTABLE, what)
         })
