@@ -52,6 +52,14 @@ enum Step {
     Done,
 }
 
+impl Step {
+    /// The step after a first cancel that a delayed request may have followed.
+    fn first_repeat(ttl: Duration, now: Moment) -> Self {
+        let at = now + PAUSE;
+        Self::Repeat { at, last: false, until: at + ttl + MAX_STALL }
+    }
+}
+
 impl Withdrawal {
     /// Starts a withdrawal. `straggling` is true if a request for the claim may still be in flight.
     pub(crate) fn new(ttl: Duration, straggling: bool, now: Moment) -> Self {
@@ -74,12 +82,10 @@ impl Withdrawal {
         Self { ttl, ..Self::new(ttl.max(keep), false, now) }
     }
 
-    /// Starts a withdrawal whose first cancel was already answered, but perhaps before the claim's
-    /// last request reached the server.
+    /// Starts the withdrawal of a waiter whose first cancel was already answered, but perhaps before
+    /// its last request reached the server.
     pub(crate) fn late(ttl: Duration, now: Moment) -> Self {
-        let at = now + PAUSE;
-        let step = Step::Repeat { at, last: false, until: at + ttl + MAX_STALL };
-        Self { ttl, is_waiter: false, step }
+        Self { ttl, is_waiter: true, step: Step::first_repeat(ttl, now) }
     }
 
     /// Returns when to send the next cancel; `None` if the withdrawal is finished.
@@ -123,7 +129,7 @@ impl Withdrawal {
             }
             Step::First { straggling, .. } => {
                 lapses = response.is_err();
-                if straggling { Self::late(self.ttl, now).step } else { Step::Done }
+                if straggling { Step::first_repeat(self.ttl, now) } else { Step::Done }
             }
             Step::Repeat { last, until, .. } if again && is_in_time(until, true) => {
                 Step::Repeat { at: now + PAUSE, last, until }
@@ -191,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_straggler_is_cancelled_again_after_a_second_and_after_the_ttl() {
-        let mut withdrawal = Withdrawal::new(TTL, true, START);
+        let mut withdrawal = Withdrawal::of_waiter(TTL, true, START);
         withdrawal.answered(&Ok(()), START);
         assert_eq!(withdrawal, Withdrawal::late(TTL, START));
         assert_eq!(withdrawal.next(), Some(after(1)));
@@ -239,6 +245,9 @@ mod tests {
         let failed = Err(Error::new(ErrorKind::Backend, "upstream failure", "wait").retryable());
         assert!(!Withdrawal::of_waiter(TTL, false, START).answered(&failed, after(20)));
         assert!(Withdrawal::new(TTL, true, START).answered(&failed, after(20)));
+        let mut late = Withdrawal::late(TTL, START);
+        late.answered(&failed, after(20));
+        assert_eq!(late.next(), Some(after(21)));
     }
 
     #[test]
