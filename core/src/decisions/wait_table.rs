@@ -128,12 +128,12 @@ pub(crate) enum WaitTask {
 pub(crate) type WaiterResponses = Vec<(u64, Arc<Claim>, Result<Answer>)>;
 
 impl WaitTask {
-    /// The shortest TTL of the request's claims. A later response would be useless.
+    /// The longest TTL of the request's claims. A later response would be useless to all of them.
     pub(crate) fn ttl(&self) -> Duration {
         match self {
             Self::Join { claim, .. } => claim.ttl(),
             Self::Poll { claims, .. } => {
-                claims.iter().map(|claim| claim.ttl()).min().unwrap_or_default()
+                claims.iter().map(|claim| claim.ttl()).max().unwrap_or_default()
             }
         }
     }
@@ -449,7 +449,14 @@ impl<C> WaitTable<C> {
     ) -> Vec<WaitEffect<C>> {
         let mut effects = Vec::new();
         let mut outage = None;
-        for (id, claim, response) in responses {
+        let longest_ttl = responses.iter().map(|(_, claim, _)| claim.ttl()).max();
+        for (id, claim, mut response) in responses {
+            // A poll may take as long as its longest TTL, so a shorter lease may have expired since.
+            if matches!(response, Ok(Answer::Granted { valid_until, .. }) if valid_until <= now)
+                && Some(claim.ttl()) < longest_ttl
+            {
+                response = Ok(Answer::Gone);
+            }
             // Ignore a stale response: the caller has left and sent a cancel behind this request,
             // or a grant message ended the wait first.
             if self.waiters.get(&id).is_some_and(|waiter| waiter.claim.token == claim.token) {

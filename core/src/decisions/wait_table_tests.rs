@@ -190,6 +190,43 @@ fn a_waiter_that_leaves_during_its_join_expects_a_late_request() {
     }
 }
 
+/// Queues a waiter with a short TTL and one with a long TTL, and returns the poll that they share.
+fn mixed_poll(table: &mut WaitTable<&'static str>) -> WaitTask {
+    let short = Arc::new(Claim { ttl_ms: 600, ..orphan_claim("a", Token::generate().unwrap()) });
+    for claim in [short, claim()] {
+        let id = table.enter(&claim, "caller", Moment::NEVER, START);
+        table.hand_to_engine(id, &Ok(queued(START, START)), START, Token::generate);
+    }
+    plan(table, START).task.unwrap()
+}
+
+#[test]
+fn a_short_ttl_does_not_shorten_the_timeout_of_a_shared_poll() {
+    assert_eq!(mixed_poll(&mut WaitTable::default()).ttl(), TTL);
+}
+
+#[test]
+fn a_lease_that_has_expired_during_a_shared_poll_is_not_delivered() {
+    let mut table = WaitTable::default();
+    let task = mixed_poll(&mut table);
+    let answers = [Duration::from_millis(600), TTL].map(|ttl| Answer::Granted {
+        grant: Granted::alone(5),
+        valid_until: valid_until(START, ttl),
+    });
+    let (responses, now) = (task.split_response(Ok(answers.to_vec())), START + TTL / 10);
+    let effects = table.handle_responses(responses, now, Token::generate);
+    let [WaitEffect::Withdraw { claim: short, .. }, WaitEffect::Lease { waiter, .. }] =
+        &effects[..]
+    else {
+        panic!("{effects:?}")
+    };
+    assert_eq!((short.ttl_ms, waiter.claim.ttl()), (600, TTL));
+    let Some(WaitTask::Join { claim, .. }) = plan(&mut table, now).task else {
+        panic!("the other waiter joins again")
+    };
+    assert_eq!((claim.ttl_ms, claim.ticket), (600, 7));
+}
+
 #[test]
 fn a_wait_loop_ends_when_its_last_waiter_leaves() {
     let mut table = WaitTable::default();
