@@ -283,7 +283,8 @@ impl Machine {
                 if let Some(pause) = pause {
                     return self.background_jobs.schedule(id, now + pause);
                 }
-                if response.is_ok() {
+                // The other outcomes may need no server, as when a ZooKeeper session has expired.
+                if matches!(response, Ok(Released::Freed | Released::HandedOn)) {
                     self.prolong_closing();
                 }
                 self.end_release_wait(lease, response.map(drop));
