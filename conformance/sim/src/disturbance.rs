@@ -35,6 +35,8 @@ pub struct Disturbance {
     pub is_noticed_late: bool,
     /// Whether calls can be slow for as long as the fault lasts, although renewals get through.
     pub delays_calls: bool,
+    /// How long each call may take for as long as the fault lasts.
+    pub response_time: Duration,
     /// Whether connections drop their packets for good, without a sign.
     pub leaves_dead_connections: bool,
     /// Whether a request may arrive after its client has given it up, and has cancelled it.
@@ -53,6 +55,8 @@ pub struct Disturbance {
     pub undoes_writes: bool,
     /// Whether the clients then release their recent leases again.
     pub repeats_releases: bool,
+    /// Whether a new leader starts the timeout of each session again.
+    pub restarts_sessions: bool,
     /// Whether the servers' clock steps back, so that leases and places last longer.
     pub steps_clock_back: bool,
     /// Whether a waiter that is passed over may not return to its old place.

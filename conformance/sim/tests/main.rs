@@ -68,6 +68,13 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 586_635_042, "the checks missed that closing can interrupt the marking of a job"),
     ("sentinel", 586_636_503, "the checks missed that closing releases an unconfirmed marker"),
     ("redis", 586_635_940, "a connection that timed out left the next one without flush notices"),
+    ("pooler", 586_635_239, "the checks expected a lease from a pool that is slower than its TTL"),
+    ("pooler", 586_638_431, "a waiter with a short TTL timed out the polls that it shared"),
+    ("pooler", 744_199_057, "the checks missed that a fail-over can bring an old marker back"),
+    ("postgres", 1_006_039_571, "the checks missed that a clock step spends a try's token"),
+    ("zookeeper", 1_006_043_200, "the release of a lease without a session prolonged a close"),
+    ("zookeeper", 1_006_044_183, "the checks missed the slot's node of a client on a flaky link"),
+    ("pooler", 1_006_045_013, "the checks missed that a slow call can arrive after its cancel"),
 ];
 
 #[test]

@@ -45,7 +45,11 @@ impl Caller {
         let is_explained = match error.kind() {
             ErrorKind::Closed => process.is_closing(),
             // Closing ends the job's lease, and a marker that is not confirmed yet.
-            _ if self.step == Step::MarkDone && process.is_closing() => true,
+            ErrorKind::Lost | ErrorKind::Unavailable
+                if self.step == Step::MarkDone && process.is_closing() =>
+            {
+                true
+            }
             _ if self.role == Role::Probe && self.step == Step::Acquire => {
                 let message = format!("{} can't acquire after the last fault: {error}", self.id);
                 return cx.io.fail(Rule::Recovery, Some(&lock), message);
@@ -158,6 +162,8 @@ impl Caller {
         let faults = cx.io.disturbances.affecting(subject, self.called, now);
         let (is_calm, has_old_primary) =
             (faults.clone().count() == 0, faults.clone().any(|one| one.undoes_writes));
+        // A retry finds its token spent if the first request's lease has ended early.
+        let may_be_spent = faults.clone().any(|one| one.breaks_exclusion);
         drop(faults);
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
@@ -165,7 +171,7 @@ impl Caller {
             // `rules/periodic.rs` checks a skip.
             (Event::Busy { .. }, ..) if self.period().is_some() => return,
             (Event::Busy { .. }, ..)
-                if !(cx.history.acquires.had_rival(self.id) || has_old_primary) =>
+                if !(cx.history.acquires.had_rival(self.id) || has_old_primary || may_be_spent) =>
             {
                 (Rule::ErrorHasCause, "found a free lock taken")
             }

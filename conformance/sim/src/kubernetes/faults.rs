@@ -39,7 +39,8 @@ pub(super) struct Troubles {
     throttling_until: Duration,
     slow_until: Duration,
     lagging_until: Duration,
-    stepped_forward: Duration,
+    /// When the clock has stepped forward, and by how much.
+    forward_steps: Vec<(Duration, Duration)>,
     has_stepped_back: bool,
     has_deleted: bool,
     watches_ended_at: Option<Duration>,
@@ -128,9 +129,12 @@ impl Kubernetes {
             }
             _ => {
                 self.epoch += fault.length;
-                // One lease can last through several steps.
-                troubles.stepped_forward += fault.length;
-                let breaks_exclusion = self.skew + troubles.stepped_forward > ms(9_000);
+                // All steps since a lease's last renewal add up, and that is less than a TTL ago.
+                let longest_ttl = ms(self.ttls.iter().copied().max().unwrap_or(0));
+                troubles.forward_steps.retain(|&(at, _)| now < at + longest_ttl);
+                troubles.forward_steps.push((now, fault.length));
+                let steps: Duration = troubles.forward_steps.iter().map(|&(_, step)| step).sum();
+                let breaks_exclusion = self.skew + steps > ms(9_000);
                 Disturbance { breaks_exclusion, ..instant }
             }
         };

@@ -77,11 +77,13 @@ impl Postgres {
                 }
                 delayed(length + ms(100))
             }
-            ("slow-calls", _) => {
+            ("slow-calls", pool) => {
                 let delay = length / rng.pick(&[2, 10, 50]);
                 (server.faults.slow_until, server.faults.delay) = (until, delay);
                 // A call waits for all earlier ones of its connection.
-                Disturbance { until: until + delay, ..delayed(length + delay) }
+                // Behind a pooler, a client can't end the session of a call that it has given up.
+                let delays_requests = pool.is_some();
+                Disturbance { until: until + delay, delays_requests, ..delayed(length + delay) }
             }
             ("terminate-sessions", _) => {
                 let (pids, takes_all) = (server.sessions.keys().copied(), rng.one_in(2));
@@ -108,7 +110,8 @@ impl Postgres {
             ("crowded-pool", Some(pool)) => {
                 (pool.crowded_until, pool.delay) = (until, length / rng.pick(&[1, 4, 20]));
                 // A call waits for the turn of the previous batch, for its own, and for `use()`.
-                delayed((pool.delay * 4).min(length) + ms(100))
+                let outage = (pool.delay * 4).min(length) + ms(100);
+                Disturbance { response_time: pool.delay * 2, ..delayed(outage) }
             }
             _ if now <= self.busy_until => return,
             (name, _) => {
@@ -184,7 +187,10 @@ impl Postgres {
     fn report_lost_leases(&self, io: &mut Io, old: &Tables) {
         let (server, now) = (&self.endpoint.server, io.now);
         let (new, clock) = (&server.database.tables, server.clock(now));
-        for lease in old.leases(clock).filter(|lease| !new.leases(clock).any(|it| it == *lease)) {
+        let lost = old.leases(clock).filter(|lease| !new.leases(clock).any(|it| it == *lease));
+        // The marker of the last run comes back if its removal is lost, and blocks the next one.
+        let revived = new.leases(clock).filter(|lease| lease.name == MARKER);
+        for lease in lost.chain(revived.filter(|lease| !old.leases(clock).any(|it| it == *lease))) {
             let job =
                 if lease.name == MARKER { Some(JOB) } else { lease.name.strip_suffix(":done") };
             let outlasts_pause = lease.until > clock + micros(self.next_pause());

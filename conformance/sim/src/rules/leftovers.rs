@@ -132,7 +132,7 @@ fn deadline(
     // A client gives up a session that it can't reach for its timeout, which a new leader restarts.
     let is_orphaned = cx.profile.handover == Handover::Session
         && faults.outage(subject, since, cx.io.now) > owner.ttl * 9 / 10
-        && faults.0.iter().any(|one| one.client.is_none() && one.overlaps(since, cx.io.now));
+        && faults.0.iter().any(|one| one.restarts_sessions && one.overlaps(since, cx.io.now));
     let bound = if is_orphaned { bound + owner.ttl.max(MIN_SESSION_TIMEOUT) } else { bound };
     // A delayed request can arrive after its cancel, which is repeated a second and a TTL later.
     // A place that is taken after that is cancelled at its turn.

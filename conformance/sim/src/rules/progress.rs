@@ -281,8 +281,15 @@ fn check_delay(number: usize, lock: &str, since: Duration, cx: &mut Context<'_>)
     };
     let count = u32::try_from(own.locks.len()).unwrap_or(1);
     let bound = bound.unwrap_or((heartbeat(own.ttl) + slowest) * count + PROMPT);
-    let mut deadlines =
-        own.locks.iter().map(|lock| faults.deadline(own.subject(lock), since, bound));
+    // A client waits for a response for no longer than the TTL, so slower calls never succeed.
+    let too_slow = faults.0.iter().filter(|one| one.response_time >= own.ttl);
+    let start = too_slow.map(|one| one.until).fold(since, Duration::max);
+    // On ZooKeeper, a slot's node outlasts its place in the queue until its client can delete it.
+    let has_slot_nodes = handover == Handover::Session && matches!(own.access, Access::Slot(_));
+    let slot_owners = acquires.of_lock(lock).filter(|_| has_slot_nodes);
+    let mut deadlines = (own.locks.iter().map(|lock| own.subject(lock)))
+        .chain(slot_owners.map(|other| other.subject(lock)))
+        .map(|subject| faults.deadline(subject, start, bound));
     if deadlines.all(|deadline| deadline < now) {
         let message = format!(
             "{} has not got {lock} within {bound:.1?}, although nobody is ahead since {since:.3?}",

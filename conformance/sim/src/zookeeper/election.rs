@@ -60,6 +60,9 @@ impl Ensemble {
         io.note(|| format!("servers: node {node} leads"));
         self.commit(io, node, i64::MAX);
         self.epoch += 1;
+        if let Some(outage) = &self.outage {
+            io.disturbances.0[outage.index].restarts_sessions = true;
+        }
         let server = &mut self.servers[node];
         server.tree.zxid = self.epoch << 32;
         server.role = Role::Leading(Leader::new(&server.tree, self.tick_ms, io.now));

@@ -35,7 +35,7 @@ const RECONNECT_TIME: Duration = ms(50);
 #[derive(Debug)]
 pub(super) struct Outage {
     /// The index of its disturbance.
-    index: usize,
+    pub(super) index: usize,
     pub(super) next_update: Duration,
 }
 
