@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs fencelock from its sources as users do, and takes a lock on a file and on Redis: from a clone of HEAD, as in
-# docs/start/install.md, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default dev.
-#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo command c maven sdists crate; by default all
+# docs/start/install.md, from its git URL, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's
+# profile, by default dev.
+#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo git command c maven sdists crate; by default all
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -129,6 +130,15 @@ cargo_add() (
 from_cargo() { cargo_add by-path --path "$clone/core"; }
 from_crate() { tar -xzf "$dist/fencelock-$version.crate" && cargo_add by-crate --path "$work/fencelock-$version"; }
 
+# Each of these tools makes a clone of its own.
+from_git() (
+    pip_install "git+$url" "git+$url#subdirectory=bindings/cli"
+    venv/bin/fencelock run a -- true
+    cargo_add by-git --git "$url"
+    npm_install npm-git "git+$url"
+    FENCELOCK_MODULE=native on_each_store node example.mjs
+)
+
 from_command() {
     cargo install --quiet --locked --path "$clone/bindings/cli" --profile "$FENCELOCK_PROFILE" --root installed
     on_each_store installed/bin/fencelock run a -- true
@@ -153,7 +163,7 @@ from_maven() {
     java_lock
 }
 
-[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo command c maven sdists crate
+[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo git command c maven sdists crate
 for part; do
     declare -F "from_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"
     first_lock "from the sources, $part" "from_$part"
