@@ -59,8 +59,8 @@ install_python_package() {
     if ! cmp -s python/requirements-dev.txt "$site/tools"; then
         python3 -m pip --disable-pip-version-check install --quiet --upgrade --no-compile --target "$site" \
             --platform win_amd64 --python-version 3.11 --only-binary :all: --constraint python/requirements-dev.txt \
-            asgiref colorama django django-redis django-valkey fastapi filelock pytest redis trio cffi trustme tzdata \
-            opentelemetry-sdk opentelemetry-instrumentation
+            asgiref celery colorama django django-redis django-valkey fastapi filelock pytest redis sqlalchemy trio cffi \
+            trustme tzdata opentelemetry-sdk opentelemetry-instrumentation
         cp python/requirements-dev.txt "$site/tools"
     fi
     cp scripts/test/wine_site.py "$site/sitecustomize.py"
