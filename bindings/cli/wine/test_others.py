@@ -42,7 +42,7 @@ def test_scripts_are_printed_and_unix_only_urls_are_refused() -> None:
     assert "Register-ArgumentCompleter" in fencelock("completions", "powershell").stdout
     assert "create" in fencelock("postgres-schema").stdout.lower()
     for url, named in [("file:locks.db?mode=group", "mode"), ("unix:///no.sock", "Unix")]:
-        done = fencelock("release", "a", "--url", url)
+        done = fencelock("run", "a", "--url", url, "--", "actor", "command")
         assert (done.returncode, named in done.stderr) == (64, True), done.stderr
 
 
