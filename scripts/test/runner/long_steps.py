@@ -191,7 +191,9 @@ RELEASE = [
     _release("empty-root", "scripts/release/test-static.sh", "musl"),
     _release("sources", "FENCELOCK_PROFILE=dev scripts/release/test-sources.sh", "glibc"),
     _release("wine", "scripts/test/windows.sh"),
-    _release("wine-packages", "env -u DIST scripts/release/test-windows-dist.sh"),
+    _release(
+        "wine-packages", "env -u DIST FENCELOCK_PROFILE=dev scripts/release/test-windows-dist.sh"
+    ),
     _release("audits", "scripts/release/supply-chain.sh"),
     _release("rust-api", "scripts/lint/api.sh rust"),
     _release("site", "scripts/setup/setup.sh browser; scripts/build/site.sh"),
