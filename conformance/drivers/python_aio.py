@@ -333,7 +333,10 @@ async def measurements(args: Fields) -> str:
 
 async def block(args: Fields) -> str:
     # Sleeps while holding the GIL, as a careless extension would.
-    ctypes.PyDLL(None).usleep(int(args["ms"]) * 1000)
+    if sys.platform == "win32":
+        ctypes.PyDLL("kernel32").Sleep(int(args["ms"]))
+    else:
+        ctypes.PyDLL(None).usleep(int(args["ms"]) * 1000)
     return ok()
 
 
