@@ -415,7 +415,7 @@ impl<C> WaitTable<C> {
                 }
             }
         }
-        plan.task = if let Some(id) = joining {
+        plan.task = if let Some(id) = joining.and_then(|id| self.next_join(name, id)) {
             self.join_task(id, now)
         } else if must_poll {
             self.poll_task(polling, now)
@@ -531,6 +531,26 @@ impl<C> WaitTable<C> {
                 }
                 effects.push(WaitEffect::Withdraw { claim: old, maybe_in_flight });
             }
+        }
+    }
+
+    /// Returns the waiter that joins instead of `id`, which is due; `None` if a poll goes first.
+    ///
+    /// A server may be too slow only for a short TTL, and the retries of such joins would take every
+    /// turn. So a failed join lets a waiter go first that has a longer TTL and was due earlier.
+    fn next_join(&self, name: &str, id: u64) -> Option<u64> {
+        let Some(failed) = self.waiters.get(&id).filter(|waiter| waiter.failures > 0) else {
+            return Some(id);
+        };
+        let ids = self.loops.get(name)?.ids.iter();
+        let overdue =
+            ids.filter_map(|&id| Some((id, self.waiters.get(&id)?))).find(|(_, other)| {
+                other.claim.ttl() > failed.claim.ttl()
+                    && other.next_request() < failed.next_request()
+            });
+        match overdue {
+            Some((id, other)) => matches!(other.stage, WaitStage::Join { .. }).then_some(id),
+            None => Some(id),
         }
     }
 

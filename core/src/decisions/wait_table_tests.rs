@@ -228,6 +228,29 @@ fn a_lease_that_has_expired_during_a_shared_poll_is_not_delivered() {
 }
 
 #[test]
+fn joins_that_keep_timing_out_leave_a_turn_to_a_longer_ttl() {
+    for first_answer in [queued(START, START), Answer::Busy { retry_at: START }] {
+        let (mut table, mut now) = (WaitTable::default(), START);
+        for _ in 0..3 {
+            let short = Claim { ttl_ms: 600, ..orphan_claim("a", Token::generate().unwrap()) };
+            let id = table.enter(&Arc::new(short), "short", Moment::NEVER, now);
+            table.hand_to_engine(id, &broken(), now, Token::generate);
+        }
+        let (id, _) = enter(&mut table, Moment::NEVER);
+        table.hand_to_engine(id, &Ok(first_answer), now, Token::generate);
+        let has_turn = (0..4).any(|_| {
+            let task = plan(&mut table, now).task.unwrap();
+            let ttl = task.ttl();
+            now = now + ttl;
+            let responses = task.split_response(broken().map(|answer| vec![answer]));
+            table.handle_responses(responses, now, Token::generate);
+            ttl == TTL
+        });
+        assert!(has_turn, "{first_answer:?}");
+    }
+}
+
+#[test]
 fn a_wait_loop_ends_when_its_last_waiter_leaves() {
     let mut table = WaitTable::default();
     let until = START + Duration::from_secs(1);

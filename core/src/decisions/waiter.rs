@@ -131,7 +131,8 @@ impl<C> Waiter<C> {
         self.next_request().min(self.until).min(self.warn_at)
     }
 
-    fn next_request(&self) -> Moment {
+    /// When the waiter's next join or poll is due.
+    pub(super) fn next_request(&self) -> Moment {
         match self.stage {
             WaitStage::Attempting => Moment::NEVER,
             WaitStage::Join { at } => at,
