@@ -72,7 +72,8 @@ class TestFencelock < Minitest::Test
 
     holder = lock.acquire
     waiter = Thread.new { acquire_with_stall(:await_call).held? }
-    await_waiters(1)
+    # A place in the queue is not enough: a grant during the first native call would end the acquire without a wait.
+    sleep 0.001 until waiter.backtrace_locations.any? { _1.base_label == "wait" }
     holder.release
     assert waiter.value, "[broken promise] acquire has returned a lease that had ended"
   end
