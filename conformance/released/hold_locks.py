@@ -15,6 +15,7 @@ import fencelock.redis
 import redis
 
 TTL = 3600
+PERIOD = 7 * 24 * 3600
 
 url = sys.argv[1]
 backend = url.partition(":")[0]
@@ -70,6 +71,9 @@ if backend != "kubernetes":
 if backend != "zookeeper":
     assert client.once("report", "monday", lambda: None)
     facts.append(["done", "report", "monday"])
+    assert client.every("cleanup", PERIOD, lambda: None, label="old host")
+    [marker] = client.inspect("cleanup:every:done").holders
+    facts.append(["periodic", "cleanup", marker.label.split()[1].removeprefix("due=")])
     hold(client.lock("detached", ttl=TTL, label="old holder"), "old holder")
     facts.append(["detached", "detached", leases[-1].detach()])
 

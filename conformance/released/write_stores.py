@@ -9,6 +9,7 @@ Beside each store, BACKEND.facts has what the release's own client reported, wit
     holder    NAME FENCE SLOT LABEL
     waiter    NAME LABEL              in the order of the queue
     done      JOB TICK                a finished job
+    periodic  JOB DUE                 a weekly job has run, and is due again then, in ms since 1970
     detached  NAME TEXT               the holder has detached its lease
     fixed     NAME TOKEN              the holder has a fixed expiry, and this owner token
     mark      NAME KEY                the holder has written under this fence mark

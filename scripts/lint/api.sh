@@ -68,6 +68,8 @@ renew() {
     for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
     ruby scripts/lint/api/ruby.rb --renew
     declare_node "$released/node"
+    # No entry point imports the host of the WebAssembly module.
+    rm -r "$released/node/wasm"
     # Without -trimpath, the file would name the folder of this checkout.
     for name in "${go_packages[@]}"; do
         (cd "bindings/go/$name" && GOFLAGS=-trimpath apidiff -w "$(go_export "$name")" .)

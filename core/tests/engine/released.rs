@@ -9,8 +9,8 @@ use fencelock::fenced::{self, Fenced, ScriptCall};
 use fencelock::measurements::{self, Instrument, Measurement};
 use fencelock::{
     Acquire, AcquireAll, Client, ClientOptions, Credentials, Election, Error, ErrorDetail,
-    ErrorKind, FencedFile, Holder, Inspection, LeaderWatch, Lease, Lock, Locks, LossReason, Once,
-    Pem, Result, TlsVersion, TryAcquire, Waiter, blocking,
+    ErrorKind, Every, FencedFile, Holder, Inspection, LeaderWatch, Lease, Lock, Locks, LossReason,
+    Once, Pem, Result, TlsVersion, TryAcquire, Waiter, blocking,
 };
 
 use crate::common::HANG_LIMIT;
@@ -216,6 +216,22 @@ released! {
     FencedFile::replace: fn(&FencedFile, &[u8]) -> Result<()>;
 }
 
+released! {
+    Client::default_ttl: fn(&Client) -> Duration;
+    Client::every: fn(&Client, &str, Duration) -> Every;
+    Every::ttl: fn(Every, Duration) -> Every;
+    Every::max_hold: fn(Every, Duration) -> Every;
+    Every::label: fn(Every, Text) -> Every;
+    Every::group: fn(Every, Text) -> Every;
+    blocking::Client::default_ttl: fn(&blocking::Client) -> Duration;
+    blocking::Client::every: fn(&blocking::Client, &str, Duration) -> blocking::Every;
+    blocking::Every::ttl: fn(blocking::Every, Duration) -> blocking::Every;
+    blocking::Every::max_hold: fn(blocking::Every, Duration) -> blocking::Every;
+    blocking::Every::label: fn(blocking::Every, Text) -> blocking::Every;
+    blocking::Every::group: fn(blocking::Every, Text) -> blocking::Every;
+}
+const _: fn(&blocking::Every) -> Result<Option<u8>> = |job| job.run(|_: &blocking::Lease| Ok(7));
+
 #[cfg(feature = "redis")]
 mod with_the_redis_crate {
     use fencelock::Error;
@@ -294,6 +310,9 @@ async fn async_functions_keep_their_released_types() {
     assert!(leader.is_none());
     let ran: Result<Option<u8>> = client.once("job", "1").run(async |_: &Lease| Ok(7)).await;
     assert_eq!(ran.unwrap(), Some(7));
+    let ran: Result<Option<u8>> =
+        client.every("job", HANG_LIMIT).run(async |_: &Lease| Ok(8)).await;
+    assert_eq!(ran.unwrap(), Some(8));
     let was_held: bool = client.force_release("b").await.unwrap();
     assert!(was_held);
     let reason: LossReason = leases[0].lost().await;

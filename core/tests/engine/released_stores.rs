@@ -186,6 +186,12 @@ fn the_file_of_each_release_opens_whole() {
             let rest = format!("UPDATE sharer {shift}; UPDATE client SET heard = heard + {later}");
             store.execute_batch(&rest).unwrap();
         }
+        let marker = "SELECT label FROM lock WHERE name LIKE '%:every:done'";
+        for label in store.prepare(marker).unwrap().query_map([], |row| row.get(0)).unwrap() {
+            let label: String = label.unwrap();
+            let labels = [fixture.shift_due_times(label.clone()), label];
+            store.execute("UPDATE lock SET label = ? WHERE label = ?", labels).unwrap();
+        }
         drop(store);
         let client = connect(&format!("file:{}", file.display()));
         fixture.assert_leases_and_queues(&client);
@@ -209,7 +215,7 @@ mod postgres {
     /// is alive.
     fn restore(fixture: &mut Fixture, server: &TestPostgres) -> Session {
         let dump = fs::read_to_string(fixture.folder.join("postgres.sql")).unwrap();
-        server.session("postgres").run(&dump);
+        server.session("postgres").run(&fixture.shift_due_times(dump));
         let (mut session, age) = (server.session("postgres"), fixture.age_us());
         let ahead = age + DAY_US;
         fixture.shift_fences(|_| ahead);

@@ -36,8 +36,8 @@ fn restore(namespace: &TestNamespace<'_>, mut lease: Value, ahead: i64) -> (Stri
 fn the_leases_of_each_release_open_whole() {
     for mut fixture in fixtures("kubernetes") {
         let namespace = namespace();
-        let saved = fs::read(fixture.folder.join("kubernetes.json")).unwrap();
-        let leases: Vec<Value> = serde_json::from_slice(&saved).unwrap();
+        let saved = fs::read_to_string(fixture.folder.join("kubernetes.json")).unwrap();
+        let leases: Vec<Value> = serde_json::from_str(&fixture.shift_due_times(saved)).unwrap();
         // Unless the fences are ahead of the clock, the clock alone makes the next one greater.
         let ahead = fixture.age_us() + DAY_US;
         let shifts: BTreeMap<_, _> =

@@ -32,6 +32,7 @@ given<Today.Credentials>()<Released.Credentials>();
 given<Today.CredentialsFunction>()<Released.CredentialsFunction>();
 given<Today.DetachOptions>()<Released.DetachOptions>();
 given<Today.ElectionOptions>()<Released.ElectionOptions>();
+given<Today.EveryOptions>()<Released.EveryOptions>();
 given<Today.FencedCommand>()<Released.FencedCommand>();
 given<Today.FencedOptions>()<Released.FencedOptions>();
 given<Today.FencedTarget>()<Released.FencedTarget>();

@@ -1,3 +1,3 @@
-import { type Client } from "../client.js";
-import { type RedisClient } from "../redis-clients.js";
+import { type Client } from "../api/client.js";
+import { type RedisClient } from "../redis/clients.js";
 export type AnyClient = RedisClient | Client;

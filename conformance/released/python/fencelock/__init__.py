@@ -6,13 +6,13 @@ except ImportError as error:
     if 'subinterpreters' not in str(error):
         raise
     raise ImportError('fencelock works only in the main interpreter, and this is a subinterpreter; with mod_wsgi write `WSGIApplicationGroup %{GLOBAL}`, otherwise use a process or a thread') from error
-from fencelock import _exit as _exit
+from fencelock._api import _exit as _exit
+from fencelock._arguments._options import Duration
 from fencelock._distributed import DistributedLock
 from fencelock._fenced import Fenced, fenced
 from fencelock._fenced_file import FencedFile
 from fencelock._locked import current_lease
 from fencelock._native import __version__
-from fencelock._options import Duration
 from fencelock.client import Client, Holder, Inspection, connect
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, BackendError, ClosedError, DeniedError, FencelockError, InternalError, InvalidArgumentError, LockLostError, LossReason, NotHeldError, UnavailableError, UnsupportedError, WouldDeadlockError
 from fencelock.lease import Lease

@@ -2,20 +2,27 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
 from weakref import WeakKeyDictionary, ref
-from fencelock import _events, _greenlets, _hints, _native, _servers
-from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, check_url, optional_seconds, to_seconds
-from fencelock._redis_clients import RedisClient, Server, library_of
-from fencelock._scopes import CallerId, Entries, FrameInfo, LockKey, current_caller, deadlock_error, enclosing_leases
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._arguments import _hints
+from fencelock._arguments._options import DEFAULT_GROUP, Duration, check_url, optional_seconds, to_seconds
+from fencelock._process import _events, _greenlets
+from fencelock._process._leases import LockKey
+from fencelock._process._no_gil import NO_GIL
+from fencelock._redis._clients import RedisClient, Server, library_of
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._tracking import CallerId, current_caller, deadlock_error, enclosing_leases
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError
 from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 DEFAULT_URL = 'redis://localhost:6379/0'
 DEFAULT_TTL: Final = 4
+_PROCESS_STATE: Final = ('_active_client', '_entries', '_has_tried', '_lease_cells', '_lock', '_url_at_creation')
 _warned_of_default_url: list[bool] = []
 
 class _LeaseCell:
@@ -36,7 +43,12 @@ class _LeaseCells:
 
     def for_caller(self) -> _ThreadCell | _LeaseCell:
         ...
-_acquired: dict[LockKey, tuple[int, ref[DistributedLock], _LeaseCells]] = {}
+_acquired: dict[LockKey, tuple[ref[Lease], ref[DistributedLock], _LeaseCells]] = {}
+_released_by_new_object: set[LockKey] = set()
+_MAX_REMEMBERED_LOCKS: Final = 1024
+
+def _warn_if_held(key: LockKey, discarded: ref[DistributedLock]) -> None:
+    ...
 
 def _release(lease: Lease) -> None:
     ...
@@ -53,9 +65,10 @@ class _BlockLease:
 
 class DistributedLock:
     _group: str = DEFAULT_GROUP
+    _label: str = ''
     _server: Server | None = None
 
-    def __init__(self, lock_name: str, url: str | RedisClient | None=None, *, ttl: Duration=DEFAULT_TTL, blocking_timeout: Duration | None=8, client: Client | RedisClient | None=None, thread_local: bool=True, group: str=DEFAULT_GROUP, **refused: Never) -> None:
+    def __init__(self, lock_name: str, url: str | RedisClient | None=None, *, ttl: Duration=DEFAULT_TTL, blocking_timeout: Duration | None=8, client: Client | RedisClient | None=None, thread_local: bool=True, group: str=DEFAULT_GROUP, label: str='', **refused: Never) -> None:
         """Creates the lock object, without contacting the server."""
         _reject_misplaced_arguments(lock_name, url, client)
         _hints.reject_keywords('DistributedLock()', lock_name, refused, _hints.DISTRIBUTED_LOCK)
@@ -67,6 +80,7 @@ class DistributedLock:
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
         self._group = group
+        self._label = label
         self._limit = optional_seconds(blocking_timeout, 'blocking_timeout')
         self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
@@ -79,7 +93,10 @@ class DistributedLock:
     def _lease_cell(self) -> _ThreadCell | _LeaseCell:
         ...
 
-    def _create_lock(self) -> Lock:
+    def _current_client(self) -> Client:
+        ...
+
+    def _create_lock(self, client: Client) -> Lock:
         ...
 
     def _current_lock(self) -> Lock:
@@ -147,5 +164,5 @@ class DistributedLock:
 def _reject_misplaced_arguments(lock_name: object, url: object, client: object) -> None:
     ...
 
-def _resolve_server(url: str | None) -> Server:
+def _default_url() -> str:
     ...

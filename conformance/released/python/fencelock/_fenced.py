@@ -2,10 +2,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, ClassVar, TypeAlias
 from fencelock import _native
-from fencelock._base import LeaseBase
-from fencelock._options import check_fence, check_str
-from fencelock._redis_clients import RedisClient
-from fencelock._redis_sending import Sender
+from fencelock._api._base import LeaseBase
+from fencelock._arguments._options import check_fence, check_str
+from fencelock._redis._clients import RedisClient
+from fencelock._redis._sending import Sender
 from fencelock.errors import BackendError, InvalidArgumentError
 Word: TypeAlias = str | bytes | bytearray | memoryview | int | float
 Command: TypeAlias = Sequence[Word]

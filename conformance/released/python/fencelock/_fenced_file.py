@@ -1,10 +1,11 @@
 from __future__ import annotations
 import os
 from typing import TypeAlias
-from fencelock import _greenlets, _native
-from fencelock._base import LeaseBase
+from fencelock import _native
+from fencelock._api._base import LeaseBase
+from fencelock._arguments._options import check_fence
 from fencelock._fenced import check_lease
-from fencelock._options import check_fence
+from fencelock._process import _greenlets
 from fencelock.errors import InvalidArgumentError
 FilePath: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 Content: TypeAlias = bytes | bytearray | memoryview | str

@@ -8,7 +8,8 @@ DEFAULT_TTL: Final[float]
 URL_VARIABLE: Final[str]
 __version__: Final[str]
 _Tls = tuple[str | bytes | None, str | bytes | None, str | bytes | None, str | None, str | None, bool | None]
-_Event = tuple[Literal['lost'], int] | tuple[Literal['log'], int, str, list[tuple[str, str]]]
+_LogEvent = tuple[Literal['log'], int, str, list[tuple[str, str]]]
+_Event = tuple[Literal['lost'], int] | _LogEvent
 _Kind = Literal['counter', 'level', 'histogram']
 _Holder = tuple[str, bool, int | None, float | None, float | None, str, int]
 _InspectionParts = tuple[list[_Holder], int]
@@ -21,6 +22,10 @@ class Client:
 
     @property
     def server(self) -> str:
+        ...
+
+    @property
+    def default_ttl(self) -> float:
         ...
 
     @property
@@ -138,7 +143,7 @@ class Leaving(Generic[_P, _R]):
 @final
 class Settings:
 
-    def __new__(cls, ttl: float, renew: bool, max_hold: float | None, label: str, group: str, min_replicas: int, shared: bool, slots: int | None, linger: float | None, confirm_release: bool, outlast_outage: bool=False, /) -> Settings:
+    def __new__(cls, options: list[tuple[str, object]], /) -> Settings:
         ...
 
     def lock(self, client: Client, name: str, /) -> Lock:
@@ -161,6 +166,9 @@ class Lock:
         ...
 
     def once(self, tick: str, keep: float | None, /) -> Lock:
+        ...
+
+    def every(self, period: float, /) -> Lock:
         ...
 
     def acquire(self, timeout: float | None, checked: object, /) -> Lease:
@@ -235,7 +243,7 @@ class Lease:
     def renew(self) -> None:
         ...
 
-    def release(self) -> None:
+    def release(self) -> list[_LogEvent] | None:
         ...
 
     def detach(self, keep: float | None, /) -> str:

@@ -3,19 +3,26 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Never
-from fencelock import _greenlets, _hints, _native, _servers
-from fencelock._base import ClientBase, live_clients
-from fencelock._credentials import CredentialsFunction
+from typing import TYPE_CHECKING, Any, Never, overload
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase
+from fencelock._arguments import _hints
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
+from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
 from fencelock._locked import LockName, P, R, locked
-from fencelock._options import DEFAULT_GROUP, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
-from fencelock._redis_clients import RedisClient
-from fencelock._scopes import enclosing_leases, is_in_event_loop, is_in_signal_handler
+from fencelock._pickles import keep_setstate
+from fencelock._process import _greenlets
+from fencelock._process._clients import live_clients
+from fencelock._process._credentials import CredentialsFunction
+from fencelock._redis._clients import RedisClient
+from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
 from fencelock.recipes import Election, Job, Locks, once_lock, run_once
 
+@keep_setstate
 @dataclass(frozen=True, slots=True)
 class Holder:
     id: str
@@ -28,7 +35,9 @@ class Holder:
 
     def __setstate__(self, state: list[Any]) -> None:
         ...
+    _setstate = __setstate__
 
+@keep_setstate
 @dataclass(frozen=True, slots=True, init=False)
 class Inspection:
     name: str
@@ -47,6 +56,7 @@ class Inspection:
 
     def __setstate__(self, state: list[Any]) -> None:
         ...
+    _setstate = __setstate__
 
 def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
     ...
@@ -58,7 +68,7 @@ class Client(ClientBase):
     __slots__ = ()
     _display_name = 'fencelock.Client'
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
+    def lock(self, name: str, *, ttl: Duration=DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
         ...
 
     def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, R]], Callable[P, R]]:
@@ -70,10 +80,21 @@ class Client(ClientBase):
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
-    def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
+    def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, keep: Duration | None=None) -> bool:
+        ...
+
+    @overload
+    def every(self, name: str, period: Duration, job: Job, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> bool:
+        ...
+
+    @overload
+    def every(self, name: str, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> Decorator:
+        ...
+
+    def every(self, name: str, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> bool | Decorator:
         ...
 
     def inspect(self, name: str) -> Inspection:

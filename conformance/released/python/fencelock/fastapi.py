@@ -1,19 +1,34 @@
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from string import Formatter
 from typing import Annotated, Any, Literal
 from fastapi import Depends, HTTPException
 from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
-from fencelock import _servers, aio
-from fencelock._deferred import has_kind
-from fencelock._options import Duration, timeout_seconds
-from fencelock._redis_clients import NO_TLS
+from fencelock import aio
+from fencelock._api import _servers
+from fencelock._arguments._deferred import has_kind
+from fencelock._arguments._names import NameFormatter
+from fencelock._arguments._options import Duration, timeout_seconds
+from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._commits import CommitGuard, check_not_lost
 from fencelock.aio import Lease
 from fencelock.errors import AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError, UnavailableError, UnsupportedError, WouldDeadlockError
 __all__ = ['Lease', 'locked']
 
 def locked(name: str | Callable[..., object], *, timeout: Duration | None=0.5, status_code: int=409, scope: Literal['request', 'function']='request', client: aio.Client | None=None, **options: Any) -> Any:
+    ...
+
+def _check_before_dependencies_end(connection: HTTPConnection, guard: CommitGuard) -> None:
+    ...
+
+def _scopes_of_yields(handler: Any) -> set[str]:
+    ...
+
+def _in_call_order(dependant: Any) -> Iterator[Any]:
+    ...
+
+def _route_dependant(connection: HTTPConnection) -> Any:
     ...
 
 def _shared_client(url: str | None) -> aio.Client:
@@ -32,6 +47,9 @@ async def _release(lease: Lease) -> None:
     ...
 
 def _handler_yields(connection: HTTPConnection) -> bool:
+    ...
+
+def _yields(function: Callable[..., object]) -> bool:
     ...
 
 def _outermost_stack(connection: HTTPConnection) -> AsyncExitStack:

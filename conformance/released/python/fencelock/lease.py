@@ -3,10 +3,13 @@ import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
-from fencelock import _events, _greenlets, _hints, _native, _options
-from fencelock._base import LeaseBase
-from fencelock._options import Duration, optional_seconds
-from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
+from fencelock import _native
+from fencelock._api._base import LeaseBase
+from fencelock._arguments import _hints, _options
+from fencelock._arguments._options import Duration, optional_seconds
+from fencelock._process import _events, _greenlets
+from fencelock._process._clients import has_cut_off
+from fencelock._scopes._tracking import begin_scope, current_caller
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 class Lease(LeaseBase):

@@ -6,8 +6,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
-from fencelock import _events, _forks, _greenlets, _native
-from fencelock._options import check_callback
+from fencelock import _native
+from fencelock._arguments._options import check_callback
+from fencelock._process import _events, _forks, _greenlets
 __all__ = ['INSTRUMENTS', 'Instrument', 'Listener', 'Series', 'flush', 'subscribe']
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,9 @@ from typing import Any, Final
 try:
     from opentelemetry import metrics, trace
 except ImportError as error:
-    raise ModuleNotFoundError("fencelock.otel needs OpenTelemetry's API; run `pip install 'fencelock[otel]'`", name='opentelemetry') from error
-from fencelock import __version__, _spans, measurements
+    raise ModuleNotFoundError("fencelock.otel needs OpenTelemetry's API; run `pip install opentelemetry-api`", name='opentelemetry') from error
+from fencelock import __version__, measurements
+from fencelock._api import _spans
 from fencelock.errors import InvalidArgumentError
 from fencelock.measurements import INSTRUMENTS, Series
 __all__ = ['Instrumentor', 'instrument', 'uninstrument']

@@ -6,13 +6,16 @@ from contextlib import ExitStack
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
-from fencelock import _greenlets, _native
-from fencelock._base import LeaseBase, LockBase
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, check_callback, check_str, optional_seconds, timeout_seconds
-from fencelock._scopes import CallerId, Entries, FrameInfo, check_not_nested, current_caller
-from fencelock._watch import Watch
+from fencelock import _native
+from fencelock._api._base import LeaseBase, LockBase
+from fencelock._api._watch import Watch
+from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
+from fencelock._arguments._options import Duration, check_callback, check_str, optional_seconds, timeout_seconds
+from fencelock._process import _greenlets
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._tracking import CallerId, check_not_nested, current_caller
 from fencelock.errors import InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
@@ -22,7 +25,7 @@ LockT = TypeVar('LockT', bound=LockBase[Any])
 LeaseT = TypeVar('LeaseT', bound=LeaseBase)
 
 class LocksBase(Generic[LockT]):
-    __slots__ = ('_first', '_locks')
+    __slots__ = ('__dict__', '_first', '_locks')
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
         """Not for direct use: call `Client.lock_all`."""
@@ -71,7 +74,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: Entries[Leases] = Entries(self._first.name)
+        self._entries: list[Entry[Leases]] = []
 
     def acquire(self, timeout: Duration | None=None) -> Leases:
         ...
@@ -93,7 +96,7 @@ class Locks(LocksBase[Lock]):
         ...
 
 class Election:
-    __slots__ = ('_client', '_lock')
+    __slots__ = ('__dict__', '_client', '_lock')
 
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
@@ -117,6 +120,9 @@ def once_lock(lock: LockT, tick: str, keep: Duration | None) -> LockT:
     ...
 
 def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
+    ...
+
+def run_job(job: Job, lease: Lease, *, is_periodic: bool=False) -> None:
     ...
 
 def _mark_done(lease: _native.Lease) -> None:

@@ -9,7 +9,7 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-pub(crate) const RELEASES: [&str; 3] = ["f35c339", "ef130c7e", "d5c6ccda"];
+pub(crate) const RELEASES: [&str; 4] = ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4"];
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/lua");
 /// The TTL of the older client's leases in ms, which outlasts the test.
 const TTL: &str = "300000";

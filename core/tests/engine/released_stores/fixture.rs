@@ -13,6 +13,7 @@ use super::HANG_LIMIT;
 
 pub(super) const DAY_US: i64 = 86_400_000_000;
 const TTL: Duration = Duration::from_secs(3600);
+const PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A store that a release saved, and what the release's client reported about it.
 #[derive(Default)]
@@ -28,6 +29,8 @@ pub(super) struct Fixture {
     pub(super) waiters: BTreeMap<String, Vec<String>>,
     /// The job and tick of each finished job.
     done: Vec<(String, String)>,
+    /// The name of each periodic job, and its due time in ms since 1970.
+    periodic: Vec<(String, i64)>,
     /// The lock and text of each detached lease.
     detached: Vec<(String, String)>,
     /// The lock and owner token of each fixed expiry.
@@ -75,6 +78,7 @@ impl Fixture {
                 }
                 "waiter" => fixture.waiters.entry(name).or_default().push(words[2].into()),
                 "done" => fixture.done.push((name, words[2].into())),
+                "periodic" => fixture.periodic.push((name, words[2].parse().unwrap())),
                 "detached" => fixture.detached.push((name, words[2].into())),
                 "fixed" => fixture.fixed.push((name, words[2].into())),
                 "mark" => fixture.marks.push((name, words[2].into())),
@@ -99,6 +103,13 @@ impl Fixture {
     pub(super) fn age_us(&self) -> i64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         i64::try_from(now.as_micros()).unwrap() - self.saved_wall_us
+    }
+
+    /// Adds the fixture's age to the due times in a text that has the labels of done markers.
+    pub(super) fn shift_due_times(&self, text: String) -> String {
+        self.periodic.iter().fold(text, |text, (_, due)| {
+            text.replace(&format!("due={due}"), &format!("due={}", due + self.age_us() / 1000))
+        })
     }
 
     /// Adds to each lock's expected fences what the test has added to them in the store.
@@ -183,6 +194,13 @@ impl Fixture {
             };
             assert!(run(tick).is_none(), "[broken promise] {}: {job} ran twice", self.release());
             assert!(run("another tick").is_some());
+        }
+        for (job, _) in &self.periodic {
+            let every = client.every(job, PERIOD).ttl(TTL);
+            let run = || every.run(|_| Ok::<_, fencelock::Error>(())).unwrap();
+            assert!(run().is_none(), "[broken promise] {}: {job} ran early", self.release());
+            assert!(client.force_release(&format!("{job}:every:done")).unwrap());
+            assert!(run().is_some());
         }
     }
 

@@ -1,9 +1,9 @@
 from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Literal, Self
-from fencelock import _exit
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._process._clients import has_cut_off
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
@@ -37,6 +37,9 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         ...
 
     async def do_reacquire(self) -> Literal[True]:
+        ...
+
+    async def _check_keys_unchanged(self, method: str) -> None:
         ...
 
     async def _failure(self, error: FencelockError) -> Exception:

@@ -1,20 +1,23 @@
 from __future__ import annotations
+import dataclasses
 import functools
 import itertools
 import math
+import os
 import sys
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
-from fencelock import _servers
-from fencelock._base import ClientBase, LeaseBase, LockBase
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase, LeaseBase, LockBase
+from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._options import check_bool, short_repr
-from fencelock._redis_clients import find_replaced_method, is_fake, is_mock, library_of
+from fencelock._redis._clients import find_replaced_method, is_fake, is_mock, library_of
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 ClientT = TypeVar('ClientT', bound=ClientBase)
 LockT = TypeVar('LockT', bound=LockBase[Any])
 RENEWED_TTL: Final = 30.0
 CHECK, RELEASE, SET, ADD, REPLACE = (0, 1, 2, 3, 6)
+PROBE_EXPIRY_MS: Final = 60000
 _TOKEN_PREFIX: Final = b'fl1-'
 _SCRIPTS: Final = {action: (f'lua_{action}', f'LUA_{action.upper()}_SCRIPT') for action in ('release', 'extend', 'reacquire')}
 _ERRORS: Final = {'unavailable': 'ConnectionError', 'closed': 'ConnectionError', 'denied': 'AuthenticationError', 'lost': 'LockNotOwnedError', 'not_held': 'LockNotOwnedError', 'would_deadlock': 'LockError'}
@@ -106,6 +109,15 @@ class DropInBase(Generic[ClientT]):
         ...
 
     def _check_acquire(self, token: object) -> None:
+        ...
+
+    def _wrapped_method(self) -> str | None:
+        ...
+
+    def _new_probe(self) -> tuple[str, bytes]:
+        ...
+
+    def _changed_key_error(self, method: str) -> InvalidArgumentError:
         ...
 
     def _apply_expiry_and_token(self, lock: LockT, token: object) -> LockT:

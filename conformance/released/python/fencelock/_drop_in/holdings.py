@@ -3,7 +3,7 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 if TYPE_CHECKING:
     from fencelock import _native
-    from fencelock._base import LeaseBase
+    from fencelock._api._base import LeaseBase
 PRUNE_AT: Final = 64
 
 class Holding:
@@ -12,7 +12,7 @@ class Holding:
     def __init__(self, token: bytes, fence: int, lease: LeaseBase | None=None) -> None:
         self.token, self.fence = (token, fence)
         self.native = None if lease is None else lease._native
-        self.is_renewed = lease is not None and lease._lock._renew
+        self.is_renewed = lease is not None and lease._lock.renew
         self._lease = lease
 
     def __del__(self) -> None:

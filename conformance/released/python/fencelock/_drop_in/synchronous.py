@@ -1,9 +1,10 @@
 from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Literal, Self
-from fencelock import _exit, _greenlets
 from fencelock._drop_in import base, holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._process import _greenlets
+from fencelock._process._clients import has_cut_off
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError
 if TYPE_CHECKING:
@@ -35,6 +36,9 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         ...
 
     def do_reacquire(self) -> Literal[True]:
+        ...
+
+    def _check_keys_unchanged(self, method: str) -> None:
         ...
 
     def _failure(self, error: FencelockError) -> Exception:

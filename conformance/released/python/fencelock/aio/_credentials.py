@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 from weakref import ref
-from fencelock._credentials import run_in_new_loop
+from fencelock._process._credentials import run_in_new_loop
 from fencelock.aio._port import active_loops, running_loop
 
 class LoopRunner:

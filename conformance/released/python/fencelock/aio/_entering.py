@@ -2,7 +2,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Generator
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar
-from fencelock import _hints
+from fencelock._arguments import _hints
 
 class AsyncContext(Protocol):
 

@@ -1,8 +1,8 @@
 from __future__ import annotations
 from typing import Any
-from fencelock._base import LeaseBase
+from fencelock._api._base import LeaseBase
 from fencelock._fenced import SHA1, SOURCE, Command, FencedBase
-from fencelock._redis_clients import RedisClient
+from fencelock._redis._clients import RedisClient
 
 class Fenced(FencedBase):
     __slots__ = ()

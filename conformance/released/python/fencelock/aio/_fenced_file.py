@@ -2,7 +2,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, Self
 from fencelock import _native
-from fencelock._base import LeaseBase
+from fencelock._api._base import LeaseBase
 from fencelock._fenced_file import Content, FilePath, open_arguments, to_bytes
 from fencelock.aio._port import run_operation, run_uncancellable
 

@@ -2,15 +2,16 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import sys
-from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeAlias, cast
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeAlias, cast
 from weakref import ref
-from fencelock import _events, _forks, _native
-from fencelock._completions import BeginOperation, CompletionQueue, Receiver
-from fencelock._scopes import trio_task
+from fencelock import _native
+from fencelock._process import _events, _forks
+from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver, Ts
+from fencelock._scopes._tracking import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import UnsupportedError
-P = ParamSpec('P')
 Future: TypeAlias = 'asyncio.Future[Any]'
 Receivers: TypeAlias = dict[int, Receiver]
 
@@ -75,13 +76,10 @@ def call_on_loss(lease: _native.Lease, callback: Callable[[str], object]) -> Non
 def _cancel_operation(operation_id: int, operation: object, future: Future) -> None:
     ...
 
-def run_operation(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, Any]:
+async def run_operation(begin: BeginOperation[*Ts,], *args: *Ts, on_future: Callable[[Future], object] | None=None) -> Any:
     ...
 
-async def run_observed(on_future: Callable[[Future], object] | None, begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> Any:
-    ...
-
-async def run_uncancellable(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> None:
+async def run_uncancellable(begin: BeginOperation[*Ts,], *args: *Ts) -> None:
     ...
 
 async def _wait_shielded(original: UncancellableFuture, successor: UncancellableFuture) -> None:
@@ -92,7 +90,7 @@ def _add_failure_note(cancelled: asyncio.CancelledError, future: Future) -> None
 
 def release_without_waiting(lease: _native.Lease) -> bool:
     ...
-_ports: dict[int, ref[Port]] = {}
+_ports: dict[ref[asyncio.AbstractEventLoop], ref[Port]] = {}
 
 def _find_port(loop: asyncio.AbstractEventLoop) -> Port | None:
     ...

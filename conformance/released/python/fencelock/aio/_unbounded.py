@@ -3,12 +3,13 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any
 from weakref import ref
-from fencelock import _ending, _native
-from fencelock._no_gil import NO_GIL
-from fencelock._stalls import LoopWait
+from fencelock import _native
+from fencelock._process import _ending
+from fencelock._process._no_gil import NO_GIL
+from fencelock._process._stalls import LoopWait
 from fencelock.aio import _port
 if TYPE_CHECKING:
-    from fencelock._base import LockBase
+    from fencelock._api._base import LockBase
 
 class _TaskWait(LoopWait):
 

@@ -2,18 +2,21 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
-from fencelock import _hints, _native, _servers
-from fencelock._base import ClientBase
-from fencelock._credentials import CredentialsFunction, RunCoroutine
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase
+from fencelock._arguments import _hints
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
+from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
 from fencelock._locked import LockName, P, R, locked_async
-from fencelock._options import DEFAULT_GROUP, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
-from fencelock._redis_clients import RedisClient
+from fencelock._process._credentials import CredentialsFunction, RunCoroutine
+from fencelock._redis._clients import RedisClient
 from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss, check_on_loss
-from fencelock.aio.recipes import Election, Job, Locks, run_once
+from fencelock.aio.recipes import Election, Job, Locks, run_if_due, run_once
 from fencelock.client import Inspection, to_inspection
 from fencelock.recipes import once_lock
 
@@ -41,7 +44,7 @@ class Client(ClientBase):
     def _coroutine_runner() -> RunCoroutine:
         ...
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
+    def lock(self, name: str, *, ttl: Duration=DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
         ...
 
     def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
@@ -53,10 +56,22 @@ class Client(ClientBase):
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
-    async def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
+    async def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, keep: Duration | None=None) -> bool:
+        ...
+
+    @overload
+    def every(self, name: str, period: Duration, job: Job, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> Coroutine[Any, Any, bool]:
+        ...
+
+    @overload
+    def every(self, name: str, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> AsyncDecorator:
+        ...
+
+    @passes_as_async
+    def every(self, name: str, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> Coroutine[Any, Any, bool] | AsyncDecorator:
         ...
 
     async def inspect(self, name: str) -> Inspection:

@@ -3,10 +3,10 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
-from fencelock import _hints, _options
-from fencelock._base import LeaseBase
-from fencelock._options import Duration, optional_seconds
-from fencelock._scopes import begin_scope, current_caller, end_scope
+from fencelock._api._base import LeaseBase
+from fencelock._arguments import _hints, _options
+from fencelock._arguments._options import Duration, optional_seconds
+from fencelock._scopes._tracking import begin_scope, current_caller
 from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio._port import call_on_loss, current_task, release_without_waiting, run_operation, run_uncancellable
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 RELEASE_LIMIT: Final = 1.0
 
 class Lease(LeaseBase):
-    __slots__ = ('_cancellers', '_cancels_on_loss')
+    __slots__ = ('_cancellers',)
     _display_name = 'fencelock.aio.Lease'
+    _lock: Lock
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
         """Not for direct use: call `Lock.acquire`."""
         LeaseBase.__init__(self, native, lock)
-        self._cancels_on_loss = lock._on_loss == 'cancel'
         self._cancellers: list[CancelOnLoss] = []
 
     async def renew(self) -> None:

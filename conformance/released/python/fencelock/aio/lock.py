@@ -5,12 +5,14 @@ import sys
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, TypeAlias, TypeVar, get_args
-from fencelock import _ending, _hints
-from fencelock._base import ClientBase, LockBase, OnLost
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
-from fencelock._scopes import CallerId, FrameInfo, begin_scope, check_not_nested, current_caller, find_with_frame, innermost_scope
+from fencelock._api._base import ClientBase, LockBase, OnLost
+from fencelock._arguments import _hints
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._tracking import CallerId, begin_scope, check_not_nested, current_caller, this_thread
 from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -30,10 +32,10 @@ class Lock(LockBase[Lease]):
     __slots__ = ('_on_loss',)
     _display_name = 'fencelock.aio.Lock'
 
-    def __init__(self, client: ClientBase, name: str, *, ttl: Duration, renew: bool, max_hold: Duration | None, label: str, group: str=DEFAULT_GROUP, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: OnLost[Lease] | None, on_loss: OnLoss) -> None:
+    def __init__(self, client: ClientBase, name: str, *, on_lost: OnLost[Lease] | None, on_loss: OnLoss, **options: object) -> None:
         """Not for direct use: call `Client.lock`."""
         self._on_loss = check_on_loss(on_loss, name)
-        super().__init__(client, name, ttl=ttl, renew=renew, max_hold=max_hold, label=label, group=group, min_replicas=min_replicas, shared=shared, slots=slots, linger=linger, confirm_release=confirm_release, outlast_outage=outlast_outage, on_lost=on_lost)
+        super().__init__(client, name, on_lost=on_lost, **options)
 
     @property
     def on_loss(self) -> OnLoss:

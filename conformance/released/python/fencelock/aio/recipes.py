@@ -2,18 +2,21 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
-from fencelock._deferred import refuse_deferred_work
-from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, check_callback, timeout_seconds
-from fencelock._scopes import CallerId, Entries, FrameInfo, begin_scope, current_caller, find_with_frame
+from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
+from fencelock._arguments._options import Duration, check_callback, timeout_seconds
+from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._tracking import CallerId, begin_scope, current_caller
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
 from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
+from fencelock.errors import FencelockError
 from fencelock.recipes import LocksBase, job_arguments
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
@@ -40,7 +43,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: Entries[Leases] = Entries(self._first.name)
+        self._entries: list[Entry[Leases]] = []
 
     def acquire(self, timeout: Duration | None=None) -> Entering[Leases]:
         ...
@@ -58,7 +61,7 @@ class Locks(LocksBase[Lock]):
         ...
 
 class Election:
-    __slots__ = ('_client', '_lock')
+    __slots__ = ('__dict__', '_client', '_lock')
 
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
@@ -76,4 +79,10 @@ class Election:
 Job = Callable[[], object] | Callable[[Lease], object]
 
 async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
+    ...
+
+async def run_if_due(lock: Lock, job: Job) -> bool:
+    ...
+
+async def _run_job(job: Job, lease: Lease, *, is_periodic: bool=False) -> None:
     ...

@@ -1,20 +1,25 @@
 from __future__ import annotations
+import functools
 import hashlib
 import inspect
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
-from typing import Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn, Self, TypeAlias
 import celery
 from celery.exceptions import Retry
 from kombu.utils import json
-from fencelock import _events, _native, _servers
-from fencelock._deferred import refuse_deferred_work
-from fencelock._names import NameFormatter
-from fencelock._options import Duration, timeout_seconds, to_seconds
-from fencelock._redis_clients import NO_TLS
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._names import NameFormatter
+from fencelock._arguments._options import DEFAULT_TTL, Duration, deferred_kind, timeout_seconds, to_seconds
+from fencelock._process import _events
+from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._commits import CommitGuard, open_transaction
+from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
-from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
+from fencelock.errors import FencelockError, InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
 __all__ = ['LockedTask']
@@ -27,9 +32,17 @@ class LockedTask(celery.Task):
     when_locked: WhenLocked = 'skip'
     lock_countdown: Duration = 1
     lock_timeout: Duration | None = None
-    lock_ttl: Duration = _native.DEFAULT_TTL
+    lock_ttl: Duration = DEFAULT_TTL
     lock_client: Client | None = None
     _rejected_options: Sequence[str] = ('once', 'lock_expiry', 'raise_on_duplicate')
+    _guarded_run: GuardedRun
+    _is_checked = False
+
+    def __init_subclass__(cls, **options: object) -> None:
+        ...
+
+    def __new__(cls, *_args: object, **_kwargs: object) -> Self:
+        ...
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         """Checks the options. Celery calls this once for each task.
@@ -38,19 +51,14 @@ class LockedTask(celery.Task):
             InvalidArgumentError: An option can't be used.
         """
         super().__init__(*args, **kwargs)
-        self._parameters = inspect.signature(self.run)
-        to_seconds(self.lock_countdown, 'lock_countdown')
-        to_seconds(self.lock_ttl, 'lock_ttl')
-        timeout_seconds(self.lock_timeout)
-        if self.when_locked not in ('skip', 'retry', 'wait'):
-            self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
-        if self.lock_client is not None and (not isinstance(self.lock_client, Client)):
-            self._reject('give as lock_client what fencelock.connect(lazy=True) returns')
-        if (unknown := (set(self._key_arguments() or ()) - self._parameters.parameters.keys())):
-            self._reject(f'it has no parameter {min(unknown)!r}; correct unique_on')
-        for option in self._rejected_options:
-            if getattr(self, option, None) is not None:
-                self._reject(f'{option} is about queued tasks; use unique_on and when_locked')
+        self._check_options()
+
+    @functools.cached_property
+    def _parameters(self) -> inspect.Signature:
+        ...
+
+    def _check_options(self) -> None:
+        ...
 
     def _reject(self, why: str) -> NoReturn:
         ...
@@ -81,6 +89,9 @@ class LockedTask(celery.Task):
         ...
 
     def __call__(self, *args: object, **kwargs: object) -> object:
+        ...
+
+    def _run_locked(self, body: Callable[..., object], args: Sequence[object], kwargs: Mapping[str, Any]) -> object:
         ...
 
     def _acquire(self, lock: Lock) -> Lease | None:

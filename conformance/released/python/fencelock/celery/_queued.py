@@ -1,8 +1,10 @@
 from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
-from fencelock import _events, _native, _servers
-from fencelock._redis_clients import Server, is_fake
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._process import _events
+from fencelock._redis._clients import Server, is_fake
 from fencelock.celery import LockedTask, WhenLocked
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError

@@ -9,9 +9,9 @@ from abc import ABCMeta
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 from weakref import WeakValueDictionary, finalize
-from fencelock import _forks
-from fencelock._base import ClientBase, LeaseBase
-from fencelock._scopes import CallerId, current_caller
+from fencelock._api._base import ClientBase, LeaseBase
+from fencelock._process import _forks
+from fencelock._scopes._tracking import CallerId, current_caller
 from fencelock.errors import FencelockError, InvalidArgumentError, NotHeldError, UnsupportedError, WouldDeadlockError
 from fencelock.filelock import _holds, _system
 from fencelock.filelock._holds import Hold

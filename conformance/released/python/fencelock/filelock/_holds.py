@@ -5,10 +5,12 @@ import logging
 import os
 import threading
 from typing import Any, TypeVar
-from fencelock import _events, _native, _servers
-from fencelock._base import ClientBase, LeaseBase, LockBase
-from fencelock._redis_clients import Server
-from fencelock._scopes import CallerId
+from fencelock import _native
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase, LeaseBase, LockBase
+from fencelock._process import _events
+from fencelock._redis._clients import Server
+from fencelock._scopes._tracking import CallerId
 from fencelock.errors import FencelockError
 from fencelock.filelock import _system
 ClientT = TypeVar('ClientT', bound=ClientBase)

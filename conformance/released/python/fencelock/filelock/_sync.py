@@ -6,7 +6,7 @@ import time
 import warnings
 from collections.abc import Callable
 from typing import Generic, Self, TypeVar, cast
-from fencelock._scopes import CallerId, current_caller
+from fencelock._scopes._tracking import CallerId, current_caller
 from fencelock.client import Client
 from fencelock.errors import AcquireTimeoutError, FencelockError, WouldDeadlockError
 from fencelock.filelock import _holds

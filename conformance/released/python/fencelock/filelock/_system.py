@@ -1,5 +1,7 @@
 from __future__ import annotations
+import builtins
 import contextlib
+import errno
 import os
 import sys
 if sys.platform == 'win32':
@@ -20,6 +22,9 @@ else:
 
     def _unlock(descriptor: int) -> None:
         ...
+
+class NotImplementedError(OSError, builtins.NotImplementedError):
+    pass
 
 def try_lock(path: str, mode: int | None) -> int | None:
     ...

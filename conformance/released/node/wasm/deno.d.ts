@@ -1,1 +1,0 @@
-export declare function onDenoCrash(call: () => void): void;

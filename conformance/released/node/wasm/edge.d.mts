@@ -1,3 +1,0 @@
-import * as native from "./index.js";
-export declare const module = "wasm";
-export { native };

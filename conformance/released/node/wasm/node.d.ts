@@ -1,2 +1,0 @@
-import * as native from "./index.js";
-export { native };

@@ -1,3 +1,0 @@
-import type { Platform } from "./platform.js";
-export declare const system: Omit<Platform, "guard">;
-export declare function clockOffset(): number;
