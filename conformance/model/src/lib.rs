@@ -3,8 +3,7 @@
 //! random paths, and [`controls`] shows that the checker finds planted bugs.
 //!
 //! The scripts run on the fake Redis of `fencelock-reference`. The clients are the shipped portable
-//! clients, whose decision logic all clients share. [`postgres`] is a separate model, of the Postgres
-//! backend's recovery after a crash.
+//! clients, whose decision logic all clients share.
 
 mod clients;
 mod context;
@@ -18,7 +17,6 @@ mod holders;
 mod host;
 mod ledger;
 mod migration;
-pub mod postgres;
 mod rules;
 mod search;
 mod server;

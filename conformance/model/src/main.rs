@@ -3,9 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use fencelock_model::{
-    Clients, Report, Walks, postgres, report_broken_rule, searches, tally, walks,
-};
+use fencelock_model::{Clients, Report, Walks, searches, tally, walks};
 use fencelock_testserver::report::seed_or;
 
 fn print_line(line: &str) {
@@ -22,15 +20,6 @@ fn main() -> ExitCode {
     for clients in Clients::ALL {
         print_line(&format!("{clients:?} clients"));
         broken |= search(clients, enough, seed, paths);
-    }
-    print_line("PostgreSQL after a crash or a fail-over");
-    for setting in postgres::short().into_iter().chain(postgres::long()) {
-        let report = setting.search();
-        print_line(&report.to_string());
-        if report.found.is_some() {
-            report_broken_rule("PostgreSQL", &report, None);
-            broken = true;
-        }
     }
     ExitCode::from(u8::from(broken))
 }

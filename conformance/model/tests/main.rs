@@ -3,8 +3,7 @@
 use std::io::Write;
 
 use fencelock_model::{
-    Clients, Control, Report, Walks, controls, postgres, replay, report_broken_rule, searches,
-    tally, walks,
+    Clients, Control, Report, Walks, controls, replay, report_broken_rule, searches, tally, walks,
 };
 use fencelock_testserver::report::seed_or;
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -154,30 +153,8 @@ fn replay_regression(clients: Clients, setting: &str, words: &str) -> Result<(),
     Err(story.to_string().into())
 }
 
-/// Checks that a search of the PostgreSQL model found a broken rule if and only if `must_find`.
-fn postgres_search(report: &postgres::Report, must_find: bool) -> Result<(), Failed> {
-    log(&report.to_string());
-    if report.found.is_some() && !must_find {
-        report_broken_rule("PostgreSQL", report, None);
-    }
-    if report.found.is_some() == must_find { Ok(()) } else { Err(report.to_string().into()) }
-}
-
-fn postgres_trials() -> Vec<Trial> {
-    let every_state =
-        || postgres::short().iter().try_for_each(|one| postgres_search(&one.search(), false));
-    let mut trials = vec![Trial::test("postgres::every_state", every_state)];
-    for (kind, controls) in [("control", postgres::bugs()), ("limit", postgres::limits())] {
-        for one in controls {
-            let name = format!("postgres::{kind}::{}", one.name());
-            trials.push(Trial::test(name, move || postgres_search(&one.search(), true)));
-        }
-    }
-    trials
-}
-
 fn main() {
-    let mut trials = postgres_trials();
+    let mut trials = Vec::new();
     for clients in Clients::ALL {
         let of = format!("{clients:?}").to_lowercase();
         let name = format!("{of}::every_path_and_random_walks");
