@@ -24,6 +24,8 @@
 //   needs no pointer. URLs, paths, host names and TLS versions end in NUL. Texts are UTF-8, at most
 //   64 KiB, PEM texts at most 16 MiB. They must not change during the call. fencelock copies what
 //   it keeps. A file's content, a mark and the words of a command may be any bytes, and longer.
+//   For a C string, give FENCELOCK_AUTO_LENGTH as the length. `sizeof` counts the NUL, and so names
+//   another lock. The first name with a NUL gets a warning, on standard error if no log was set.
 // Times are in ms, unless a name says otherwise. The timeout FENCELOCK_FOREVER is no limit.
 // Threads. Every function may be called from any thread, but not from a signal handler. Several
 //   threads may use one handle at the same time. If a thread frees it, running calls continue to
@@ -40,6 +42,12 @@
 
 #include <stddef.h>
 #include <stdint.h>
+
+/**
+ * As a length, stands for all bytes up to the first NUL. It differs from `(size_t)-1`, which is
+ * refused, as it may be the result of a failed call.
+ */
+#define FENCELOCK_AUTO_LENGTH (SIZE_MAX / 2)
 
 /**
  * Success. Every other status is a number of the list below, and never reused.
@@ -1718,6 +1726,7 @@ int32_t fencelock_lease_free(fencelock_lease *lease);
  * already holds the lock would wait for itself.
  *
  * `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
+ * For a C string, `name_len` may be `FENCELOCK_AUTO_LENGTH`.
  * `options` may be NULL for the defaults, and may be freed or changed after the call. On success,
  * free `*lease` with `fencelock_lease_free`. Any thread.
  *

@@ -54,9 +54,9 @@ class Prefix:
         build([COMPILERS[by][source.suffix], *flags, source, "-o", program, *link])
         return program
 
-    def run(self, url: str, *command: str | Path, folder: Path | None = None) -> None:
+    def run(self, url: str, *command: str | Path, folder: Path | None = None) -> str:
         env = {"FENCELOCK_URL": url, "LD_LIBRARY_PATH": str(self.folder / "lib")}
-        run(command, folder, env)
+        return run(command, folder, env)
 
 
 @pytest.fixture(scope="session")
@@ -94,6 +94,29 @@ def test_examples_build_by_cmake(
     for name in ("lock", "events", "lock_cpp", "lock_static"):
         # No LD_LIBRARY_PATH: CMake writes the library's folder into the program.
         run([tmp_path / name], env={"FENCELOCK_URL": redis_url})
+
+
+def test_first_example_is_clean_under_valgrind(
+    prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    program = prefix.compile(C / "examples/first.c", tmp_path, *prefix.pkg_config("--libs"))
+    suppressions = f"--suppressions={prefix.folder}/share/fencelock/valgrind.supp"
+    valgrind = ["valgrind", "--leak-check=full", suppressions]
+    try:
+        # Looking up a host's name starts one more thread.
+        output = prefix.run(redis_url.replace("127.0.0.1", "localhost"), *valgrind, program)
+    except ExitError as error:
+        # On a busy machine, valgrind can outlast the example's timeouts. That path is clean, too.
+        output = str(error)
+    assert "ERROR SUMMARY: 0 errors" in output
+    assert "suppressed: 0 from 0" not in output
+
+
+def test_a_length_from_sizeof_is_reported_without_a_log(prefix: Prefix, tmp_path: Path) -> None:
+    source, code = tmp_path / "slip.c", marked()["examples/first.c"]
+    source.write_text(code.replace("FENCELOCK_AUTO_LENGTH", 'sizeof "invoice-17"'))
+    program = prefix.compile(source, tmp_path, *prefix.pkg_config("--libs"))
+    assert '"invoice-17" includes a NUL' in prefix.run("memory:", program)
 
 
 def find_package(version: str, prefix: Prefix, project: Path) -> None:

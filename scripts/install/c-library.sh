@@ -64,7 +64,7 @@ fill fencelock-static.pc
 fill fencelock-config.cmake
 fill fencelock-config-version.cmake
 
-install -d "$to$libdir/pkgconfig" "$to$libdir/cmake/fencelock" "$to$includedir"
+install -d "$to$libdir/pkgconfig" "$to$libdir/cmake/fencelock" "$to$includedir" "$to$prefix/share/fencelock"
 install -m 755 "$work/libfencelock.so" "$to$libdir/libfencelock.so.$version"
 ln -sfn "libfencelock.so.$version" "$to$libdir/libfencelock.so.$abi"
 ln -sfn "libfencelock.so.$abi" "$to$libdir/libfencelock.so"
@@ -72,4 +72,5 @@ install -m 644 "$work/libfencelock.a" "$to$libdir/"
 install -m 644 "$work"/fencelock*.pc "$to$libdir/pkgconfig/"
 install -m 644 "$work"/fencelock-config*.cmake "$to$libdir/cmake/fencelock/"
 install -m 644 include/fencelock.h include/fencelock.hpp "$to$includedir/"
+install -m 644 "$source/install/valgrind.supp" "$to$prefix/share/fencelock/"
 say "fencelock $version is in $to$prefix"

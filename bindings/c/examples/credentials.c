@@ -7,9 +7,10 @@ static void read_password(void *path, fencelock_credentials *request) {
   char line[4096];
   FILE *file = fopen(path, "r");
   if (file && fgets(line, sizeof line, file))
-    fencelock_credentials_set(request, "default", 7, line, strcspn(line, "\n"), NULL);
+    fencelock_credentials_set(request, "default", FENCELOCK_AUTO_LENGTH, line, strcspn(line, "\n"),
+                              NULL);
   else
-    fencelock_credentials_fail(request, "no password file", 16, NULL);
+    fencelock_credentials_fail(request, "no password file", FENCELOCK_AUTO_LENGTH, NULL);
   if (file)
     fclose(file);
 }

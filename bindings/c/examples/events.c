@@ -1,7 +1,6 @@
 // Locks in an event loop (epoll): only epoll_wait blocks.
 #include <fencelock.h>
 #include <stdio.h>
-#include <string.h>
 #include <sys/epoll.h>
 
 enum { JOBS = 3 };
@@ -87,8 +86,8 @@ int main(void) {
   for (int i = 0; i < JOBS; i++) {
     jobs[i].name = NAMES[i];
     // Wait for 5 s at most. The result comes as an event with this job as its userdata.
-    if (fencelock_begin_acquire(client, NAMES[i], strlen(NAMES[i]), 5000, NULL, &jobs[i], &error) !=
-        FENCELOCK_OK) {
+    if (fencelock_begin_acquire(client, NAMES[i], FENCELOCK_AUTO_LENGTH, 5000, NULL, &jobs[i],
+                                &error) != FENCELOCK_OK) {
       failed(NAMES[i], error);
       jobs[i].done = 1;
     }

@@ -34,7 +34,7 @@ static int run(redisContext *redis, fencelock_lease *lease, fencelock_command co
 }
 
 int main(void) {
-  char host[256], *url = getenv("FENCELOCK_URL");
+  char host[256], *url = getenv("REDIS_URL");
   int port = 6379;
   fencelock_client *client = NULL;
   fencelock_lease *lease = NULL;
@@ -43,9 +43,10 @@ int main(void) {
     return 2;
   redisContext *redis = redisConnect(host, port);
   const char *words[] = {"SET", "{invoice-17}:total", "5"};
-  int ok = !fencelock_connect(url, NULL, &client, &error) &&
-           !fencelock_acquire(client, "invoice-17", 10, 5000, NULL, &lease, &error) &&
-           run(redis, lease, (fencelock_command){.count = 3, .words = words}, &error);
+  int ok =
+      !fencelock_connect(NULL, NULL, &client, &error) &&
+      !fencelock_acquire(client, "invoice-17", FENCELOCK_AUTO_LENGTH, 5000, NULL, &lease, &error) &&
+      run(redis, lease, (fencelock_command){.count = 3, .words = words}, &error);
   puts(ok ? "written" : error ? fencelock_error_message(error) : "Redis has failed");
   fencelock_error_free(error);
   fencelock_lease_free(lease);

@@ -6,11 +6,12 @@ int main(void) {
   fencelock_lease *lease = NULL;
   fencelock_fenced_file *file = NULL;
   fencelock_buffer *old = NULL; // stays NULL if the file is missing
-  int failed = fencelock_connect(NULL, NULL, &client, NULL) ||
-               fencelock_acquire(client, "report", 6, 5000, NULL, &lease, NULL) ||
-               fencelock_lease_fenced_file(lease, "report.txt", &file, NULL) ||
-               fencelock_fenced_file_read(file, &old, NULL) ||
-               fencelock_fenced_file_replace(file, old ? "again" : "first", 5, NULL);
+  int failed =
+      fencelock_connect(NULL, NULL, &client, NULL) ||
+      fencelock_acquire(client, "report", FENCELOCK_AUTO_LENGTH, 5000, NULL, &lease, NULL) ||
+      fencelock_lease_fenced_file(lease, "report.txt", &file, NULL) ||
+      fencelock_fenced_file_read(file, &old, NULL) ||
+      fencelock_fenced_file_replace(file, old ? "again" : "first", FENCELOCK_AUTO_LENGTH, NULL);
   fencelock_buffer_free(old);
   fencelock_fenced_file_free(file);
   fencelock_lease_free(lease);

@@ -6,8 +6,9 @@ int main(void) {
   fencelock_lease *lease = NULL;
   fencelock_error *error = NULL;
   int status = fencelock_connect(NULL, NULL, &client, &error); // NULL: FENCELOCK_URL
-  if (status == FENCELOCK_OK) // the name, its length in bytes, and the longest wait in ms
-    status = fencelock_acquire(client, "invoice-17", 10, 5000, NULL, &lease, &error);
+  if (status == FENCELOCK_OK)                                  // waits up to 5000 ms
+    status =
+        fencelock_acquire(client, "invoice-17", FENCELOCK_AUTO_LENGTH, 5000, NULL, &lease, &error);
   if (status == FENCELOCK_OK)
     puts("working under the lock");
   else

@@ -2,7 +2,6 @@
 #include <fencelock.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 // Prints an error, and frees it.
 static int failed(const char *what, fencelock_error *error) {
@@ -15,7 +14,8 @@ static int work(fencelock_client *client, const char *name) {
   fencelock_error *error = NULL;
   fencelock_lease *lease = NULL;
   // Waits in the queue for 5 s at most; NULL options: TTL 10 s, renewed in the background.
-  if (fencelock_acquire(client, name, strlen(name), 5000, NULL, &lease, &error) != FENCELOCK_OK)
+  if (fencelock_acquire(client, name, FENCELOCK_AUTO_LENGTH, 5000, NULL, &lease, &error) !=
+      FENCELOCK_OK)
     return failed("acquire", error);
 
   uint64_t fence = 0;

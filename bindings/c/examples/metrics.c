@@ -20,8 +20,9 @@ int main(void) {
   if (fencelock_connect(NULL, NULL, &client, NULL) != FENCELOCK_OK)
     return 1;
   fencelock_options_new(&options, NULL);
-  fencelock_options_set_group(options, "invoices", 8, NULL);
-  int32_t status = fencelock_acquire(client, "invoice-17", 10, 5000, options, &lease, NULL);
+  fencelock_options_set_group(options, "invoices", FENCELOCK_AUTO_LENGTH, NULL);
+  int32_t status =
+      fencelock_acquire(client, "invoice-17", FENCELOCK_AUTO_LENGTH, 5000, options, &lease, NULL);
   fencelock_lease_free(lease);
   fencelock_options_free(options);
   fencelock_client_close(client, NULL);

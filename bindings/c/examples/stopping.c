@@ -4,7 +4,6 @@
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
-#include <string.h>
 #include <unistd.h>
 
 static sigset_t stopping;
@@ -33,7 +32,8 @@ int main(void) {
   const char *name = "send-invoices";
   while (status == FENCELOCK_OK) {
     fencelock_lease *lease = NULL;
-    status = fencelock_acquire(client, name, strlen(name), FENCELOCK_FOREVER, NULL, &lease, &error);
+    status = fencelock_acquire(client, name, FENCELOCK_AUTO_LENGTH, FENCELOCK_FOREVER, NULL, &lease,
+                               &error);
     if (status != FENCELOCK_OK)
       break;
     uint64_t fence = 0;

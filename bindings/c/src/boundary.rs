@@ -4,9 +4,11 @@
 use std::any::Any;
 use std::ffi::c_char;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::codes::FENCELOCK_OK;
 use crate::error::{Failure, fencelock_error};
+use crate::log::warn_of_misuse;
 
 /// Runs the body of an export, and returns its status. A failure or a panic is stored in `error`,
 /// unless that is NULL.
@@ -75,6 +77,8 @@ impl<T> Out<T> {
     }
 }
 
+/// The header's `FENCELOCK_AUTO_LENGTH`, which stands for all bytes up to the first NUL.
+const AUTO_LENGTH: usize = usize::MAX / 2;
 /// The maximum length of a string in bytes, far above any name or URL. It turns a wrong length or a
 /// missing NUL into an error before much unrelated memory is read.
 pub(crate) const MAX_TEXT_LEN: usize = 64 * 1024;
@@ -98,7 +102,24 @@ pub(crate) fn bytes<'a>(
     name: &str,
     longest: usize,
 ) -> Result<&'a [u8], Failure> {
+    let length =
+        if length == AUTO_LENGTH { length_to_nul(pointer, name, longest)? } else { length };
     array(pointer.cast(), length, name, longest)
+}
+
+fn length_to_nul(pointer: *const c_char, name: &str, longest: usize) -> Result<usize, Failure> {
+    if pointer.is_null() {
+        return Err(Failure::invalid(format!("{name} is NULL")));
+    }
+    // SAFETY: the pointer is not NULL. The header requires a terminating NUL, where `strnlen`
+    // stops.
+    let length = unsafe { libc::strnlen(pointer, longest + 1) };
+    if length > longest {
+        return Err(Failure::invalid(format!(
+            "{name} has no terminating NUL within {longest} bytes"
+        )));
+    }
+    Ok(length)
 }
 
 /// Borrows the program's own data, such as a file's content, from a pointer and a length.
@@ -150,18 +171,30 @@ pub(crate) fn text<'a>(
 
 /// Borrows a NUL-terminated UTF-8 string.
 pub(crate) fn c_text<'a>(pointer: *const c_char, name: &str) -> Result<&'a str, Failure> {
-    if pointer.is_null() {
-        return Err(Failure::invalid(format!("{name} is NULL")));
+    text(pointer, AUTO_LENGTH, name)
+}
+
+/// Borrows a lock's name, or a prefix or tick that becomes a part of it.
+///
+/// A NUL is valid there, but usually comes from `sizeof`. Only the first one is reported, as the
+/// mistake recurs at each acquire.
+pub(crate) fn name_text<'a>(
+    pointer: *const c_char,
+    length: usize,
+    name: &str,
+) -> Result<&'a str, Failure> {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    let text = text(pointer, length, name)?;
+    // The bytes behind the NUL are not shown, as they may be unrelated memory.
+    if let Some((meant, _)) = text.split_once('\0')
+        && !HAS_WARNED.swap(true, Ordering::Relaxed)
+    {
+        warn_of_misuse(&format!(
+            "the length of the {name} {meant:?} includes a NUL, so it names another lock than in \
+             other programs; give FENCELOCK_AUTO_LENGTH in place of sizeof"
+        ));
     }
-    // SAFETY: the pointer is not NULL. The header requires a terminating NUL, where `strnlen`
-    // stops.
-    let length = unsafe { libc::strnlen(pointer, MAX_TEXT_LEN + 1) };
-    if length > MAX_TEXT_LEN {
-        return Err(Failure::invalid(format!(
-            "{name} has no terminating NUL within {MAX_TEXT_LEN} bytes"
-        )));
-    }
-    text(pointer, length, name)
+    Ok(text)
 }
 
 fn utf8<'a>(bytes: &'a [u8], name: &str) -> Result<&'a str, Failure> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use fencelock::{ClientOptions, Pem, TlsVersion};
 
-use crate::boundary::{self, Out, c_text, run_export, text};
+use crate::boundary::{self, Out, c_text, name_text, run_export};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::error::{Failure, fencelock_error};
 use crate::handle::{self, Kind, Registry};
@@ -86,7 +86,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     update_client_options("fencelock_client_options_set_prefix", options, error, |options| {
-        Ok(options.prefix(text(prefix, prefix_len, "prefix")?))
+        Ok(options.prefix(name_text(prefix, prefix_len, "prefix")?))
     })
 }
 

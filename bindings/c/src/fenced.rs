@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use fencelock::fenced::{self, ScriptCall};
 
-use crate::boundary::{Out, data, run_export, run_value_export, text};
+use crate::boundary::{Out, data, name_text, run_export, run_value_export};
 use crate::buffer::{Buffer, fencelock_buffer};
 use crate::error::{Failure, fencelock_error};
 use crate::handle::{self, HandleRef};
@@ -26,7 +26,7 @@ impl Authority<'_> {
         fence: u64,
     ) -> Result<Self, Failure> {
         match handle::find_or_none::<Lease>(lease)? {
-            None => Ok(Self::Fence(text(name, name_len, "name")?, fence)),
+            None => Ok(Self::Fence(name_text(name, name_len, "name")?, fence)),
             Some(lease) if name_len == 0 && fence == 0 => Ok(Self::Lease(lease)),
             Some(_) => Err(Failure::invalid("pass a lease, or a name and a fence, but not both")),
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use fencelock::FencedFile;
 
-use crate::boundary::{Out, c_text, data, run_export, text};
+use crate::boundary::{Out, c_text, data, name_text, run_export};
 use crate::buffer::{Buffer, fencelock_buffer};
 use crate::callbacks::refuse_in_callback;
 use crate::error::{Failure, fencelock_error};
@@ -92,7 +92,7 @@ pub unsafe extern "C" fn fencelock_fenced_file_open_for(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_fenced_file_open_for", error, || {
-        let name = Some(text(name, name_len, "name")?).filter(|name| !name.is_empty());
+        let name = Some(name_text(name, name_len, "name")?).filter(|name| !name.is_empty());
         open(path, file, |path| FencedFile::open(path, fence, name))
     })
 }

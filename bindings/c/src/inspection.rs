@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fencelock::{Holder, Inspection};
 
-use crate::boundary::{Out, run_export, text};
+use crate::boundary::{Out, name_text, run_export};
 use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -130,7 +130,7 @@ pub unsafe extern "C" fn fencelock_inspect(
     run_export("fencelock_inspect", error, || {
         let inspection = Out::new(inspection, "inspection")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let name = text(name, name_len, "name")?;
+        let name = name_text(name, name_len, "name")?;
         refuse_in_callback()?;
         inspection.set(handle::hand_out(client.inner.inspect(name)?)?);
         Ok(())
@@ -159,7 +159,7 @@ pub unsafe extern "C" fn fencelock_force_release(
     run_export("fencelock_force_release", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let name = text(name, name_len, "name")?;
+        let name = name_text(name, name_len, "name")?;
         refuse_in_callback()?;
         was_held.set(i32::from(client.inner.force_release(name)?));
         Ok(())

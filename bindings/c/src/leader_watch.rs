@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use fencelock::Inspection;
 
-use crate::boundary::{Out, run_export, text};
+use crate::boundary::{Out, name_text, run_export};
 use crate::callbacks::refuse_in_callback;
 use crate::cancel::fencelock_cancel;
 use crate::client::{Client, fencelock_client};
@@ -65,7 +65,7 @@ pub unsafe extern "C" fn fencelock_leader_watch_new(
     run_export("fencelock_leader_watch_new", error, || {
         let watch = Out::new(watch, "watch")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let name = text(name, name_len, "name")?.to_owned();
+        let name = name_text(name, name_len, "name")?.to_owned();
         watch.set(handle::hand_out(LeaderWatch { client, name, last: Arc::default() })?);
         Ok(())
     })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fencelock::{Error, blocking};
 
-use crate::boundary::{Out, run_export, text};
+use crate::boundary::{Out, name_text, run_export};
 use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -29,7 +29,7 @@ impl AcquireArgs {
         name_len: usize,
         options: *const fencelock_options,
     ) -> Result<Self, Failure> {
-        Self::new(client, text(name, name_len, "name")?, Settings::of(options)?)
+        Self::new(client, name_text(name, name_len, "name")?, Settings::of(options)?)
     }
 
     pub(crate) fn new(
@@ -68,6 +68,7 @@ pub(crate) fn to_timeout(timeout_ms: u64) -> Option<Duration> {
 /// already holds the lock would wait for itself.
 ///
 /// `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
+/// For a C string, `name_len` may be `FENCELOCK_AUTO_LENGTH`.
 /// `options` may be NULL for the defaults, and may be freed or changed after the call. On success,
 /// free `*lease` with `fencelock_lease_free`. Any thread.
 ///

@@ -2,6 +2,8 @@
 
 use std::ffi::{c_char, c_void};
 use std::fmt::Write as _;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use fencelock_bridge::Record;
 use tracing::Level;
@@ -72,8 +74,23 @@ pub unsafe extern "C" fn fencelock_set_log_records(
     })
 }
 
+/// Whether the program has set a log callback, or has turned the log off.
+static IS_CONFIGURED: AtomicBool = AtomicBool::new(false);
+
+/// Logs a mistake that leaves work unprotected. Most programs set no log, so theirs goes to
+/// standard error.
+pub(crate) fn warn_of_misuse(message: &str) {
+    if IS_CONFIGURED.load(Ordering::Relaxed) {
+        tracing::warn!(target: "fencelock", "{message}");
+    } else {
+        // If standard error is closed, there is nowhere to report that.
+        let _ = writeln!(std::io::stderr(), "fencelock: warning: {message}");
+    }
+}
+
 fn set(level: i32, writer: Option<Writer>, userdata: *mut c_void) -> Result<(), Failure> {
     let filter = filter(level)?;
+    IS_CONFIGURED.store(true, Ordering::Relaxed);
     let callbacks = callbacks();
     let Some(function) = writer else {
         fencelock_bridge::log::set_level(LevelFilter::OFF);

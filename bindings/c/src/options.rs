@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use fencelock::{Expiry, LockSettings, OptionValue, blocking};
 
-use crate::boundary::{MAX_TEXT_LEN, Out, bytes, c_text, run_export, text, token_bytes};
+use crate::boundary::{MAX_TEXT_LEN, Out, bytes, c_text, name_text, run_export, text, token_bytes};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -461,7 +461,7 @@ pub unsafe extern "C" fn fencelock_options_add_lock(
 ) -> i32 {
     update_options("fencelock_options_add_lock", options, error, |settings: &mut Settings| {
         let client = handle::find::<Arc<Client>>(client)?;
-        let lock = client.inner.lock(text(name, name_len, "name")?);
+        let lock = client.inner.lock(name_text(name, name_len, "name")?);
         settings.others.push(Settings::of(other)?.apply_to(lock));
         Ok(())
     })
@@ -484,7 +484,7 @@ pub unsafe extern "C" fn fencelock_options_set_once(
 ) -> i32 {
     update_options("fencelock_options_set_once", options, error, |settings: &mut Settings| {
         let keep = (keep_ms != 0).then(|| Duration::from_millis(keep_ms));
-        settings.once = Some((text(tick, tick_len, "tick")?.to_owned(), keep));
+        settings.once = Some((name_text(tick, tick_len, "tick")?.to_owned(), keep));
         Ok(())
     })
 }

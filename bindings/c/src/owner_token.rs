@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fencelock::TokenAction;
 
-use crate::boundary::{Out, c_text, run_export, text, token_bytes};
+use crate::boundary::{Out, c_text, name_text, run_export, token_bytes};
 use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -66,7 +66,7 @@ pub unsafe extern "C" fn fencelock_release_by_token(
     run_export("fencelock_release_by_token", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
+        let (name, token) = (name_text(name, name_len, "name")?, c_text(token, "token")?);
         refuse_in_callback()?;
         was_held.set(i32::from(client.inner.release_by_token(name, token, None)?));
         Ok(())
@@ -91,7 +91,7 @@ pub unsafe extern "C" fn fencelock_renew_by_token(
     run_export("fencelock_renew_by_token", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
+        let (name, token) = (name_text(name, name_len, "name")?, c_text(token, "token")?);
         refuse_in_callback()?;
         let ttl = Duration::from_millis(ttl_ms);
         was_held.set(i32::from(client.inner.renew_by_token(name, token, ttl, None)?));
@@ -125,7 +125,7 @@ pub unsafe extern "C" fn fencelock_token_action(
         let (was_held, valid_ms) =
             (Out::new(was_held, "was_held")?, Out::new(valid_ms, "valid_ms")?);
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        let (name, token) = (text(name, name_len, "name")?, token_bytes(token, token_len)?);
+        let (name, token) = (name_text(name, name_len, "name")?, token_bytes(token, token_len)?);
         #[expect(clippy::cast_precision_loss, reason = "times from 2^53 ms on are refused")]
         let time = if time_ms == i64::MAX { f64::INFINITY } else { time_ms as f64 };
         let action = TokenAction::from_number(action.cast_unsigned(), time)?;

@@ -302,6 +302,19 @@ static void write_log(void *userdata, int32_t level, const char *message) {
     sem_post(&logged);
 }
 
+static void a_c_string_needs_no_length(fencelock_client *client) {
+  fencelock_lease *lease = taken(client, "sized"), *other = NULL;
+  OK(fencelock_try_acquire(client, "sized", FENCELOCK_AUTO_LENGTH, NULL, &other, &error));
+  CHECK(other == NULL);
+  EXPECT(FENCELOCK_INVALID_ARGUMENT,
+         fencelock_try_acquire(client, NULL, FENCELOCK_AUTO_LENGTH, NULL, &other, &error));
+  OK(fencelock_set_log(FENCELOCK_LOG_WARN, write_log, (void *)"\"sized\" includes a NUL", &error));
+  OK(fencelock_try_acquire(client, "sized", sizeof "sized", NULL, &other, &error));
+  CHECK(other != NULL && sem_wait(&logged) == 0);
+  OK(fencelock_set_log(FENCELOCK_LOG_OFF, NULL, NULL, &error));
+  CHECK(fencelock_lease_free(other) == FENCELOCK_OK && fencelock_lease_free(lease) == FENCELOCK_OK);
+}
+
 static void an_abandoned_lease_is_logged_and_stays(fencelock_client *client) {
   fencelock_lease *lease = taken(client, "log me"), *none = NULL;
   EXPECT(FENCELOCK_INVALID_ARGUMENT, fencelock_set_log(6, write_log, NULL, &error));
@@ -378,6 +391,7 @@ int main(void) {
   a_loss_is_called_back(client);
   no_callback_runs_after_free(client);
   a_token_ends_a_wait(client);
+  a_c_string_needs_no_length(client);
   an_abandoned_lease_is_logged_and_stays(client);
   an_abandoned_lease_is_released_by_its_token(client);
   closing_with_grace_waits_for_the_release();
