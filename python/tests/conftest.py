@@ -22,6 +22,7 @@ import redis
 
 import fencelock
 import wine
+from fencelock._arguments._warnings import warn_once
 
 LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {"asyncio": asyncio.new_event_loop}
 """The event loop factories that are available on this system."""
@@ -76,7 +77,9 @@ NEED_OTHER_LIBRARIES = [
 ]
 """Files whose tests all get the mark `ci`. The quick tier does not even import them."""
 
-collect_ignore = NEED_OTHER_LIBRARIES if TIER == "quick" else []
+collect_ignore = [*NEED_OTHER_LIBRARIES] if TIER == "quick" else []
+if sys.version_info < (3, 14):
+    collect_ignore.append("test_python_314.py")
 
 
 def eventually(condition: Callable[[], object], what: str = "the condition") -> None:
@@ -204,6 +207,12 @@ def _wait_for_releases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencelock.aio.lease.RELEASE_LIMIT", HANG_LIMIT)
 
 
+@pytest.fixture(autouse=True)
+def _repeat_warnings() -> None:
+    """Lets each test see the warnings that a process logs only once."""
+    warn_once.cache_clear()
+
+
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "url" in metafunc.fixturenames:
         marked = {mark.name for mark in metafunc.definition.iter_markers()}
@@ -226,6 +235,7 @@ def url(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_pat
         server: Server = request.getfixturevalue("server")
         url = server.url
     monkeypatch.setenv("FENCELOCK_URL", url)
+    monkeypatch.setenv("REDIS_URL", url)
     return url
 
 

@@ -159,7 +159,7 @@ def test_acquire_takes_a_timeout(name: str) -> None:
     [
         {"blocking": 3},
         {"blocking": None},
-        {"timeout": -1},
+        {"timeout": -2},
         {"timeout": 3, "blocking_timeout": 3},
         {"timeout": 3, "blocking": False},
     ],

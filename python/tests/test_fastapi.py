@@ -251,12 +251,28 @@ def test_the_commit_of_sqlalchemy_decides_the_response(
     assert (status, rows) == ((200, 1) if first == "commit" else (503, 0))
 
 
-def test_a_decorated_handler_cannot_stream_a_generator(client: fencelock.Client) -> None:
+def test_a_decorated_handler_that_streams_a_generator_gets_one_warning(
+    client: fencelock.Client, caplog: pytest.LogCaptureFixture
+) -> None:
     async def stream() -> AsyncIterator[str]:
         yield "a"
 
-    handler = client.locked("a")(lambda content: StreamingResponse(content))
-    for content in (stream(), (row for row in "a")):
-        with pytest.raises(TypeError, match="take the lock in the generator"):
-            handler(content)
-    handler(["a"])
+    def export(content: Any) -> StreamingResponse:
+        return StreamingResponse(content)
+
+    for index, content in enumerate((["a"], stream(), (row for row in "a"))):
+        export.__qualname__ = f"export_{index}"
+        for _ in range(2):
+            assert client.locked("a")(export)(content).status_code == 200
+        assert caplog.text.count("take the lock in the generator") == index
+
+
+def test_misuse_of_the_dependency_gets_advice(url: str) -> None:
+    app = FastAPI()
+    with pytest.raises(TypeError, match="already a Depends"):
+        locked("a")(lambda: None)
+    with pytest.raises(TypeError, match="already a Depends"):
+        app.get("/", dependencies=[Depends(locked("a"))])(lambda: None)
+    app.get("/{number}", dependencies=[locked("invoice-{numbr}")])(lambda number: None)
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"'numbr'; write one of .'number'"):
+        get(app, "/17")

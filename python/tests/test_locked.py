@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -186,7 +187,8 @@ def test_missing_parentheses_are_reported(client: fencelock.Client, url: str) ->
 
     decorators: list[Any] = [client.locked, fencelock.aio.connect(url, lazy=True).locked]
     for locked in decorators:
-        for function in (notify, pay):
+        # From Python 3.14 on, reading `-> None` would evaluate all annotations.
+        for function in (pay,) if sys.version_info >= (3, 14) else (notify, pay):
             with pytest.raises(TypeError, match=advice):
                 locked(function)
         # This one could be a function that returns the name, so only its call shows the mistake.

@@ -24,6 +24,7 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._leases import LockKey
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
+from fencelock._redis._parameters import refuse_prefix
 from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
@@ -220,6 +221,8 @@ class DistributedLock:
             )
         self.lock_name = lock_name
         other = client if url is None else url
+        if library_of(other):
+            refuse_prefix(other)
         self._server = _servers.server_of(other) if library_of(other) else None
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
@@ -324,8 +327,8 @@ class DistributedLock:
 
         Args:
             blocking: False or 0 makes one attempt without waiting.
-            timeout: The longest wait of this call in seconds. Default: the lock's
-                `blocking_timeout`.
+            timeout: The longest wait of this call in seconds; -1 sets no limit, as in `threading`.
+                Default: the lock's `blocking_timeout`.
             blocking_timeout: redis-py's name of `timeout`.
 
         Returns:
@@ -382,12 +385,12 @@ class DistributedLock:
             )
         elif timeout is not None and blocking_timeout is not None:
             problem = "timeout and blocking_timeout mean the same; give one"
-        elif not blocking and (timeout is not None or blocking_timeout is not None):
+        elif not blocking and (timeout not in (None, -1) or blocking_timeout is not None):
             problem = "blocking=False does not wait; leave it out, or the timeout"
         if problem:
             raise InvalidArgumentError(f"lock {self.lock_name!r}: {problem}", lock=self.lock_name)
         if timeout is not None:
-            return to_seconds(timeout, "timeout")
+            return None if timeout == -1 else to_seconds(timeout, "timeout")
         if blocking_timeout is not None:
             return to_seconds(blocking_timeout, "blocking_timeout")
         return self._limit

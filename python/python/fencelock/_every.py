@@ -7,9 +7,12 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine
 from types import MethodType
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
+from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, check_callback, to_seconds
+from fencelock._arguments._signatures import ShownSignature, read_signature
+from fencelock._arguments._templates import LockName, job_name_function
 from fencelock.recipes import Job, LockT, run_job
 
 if TYPE_CHECKING:
@@ -30,6 +33,12 @@ NO_JOB: Final[Any] = object()
 """The default of `job`. None is refused instead: it is the result of a job called by mistake."""
 
 
+_MISUSE: Final = (
+    "client.every(name, period) without a job is a decorator, and has run nothing; write "
+    "client.every(name, period, job), or put it with @ above the job"
+)
+
+
 def periodic_lock(lock: LockT, period: Duration) -> LockT:
     """Derives the lock of a periodic job from the lock with the job's name."""
     return lock._with_native(lock._native.every(to_seconds(period, "the period")))
@@ -46,65 +55,76 @@ def run_if_due(lock: Lock, job: Job) -> bool:
     return True
 
 
-def _binder(function: Callable[..., object]) -> tuple[inspect.Signature, Callable[..., Any]]:
-    """Returns the signature that callers see, and a function from their arguments to a job.
+class _DecoratedJob(Generic[LockT]):
+    """Turns the arguments of a decorated function's call into a lock and a job.
 
     A parameter named `lease` gets the lease. It is hidden, as schedulers check a job's signature.
     """
-    full = inspect.signature(function)
-    shown = full.replace(parameters=[it for it in full.parameters.values() if it.name != "lease"])
 
-    def bind(*args: object, **kwargs: object) -> Callable[[Lease | AsyncLease], object]:
+    def __init__(
+        self, create: Callable[[str], LockT], name: LockName, function: Callable[..., object]
+    ) -> None:
+        self._create, self._function = create, function
+        self._full = read_signature(function)
+        self._shown = ShownSignature.without("lease", function)
+        self._name_of = job_name_function(name, self._shown.bare)
+
+    def bind(
+        self, /, *args: object, **kwargs: object
+    ) -> tuple[LockT, Callable[[Lease | AsyncLease], object]]:
         # Wrong arguments fail on every host, and not only on the one whose turn it is.
-        given = shown.bind(*args, **kwargs).arguments
+        given = self._shown.bare.bind(*args, **kwargs).arguments
 
         def job(lease: Lease | AsyncLease) -> object:
-            if "lease" not in full.parameters:
-                return function(*args, **kwargs)
-            bound = full.bind_partial()
+            if "lease" not in self._full.parameters:
+                return self._function(*args, **kwargs)
+            bound = self._full.bind_partial()
             bound.arguments.update(given, lease=lease)
             bound.apply_defaults()
-            return function(*bound.args, **bound.kwargs)
+            return self._function(*bound.args, **bound.kwargs)
 
-        return job
+        return self._create(self._name_of(*args, **kwargs)), job
 
-    return shown, bind
-
-
-def _wrap(call: CallT, function: Callable[..., object], shown: inspect.Signature) -> CallT:
-    functools.update_wrapper(call, function)
-    vars(call)["__signature__"] = shown
-    return call
+    def wrap(self, call: CallT) -> CallT:
+        functools.update_wrapper(call, self._function)
+        vars(call)["__signature__"] = self._shown
+        return call
 
 
-def decorator(lock: Lock) -> Decorator:
-    """Returns the decorator that runs a plain function as the job of this lock."""
+def decorator(create: Callable[[str], Lock], name: LockName) -> Decorator:
+    """Returns the decorator for a plain function. `create` makes the job's lock with a name."""
+    # Invalid options fail now, and not at the first call.
+    create("name" if callable(name) else name)
 
     def decorate(function: Callable[..., object]) -> Callable[..., bool]:
-        shown, bind = _binder(check_callback(function, "the job"))
+        job = _DecoratedJob(create, name, check_callback(function, "the job"))
 
         def call(*args: object, **kwargs: object) -> bool:
-            return run_if_due(lock, bind(*args, **kwargs))
+            return run_if_due(*job.bind(*args, **kwargs))
 
-        return _wrap(call, function, shown)
+        return job.wrap(call)
 
-    return decorate
+    return as_decorator(decorate, _MISUSE)
 
 
 def async_decorator(
-    lock: AsyncLock, run: Callable[[AsyncLock, Any], Coroutine[Any, Any, bool]]
+    create: Callable[[str], AsyncLock],
+    name: LockName,
+    run: Callable[[AsyncLock, Any], Coroutine[Any, Any, bool]],
 ) -> AsyncDecorator:
-    """Returns the decorator that has `run` run a coroutine function as the job of this lock."""
+    """Like `decorator`, for a coroutine function, which `run` runs if it is due."""
+    create("name" if callable(name) else name)
 
     def decorate(function: Callable[..., object]) -> Callable[..., Coroutine[Any, Any, bool]]:
-        shown, bind = _binder(check_callback(function, "the job", allow="a coroutine function"))
+        check_callback(function, "the job", allow="a coroutine function")
+        job = _DecoratedJob(create, name, function)
 
         async def call(*args: object, **kwargs: object) -> bool:
-            return await run(lock, bind(*args, **kwargs))
+            return await run(*job.bind(*args, **kwargs))
 
-        return _wrap(call, function, shown)
+        return job.wrap(call)
 
-    return decorate
+    return as_decorator(decorate, _MISUSE)
 
 
 class _AsyncLookalike(functools.partial[Any]):

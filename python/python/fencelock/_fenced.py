@@ -161,7 +161,7 @@ def fenced(
 
     Examples:
         >>> import os, fencelock, redis
-        >>> r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+        >>> r = redis.Redis.from_url(os.environ["REDIS_URL"])
         >>> with r, fencelock.connect(r) as client, client.lock("cart-7") as lease:
         ...     fencelock.fenced(r, lease).run(("SET", "{cart-7}:n", 5), ("INCR", "{cart-7}:n"))
         [b'OK', 6]

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import functools
 import inspect
-import re
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from fencelock._arguments._deferred import refuse_deferred_work
-from fencelock._arguments._names import StrictNameFormatter
+from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
+from fencelock._arguments._templates import LockName, name_function
 from fencelock._scopes._commits import CommitGuard, call_scope
-from fencelock.errors import InvalidArgumentError, NotHeldError
+from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
 
 if TYPE_CHECKING:
@@ -26,8 +25,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 
-LockName = str | Callable[..., str]
-"""A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
+_MISUSE = (
+    "client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. "
+    "For a block, use client.lock(name); to see who holds a lock, client.inspect(name).holder"
+)
 
 _sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
 _async_lease: ContextVar[AsyncLease] = ContextVar("fencelock.aio.current_lease")
@@ -61,42 +62,6 @@ def _innermost(variable: ContextVar[R], other_call: str) -> R:
         ) from None
 
 
-def _name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
-    """Returns a function that takes the arguments of `function`, and returns the lock's name."""
-    if callable(name):
-        return name
-    if not isinstance(name, str):
-        raise InvalidArgumentError('give a name such as "invoice-{id}", or a function')
-    if isinstance(function, functools.partial):
-        # Django's `method_decorator` passes a bound method whose `__wrapped__` still has `self`.
-        function = functools.partial(function.func, *function.args, **function.keywords)
-    signature, formatter = inspect.signature(function), StrictNameFormatter()
-    parameters = signature.parameters
-    takes_keywords = any(one.kind is one.VAR_KEYWORD for one in parameters.values())
-    try:
-        fields = [field for _, field, _, _ in formatter.parse(name) if field is not None]
-    except ValueError as error:
-        raise InvalidArgumentError(f"lock {name!r}: {error}; write a brace as two") from None
-    for field in fields:
-        first = re.split(r"[.\[]", field)[0]
-        if first not in parameters and not (takes_keywords and first.isidentifier()):
-            raise InvalidArgumentError(
-                f"lock {name!r}: {{{field}}} is no parameter of the function; write one of "
-                f"{list(parameters)}, or a brace as two"
-            )
-
-    def fill(*args: object, **kwargs: object) -> str:
-        bound = signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        try:
-            return formatter.vformat(name, (), kwargs | bound.arguments)
-        except (AttributeError, LookupError, TypeError, ValueError) as error:
-            message = f"lock {name!r}: the arguments give no name: {error}"
-            raise InvalidArgumentError(message) from error
-
-    return fill
-
-
 def _missing_parentheses_error(name: object) -> TypeError:
     return TypeError(
         f"client.locked has got {getattr(name, '__qualname__', type(name).__name__)} as the lock's "
@@ -112,7 +77,8 @@ def _check_parentheses(name: LockName, decorate: DecoratorT) -> DecoratorT:
     if not callable(name):
         return decorate
     returns = ""
-    with suppress(NameError):  # From Python 3.14 on, this evaluates the annotations.
+    # A function with `__annotate__` would evaluate its annotations when they are read.
+    if getattr(name, "__annotate__", None) is None:
         returns = getattr(name, "__annotations__", {}).get("return", "")
     if deferred_kind(name) is not None or returns is None or returns == "None":
         raise _missing_parentheses_error(name)
@@ -140,7 +106,7 @@ def locked(
                 f"{function!r} is {kind}: the lock would be released before its body runs; for an "
                 "`async def`, use a client of fencelock.aio"
             )
-        name_of = _name_function(name, function)
+        name_of = name_function(name, function)
 
         @functools.wraps(function)
         def call(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -157,7 +123,7 @@ def locked(
 
         return call
 
-    return _check_parentheses(name, decorate)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE)
 
 
 def locked_async(
@@ -173,7 +139,7 @@ def locked_async(
         kinds = (deferred_kind(function), deferred_kind(inspect.unwrap(function)))
         if "a coroutine function" not in kinds:
             raise TypeError(f"{function!r} is not a coroutine function; decorate an `async def`")
-        name_of = _name_function(name, function)
+        name_of = name_function(name, function)
 
         @functools.wraps(function)
         async def call(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -189,4 +155,4 @@ def locked_async(
 
         return call
 
-    return _check_parentheses(name, decorate)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE)

@@ -18,13 +18,15 @@ from fencelock._arguments._options import (
     Duration,
     Pem,
     check_bool,
+    check_name,
     check_str,
     lock_options,
     tls_parts,
     to_seconds,
 )
+from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
-from fencelock._locked import LockName, P, R, locked
+from fencelock._locked import P, R, locked
 from fencelock._pickles import keep_setstate
 from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
@@ -179,7 +181,7 @@ def connect(
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )
-    server = _servers.resolve(url, tls)
+    server = _servers.resolve(url, tls, has_prefix=prefix is not None)
     lazy = check_bool(lazy, "lazy")
     return Client._open(
         server.url,
@@ -460,7 +462,7 @@ class Client(ClientBase):
     @overload
     def every(
         self,
-        name: str,
+        name: LockName,
         period: Duration,
         *,
         label: str = ...,
@@ -471,7 +473,7 @@ class Client(ClientBase):
 
     def every(
         self,
-        name: str,
+        name: LockName,
         period: Duration,
         job: Job = NO_JOB,
         *,
@@ -491,7 +493,9 @@ class Client(ClientBase):
         `lease` gets the lease.
 
         Args:
-            name: The job's name, which is also that of its lock.
+            name: The job's name, which is also that of its lock. A decorator fills it from each
+                call's arguments, as `locked` does, and each name has its own schedule. Braces
+                around anything but a parameter stay, as in the hash tag `{billing}`.
             period: The seconds from one run to the next: 1 s to 366 days. Kubernetes needs 5 s.
             job: A function. If it has a parameter, it gets the lease, for its fencing token.
             label: A description of the running host that `fencelock show` prints.
@@ -517,9 +521,14 @@ class Client(ClientBase):
             True
             False
         """
-        lock = self.lock(name, label=label, group=group, ttl=ttl, max_hold=max_hold)
-        lock = periodic_lock(lock, period)
-        return decorator(lock) if job is NO_JOB else run_if_due(lock, job)
+
+        def create(filled: str) -> Lock:
+            lock = self.lock(filled, label=label, group=group, ttl=ttl, max_hold=max_hold)
+            return periodic_lock(lock, period)
+
+        if job is NO_JOB:
+            return decorator(create, name)
+        return run_if_due(create(check_name(name)), job)
 
     def inspect(self, name: str) -> Inspection:
         """Returns the holders of a lock and the number of waiters. It does not change the lock.

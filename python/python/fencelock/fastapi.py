@@ -7,9 +7,9 @@ without `async`. The request waits for the lock in the event loop, and keeps no 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from string import Formatter
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NoReturn
 
-from fastapi import Depends, HTTPException
+from fastapi import Depends, HTTPException, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 
@@ -99,7 +99,20 @@ def locked(
                     raise
                 raise _unavailable_error() from error
 
-    return Depends(hold, scope=scope)
+    return _LockDependency(hold, scope=scope)
+
+
+class _LockDependency(params.Depends):
+    """Explains its use if it is taken for a decorator, or for a function to give to `Depends`."""
+
+    def __call__(self, *_arguments: object) -> NoReturn:
+        raise TypeError(
+            "locked(name) of fencelock.fastapi is already a Depends, and no decorator; write "
+            "`lease: Annotated[Lease, locked(name)]` or `dependencies=[locked(name)]`"
+        )
+
+    # FastAPI reads the signature of a dependency when the route is defined.
+    __signature__ = property(__call__)
 
 
 def _check_before_dependencies_end(connection: HTTPConnection, guard: CommitGuard) -> None:
@@ -221,8 +234,8 @@ def _name_dependency(template: str) -> Callable[..., object]:
     async def name(connection: HTTPConnection) -> str:
         if missing := fields - connection.path_params.keys():
             raise InvalidArgumentError(
-                f"lock {template!r}: the route has no path parameter {min(missing)!r}; for other "
-                "values, give a dependency that returns the name"
+                f"lock {template!r}: the route has no path parameter {min(missing)!r}; write one "
+                f"of {list(connection.path_params)}, or give a dependency that returns the name"
             )
         values = {field: _path_value(connection, field) for field in fields}
         try:

@@ -13,6 +13,7 @@ from fencelock._api._base import LockBase
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _commits, _own_waits
@@ -42,7 +43,7 @@ class Lock(LockBase[Lease]):
     each other, in any process. Waiters are served in the order of their arrival.
 
     - `with lock as lease:` waits for the lock, and releases it at the end of the block.
-    - `@lock` does the same around each call of a function.
+    - `Client.locked` does the same around each call of a function.
     - `acquire` waits with an optional timeout, and `try_acquire` does not wait.
 
     Locks are not reentrant: a wait inside a `with` that holds the same lock raises
@@ -58,11 +59,6 @@ class Lock(LockBase[Lease]):
         >>> with lock.acquire(timeout=5) as lease:  # or AcquireTimeoutError
         ...     print(lease.is_held())
         True
-        >>> @lock
-        ... def settle(order: int) -> str:
-        ...     return f"order {order} is settled"
-        >>> settle(7)
-        'order 7 is settled'
         >>> client.close()
     """
 
@@ -258,11 +254,14 @@ class Lock(LockBase[Lease]):
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.
 
+        Prefer `Client.locked`, which also takes a timeout, and fills the name from the arguments.
+
         Raises:
             TypeError: The function is asynchronous or a generator. The lock would be released
                 before its body runs. If another decorator hides that, the call raises this error.
         """
         _reject_async_or_generator(function)
+        warn_if_template(self._name, function, _hints.USE_LOCKED)
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
@@ -21,6 +20,8 @@ from fencelock._arguments._options import (
     optional_seconds,
     timeout_seconds,
 )
+from fencelock._arguments._signatures import read_signature
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
@@ -304,8 +305,9 @@ Job = Callable[[], object] | Callable[[Lease], object]
 
 def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
     """Returns a job's arguments: the lease, if the job has a parameter."""
+    warn_if_template(lease._lock.name, job, "write the name as an f-string")
     try:
-        inspect.signature(job).bind()
+        read_signature(job).bind()
     except TypeError:
         return (lease,)
     except ValueError:  # Python can't read this signature.

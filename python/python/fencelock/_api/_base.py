@@ -15,6 +15,7 @@ from fencelock._arguments._options import (
     Duration,
     LockOptions,
     TlsParts,
+    check_name,
     check_str,
     lock_options,
     optional_seconds,
@@ -173,7 +174,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
 
         Passing the keywords through `__new__` and `__init__` would cost more than all of this.
         """
-        self._name = name if type(name) is str else check_str(name, "the name")
+        self._name = name if type(name) is str else check_name(name)
         self._options = options
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client

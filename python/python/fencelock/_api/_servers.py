@@ -9,6 +9,7 @@ from fencelock import _native
 from fencelock._api._base import ClientBase
 from fencelock._arguments._options import TlsParts, check_url
 from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
+from fencelock._redis._parameters import refuse_prefix, warn_of_parameters
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 
@@ -22,9 +23,15 @@ _provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionar
 """The shared clients that use a provider. They end with its pool, as each pool may have its own."""
 
 
-def resolve(given: object, tls: TlsParts) -> Server:
-    """Returns the server of a URL, of a Redis client, or of the environment for None."""
+def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server:
+    """Returns the server of a URL, of a Redis client, or of the environment for None.
+
+    `has_prefix` says whether the program has given the prefix as an option.
+    """
     if library_of(given):
+        if not has_prefix:
+            refuse_prefix(given)
+        warn_of_parameters(given, has_prefix=has_prefix)
         return read_server(given, tls)
     return Server(_native.resolve_url(None if given is None else check_url(given)), tls)
 
@@ -41,6 +48,7 @@ def server_of(client: object) -> Server:
     cached = _server_cache.get(source)
     if cached is None or cached[0] != login:
         server = read_server(client)
+        warn_of_parameters(client)
         if server.provider is not None and server.provider.is_plain:
             # The URL has this login, so pools with equal providers can share one client.
             server = Server(server.url, server.tls)

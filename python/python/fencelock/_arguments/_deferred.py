@@ -14,6 +14,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from fencelock._arguments._options import deferred_kind
+from fencelock._arguments._warnings import function_name, warn_once
 
 if TYPE_CHECKING:
     import asyncio
@@ -117,14 +118,15 @@ def refuse_deferred_work(
     """Refuses a result that is the function's own body, which would run after the release.
 
     Programs may return a future, a task or some generator on purpose. Only `strict` refuses those.
+    A response that streams a generator gets a warning, as it may only format what was read.
 
     Raises:
         TypeError: The result is refused.
     """
     if result is not None and _streams_generator(result):
-        raise TypeError(
-            f"{function!r} has returned a {type(result).__name__} whose generator would run "
-            "without the lock; take the lock in the generator, or stream a list"
+        warn_once(
+            f"{function_name(function)} has returned a {type(result).__name__} whose generator "
+            "runs after the release; if it needs the lock, take the lock in the generator"
         )
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return

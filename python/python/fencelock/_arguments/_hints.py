@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
-from typing import Final, Self, TypeVar
+from typing import Final, NoReturn, Self, TypeVar, cast
 
 from fencelock.errors import InvalidArgumentError
 
 ClassT = TypeVar("ClassT", bound=type)
+DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 
 
 class Hint:
@@ -46,10 +48,37 @@ def async_only(cls: str) -> Hint:
     return Hint(f"{cls} is for `async with`, not `with`")
 
 
+class _Decorator:
+    """A decorator that raises `TypeError` when it is used as a result or as a lock."""
+
+    def __init__(self, decorate: Callable[..., object], misuse: str) -> None:
+        functools.update_wrapper(self, decorate)
+        self._decorate, self._misuse = decorate, misuse
+
+    def __call__(self, /, *args: object, **kwargs: object) -> object:
+        return self._decorate(*args, **kwargs)
+
+    def _refuse(self, *_arguments: object) -> NoReturn:
+        raise TypeError(self._misuse)
+
+    __bool__ = __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
+
+
+def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
+    """Makes `if`, `with` and `await` of a decorator fail with the message `misuse`.
+
+    A plain function is true, so an `if` would run its work without the lock.
+    """
+    return cast("DecoratorT", _Decorator(decorate, misuse))
+
+
 _SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
 _RAISE_ON_RELEASE_ERROR_HINT = (
     "leave it out: a `with` whose lease was lost always raises LockLostError"
 )
+
+USE_LOCKED: Final = "for a lock for each argument, write @client.locked(…), not @client.lock(…)"
+"""The advice for a `Lock` that decorates a function, and has a template as its name."""
 
 CLIENT_LOCK: Final = {
     "timeout": "in redis-py the TTL: give ttl for how long a lease lasts, and acquire(timeout=...) "

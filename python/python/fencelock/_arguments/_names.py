@@ -17,6 +17,7 @@ from typing import Any, Final
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]{6,}")
 _SET_PROBLEM: Final = "a set has no fixed order; pass sorted(…) of it"
 _TEXT_TYPES: Final = (str, bytes, bytearray)
+_MAX_NAME_BYTES: Final = 512
 
 
 def _has_set(value: object) -> bool:
@@ -107,13 +108,23 @@ class NameFormatter(Formatter):
     def convert_field(self, value: object, conversion: str | None) -> object:
         if _has_set(value):
             raise ValueError(_SET_PROBLEM)
-        if conversion == "a":
-            return _stable_text(value, repr(value)).encode("ascii", "backslashreplace").decode()
-        converted = super().convert_field(value, conversion)
-        return converted if conversion is None else _stable_text(value, converted)
+        # `format_field` converts the value, as only it knows whether the text is cut short.
+        return value, conversion
 
-    def format_field(self, value: object, format_spec: str) -> str:
-        return _stable_text(value, format(value, format_spec))
+    def format_field(self, value: tuple[object, str | None], format_spec: str) -> str:
+        given, conversion = value
+        converted = super().convert_field(given, conversion)
+        text = format(converted, format_spec)
+        if len(text) > _MAX_NAME_BYTES:
+            # The engine refuses this name in any order, and sorting takes quadratic time.
+            return text
+        if conversion is None:
+            return _stable_text(given, text)
+        if conversion == "a":
+            stable = _stable_text(given, repr(given)).encode("ascii", "backslashreplace").decode()
+        else:
+            stable = _stable_text(given, converted)
+        return format(stable, format_spec)
 
 
 class StrictNameFormatter(NameFormatter):

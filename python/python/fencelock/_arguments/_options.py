@@ -144,10 +144,26 @@ def check_str(value: object, name: str) -> str:
     raise InvalidArgumentError(f"{name} is of type {type(value).__name__}; {advice}")
 
 
+def check_name(value: object) -> str:
+    """Returns a lock's name if it is a `str`, and raises otherwise."""
+    if isinstance(value, (list, tuple)):
+        raise InvalidArgumentError(
+            f"the name is of type {type(value).__name__}; give a str. For several locks, write "
+            "client.lock_all([client.lock(name) for name in names])"
+        )
+    return check_str(value, "the name")
+
+
 def check_url(value: object) -> str:
     """Returns the URL if it is a `str`, and raises otherwise."""
     if isinstance(value, os.PathLike):
         raise InvalidArgumentError("the URL is a path; write file: before it, as a str")
+    if isinstance(value, (list, tuple, set, frozenset)):
+        raise InvalidArgumentError(
+            f"the URL is of type {type(value).__name__}; give one URL or one Redis client. Unlike "
+            "Redlock, fencelock uses one server with replicas, not a majority of servers. The "
+            "hosts of Sentinels or a cluster go into one URL, as in redis://h1:26379,h2:26379"
+        )
     return check_str(value, "the URL")
 
 

@@ -8,11 +8,11 @@ given the target node, and still follows redirects.
 from __future__ import annotations
 
 import functools
-import inspect
 import sys
 from contextlib import nullcontext
 from typing import Any, Final, NamedTuple
 
+from fencelock._arguments._signatures import read_signature
 from fencelock._redis._clients import find_replaced_method, is_mock, library_of
 from fencelock.errors import InvalidArgumentError
 
@@ -41,7 +41,7 @@ def _pool_arguments(kind: Any) -> tuple[str, ...]:  # noqa: ANN401
     """
     for base in kind.__mro__:
         method = vars(base).get("get_connection")
-        name = method and inspect.signature(method).parameters.get("command_name")
+        name = method and read_signature(method).parameters.get("command_name")
         if name:
             return ("EVALSHA",) if name.default is name.empty else ()
     return ()

@@ -16,13 +16,15 @@ from fencelock._arguments._options import (
     Duration,
     Pem,
     check_bool,
+    check_name,
     check_str,
     lock_options,
     tls_parts,
     to_seconds,
 )
+from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
-from fencelock._locked import LockName, P, R, locked_async
+from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
 from fencelock.aio._credentials import LoopRunner
@@ -113,7 +115,7 @@ def connect(
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )
-    server = _servers.resolve(url, tls)
+    server = _servers.resolve(url, tls, has_prefix=prefix is not None)
     client = Client._open(
         server.url,
         prefix,
@@ -380,7 +382,7 @@ class Client(ClientBase):
     @overload
     def every(
         self,
-        name: str,
+        name: LockName,
         period: Duration,
         *,
         label: str = ...,
@@ -392,7 +394,7 @@ class Client(ClientBase):
     @passes_as_async
     def every(
         self,
-        name: str,
+        name: LockName,
         period: Duration,
         job: Job = NO_JOB,
         *,
@@ -420,9 +422,14 @@ class Client(ClientBase):
             True
             False
         """
-        lock = self.lock(name, label=label, group=group, ttl=ttl, max_hold=max_hold)
-        lock = periodic_lock(lock, period)
-        return async_decorator(lock, run_if_due) if job is NO_JOB else run_if_due(lock, job)
+
+        def create(filled: str) -> Lock:
+            lock = self.lock(filled, label=label, group=group, ttl=ttl, max_hold=max_hold)
+            return periodic_lock(lock, period)
+
+        if job is NO_JOB:
+            return async_decorator(create, name, run_if_due)
+        return run_if_due(create(check_name(name)), job)
 
     async def inspect(self, name: str) -> Inspection:
         """Returns the holders of a lock and the number of waiters. It does not change the lock.

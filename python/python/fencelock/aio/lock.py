@@ -23,6 +23,7 @@ from fencelock._api._base import ClientBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry
@@ -66,7 +67,7 @@ class Lock(LockBase[Lease]):
     other, in any process. Waiters are served in the order of their arrival.
 
     - `async with lock as lease:` waits for the lock, and releases it at the end of the block.
-    - `@lock` does the same around each call of a coroutine function.
+    - `Client.locked` does the same around each call of a coroutine function.
     - `acquire` waits with an optional timeout, and `try_acquire` does not wait.
 
     All of these are cancel-safe: a cancelled acquire leaves the queue, and releases a lock that
@@ -82,7 +83,7 @@ class Lock(LockBase[Lease]):
         ...         async with lock as lease:
         ...             print(lease.name, await lock.try_acquire())
         ...
-        ...         @lock
+        ...         @client.locked("orders")
         ...         async def settle(order: int) -> str:
         ...             return f"order {order} is settled"
         ...
@@ -247,6 +248,8 @@ class Lock(LockBase[Lease]):
     ) -> Callable[P, Coroutine[Any, Any, R]]:
         """Decorates a coroutine function: each call holds the lock, as in an `async with`.
 
+        Prefer `Client.locked`, which also takes a timeout, and fills the name from the arguments.
+
         Raises:
             TypeError: The function is not asynchronous, or a generator. If another decorator hides
                 that, or does not await the function, the call raises this error.
@@ -257,6 +260,7 @@ class Lock(LockBase[Lease]):
                 f"{function!r} is not a coroutine function; decorate an `async def`, or acquire "
                 "the lock inside it with `async with`"
             )
+        warn_if_template(self._name, function, _hints.USE_LOCKED)
 
         @functools.wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> R:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import math
 import os
 import threading
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from weakref import WeakValueDictionary, finalize
 
 from fencelock._api._base import ClientBase, LeaseBase
+from fencelock._arguments._signatures import read_signature
 from fencelock._process import _forks
 from fencelock._scopes._tracking import CallerId, current_caller
 from fencelock.errors import (
@@ -68,7 +68,7 @@ class _SingletonMeta(ABCMeta):
 
 def _arguments(kind: type, args: tuple[object, ...], options: dict[str, object]) -> dict[str, Any]:
     """Returns all arguments of a constructor except the path, by their names."""
-    bound = inspect.signature(kind.__init__).bind(None, *args, **options)  # type: ignore[misc]
+    bound = read_signature(kind.__init__).bind(None, *args, **options)  # type: ignore[misc]
     bound.apply_defaults()
     given = dict(list(bound.arguments.items())[1:])
     for name, parameter in bound.signature.parameters.items():

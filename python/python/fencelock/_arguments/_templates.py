@@ -1,0 +1,137 @@
+"""Matches the fields of a name such as `"invoice-{number}"` with a function's parameters.
+
+Braces also mark a hash tag of Redis Cluster, as in `"{billing}:cleanup"`.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+from collections.abc import Callable, Collection
+from string import Formatter
+from typing import Any
+
+from fencelock._arguments._names import StrictNameFormatter
+from fencelock._arguments._signatures import read_signature
+from fencelock._arguments._warnings import function_name, warn_once
+from fencelock.errors import InvalidArgumentError
+
+LockName = str | Callable[..., str]
+"""A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
+
+
+def name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
+    """Returns a function that takes the arguments of `function`, and returns the lock's name."""
+    if callable(name):
+        return name
+    if not isinstance(name, str):
+        raise InvalidArgumentError(
+            'give a name such as "invoice-{id}", or a function; for several locks, use lock_all'
+        )
+    if isinstance(function, functools.partial):
+        # Django's `method_decorator` passes a bound method whose `__wrapped__` still has `self`.
+        function = functools.partial(function.func, *function.args, **function.keywords)
+    signature = read_signature(function)
+    parameters = signature.parameters
+    takes_keywords = any(one.kind is one.VAR_KEYWORD for one in parameters.values())
+    try:
+        fields = _fields_of(name)
+    except ValueError as error:
+        raise InvalidArgumentError(f"lock {name!r}: {error}; write a brace as two") from None
+    for field in fields:
+        first = _parameter_of(field)
+        if first not in parameters and not (takes_keywords and first.isidentifier()):
+            raise InvalidArgumentError(
+                f"lock {name!r}: {{{field}}} is no parameter of the function; write one of "
+                f"{list(parameters)}, or a brace as two"
+            )
+    return lambda *args, **kwargs: _fill(name, _values_of(signature, args, kwargs))
+
+
+def job_name_function(name: LockName, signature: inspect.Signature) -> Callable[..., str]:
+    """Like `name_function`, but a field that names no argument stays, as a hash tag."""
+    if callable(name):
+        return name
+    named = _named_parameters(name)
+    for tag in named - signature.parameters.keys():
+        _warn_of_typo(name, tag, signature.parameters)
+
+    def fill(*args: object, **kwargs: object) -> str:
+        values = _values_of(signature, args, kwargs)
+        return name if named.isdisjoint(values) else _fill(_escape_tags(name, values), values)
+
+    return fill
+
+
+def warn_if_template(name: str, function: Callable[..., object], advice: str) -> None:
+    """Warns if a name that is used literally has a parameter of `function` in braces."""
+    if not (named := _named_parameters(name)):
+        return
+    function = function.func if isinstance(function, functools.partial) else function
+    try:
+        named &= read_signature(function).parameters.keys()
+    except ValueError:  # Python can't read this signature.
+        return
+    if named:
+        warn_once(
+            f"lock {name!r}: {{{min(named)}}} is not filled in, so all calls of "
+            f"{function_name(function)} share this one name; {advice}",
+            name,
+        )
+
+
+def _warn_of_typo(name: str, tag: str, parameters: Collection[str]) -> None:
+    # Few programs have such a name, so the others don't pay for this import.
+    from difflib import get_close_matches
+
+    is_positional = not tag or tag.isdecimal()
+    if meant := list(parameters) if is_positional else get_close_matches(tag, parameters):
+        warn_once(
+            f"job {name!r}: {{{tag}}} is no parameter of the function, so calls with different "
+            f"arguments share one turn; did you mean {{{meant[0]}}}?",
+            name,
+        )
+
+
+def _escape_tags(template: str, parameters: Collection[str]) -> str:
+    """Doubles the braces of each field that names none of the parameters."""
+
+    def escape(match: re.Match[str]) -> str:
+        is_tag = match[1] is not None and _parameter_of(match[1]) not in parameters
+        return f"{{{match[0]}}}" if is_tag else match[0]
+
+    return re.sub(r"\{\{|\{([^{}]*)\}", escape, template)
+
+
+def _fields_of(template: str) -> list[str]:
+    return [field for _, field, _, _ in Formatter().parse(template) if field is not None]
+
+
+def _parameter_of(field: str) -> str:
+    """Returns `order` for the field `order.id`."""
+    return re.split(r"[.\[!:]", field)[0]
+
+
+def _named_parameters(name: str) -> set[str]:
+    """Returns the parameters that a name would refer to; none if it is no valid template."""
+    try:
+        return set(map(_parameter_of, _fields_of(name)))
+    except ValueError:
+        return set()
+
+
+def _values_of(
+    signature: inspect.Signature, args: tuple[object, ...], kwargs: dict[str, object]
+) -> dict[str, Any]:
+    bound = signature.bind(*args, **kwargs)
+    bound.apply_defaults()
+    return kwargs | bound.arguments
+
+
+def _fill(template: str, values: dict[str, Any]) -> str:
+    try:
+        return StrictNameFormatter().vformat(template, (), values)
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        message = f"lock {template!r}: the arguments give no name: {error}"
+        raise InvalidArgumentError(message) from error

@@ -1,0 +1,61 @@
+"""Reports fencelock's own URL parameters in a Redis client that was made from such a URL.
+
+They are not followed: earlier releases and the library's own locks ignore them, and would then not
+be excluded.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fencelock._arguments._warnings import warn_once
+from fencelock.errors import InvalidArgumentError
+
+_PREFIXES: Final = {"prefix", "keyprefix"}
+_OTHERS: Final = {
+    "addr",
+    "announced",
+    "dangeracceptinvalidcerts",
+    "database",
+    "fenceretention",
+    "master",
+    "minreplicas",
+    "passwordfile",
+    "sentinelpasswordfile",
+    "tlsca",
+    "tlscert",
+    "tlskey",
+    "tlsminversion",
+    "tlsservername",
+    "virtualhost",
+}
+"""The parameters that redis-py keeps without knowing them, in lower case without `_` and `-`."""
+
+
+def _find(client: object, wanted: set[str]) -> list[str]:
+    settings = getattr(getattr(client, "connection_pool", client), "connection_kwargs", None)
+    names = settings if isinstance(settings, dict) else ()
+    return [name for name in names if name.replace("_", "").replace("-", "").lower() in wanted]
+
+
+def refuse_prefix(client: object) -> None:
+    """Refuses a client whose URL names other locks than the client itself does.
+
+    Raises:
+        InvalidArgumentError: The client carries a prefix.
+    """
+    if found := _find(client, _PREFIXES):
+        raise InvalidArgumentError(
+            f"the Redis client has fencelock's parameter {found[0]}, but ignores it, so its locks "
+            "would not exclude those of its URL; give fencelock the URL itself, or choose by "
+            'connect(client, prefix=…), where "" is no prefix'
+        )
+
+
+def warn_of_parameters(client: object, *, has_prefix: bool = False) -> None:
+    """Warns of each parameter that has no effect. An option for the prefix replaces the URL's."""
+    for name in _find(client, _OTHERS if has_prefix else _OTHERS | _PREFIXES):
+        warn_once(
+            f"the Redis client has fencelock's parameter {name}, which has no effect there; give "
+            "fencelock the URL itself, or remove the parameter"
+        )

@@ -1,0 +1,91 @@
+"""Programs in the style of Python 3.14, which evaluates annotations only when they are read."""
+
+import asyncio
+import functools
+import inspect
+from annotationlib import ForwardRef
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+import fencelock
+import fencelock.aio
+
+if TYPE_CHECKING:
+    from decimal import Decimal
+
+    from fencelock import Lease
+
+pytestmark = pytest.mark.file
+
+
+def test_a_method_can_name_its_own_class(client: fencelock.Client) -> None:
+    class Account[T]:
+        number = 17
+
+        @client.locked("account-{other.number}")
+        def merge(self, other: Account[T], fee: Decimal | None = None) -> str:
+            return fencelock.current_lease().name
+
+    assert Account().merge(Account()) == "account-17"
+
+
+def test_no_annotation_is_evaluated(client: fencelock.Client) -> None:
+    evaluated, calls = [], []
+
+    def plain(lease: evaluated.append("plain"), *, number: Decimal = 17) -> None:
+        calls.append(number)
+
+    def name_of(lease: evaluated.append("name")) -> str:
+        return "named"
+
+    class Job:
+        def __call__(self, lease: evaluated.append("method"), number: Decimal = 17) -> None:
+            calls.append(number)
+
+    wrapped = functools.wraps(plain)(lambda *args, **kwargs: plain(*args, **kwargs))
+    jobs = [plain, wrapped, functools.partial(wrapped, number=17), Job(), Job().__call__]
+    for index, job in enumerate(jobs):
+        client.locked("a-{number}")(job)(None)
+        client.locked(name_of)(job)(None)
+        client.lock("{tag}")(job)(None)
+        client.locked("a-{number}")(client.every(f"b{index}-{{number}}", 60)(job))()
+        client.every(f"c{index}", 60, job)
+        client.once("d", str(index), job)
+    assert (evaluated, calls) == ([], [17] * 6 * len(jobs))
+
+
+def test_coroutines_may_name_types_that_are_not_imported(url: str) -> None:
+    async def job(lease: Lease, number: Decimal = 17) -> Decimal:
+        return number
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as client, asyncio.TaskGroup() as group:
+            assert await group.create_task(client.locked("a-{number}")(job)(None)) == 17
+            assert await client.every("b", 60)(job)()
+            assert await client.every("c", 60, job)
+            assert await client.once("d", "tick", job)
+
+    asyncio.run(main())
+
+
+def test_a_framework_still_sees_the_annotations_of_a_job(client: fencelock.Client) -> None:
+    @client.every("a", 60)
+    def job(days: int, lease: Lease, fee: Decimal) -> None: ...
+
+    days, fee = inspect.signature(job).parameters.values()
+    assert (days.annotation, type(fee.annotation)) == (int, ForwardRef)
+
+
+@pytest.mark.ci
+@pytest.mark.unix("Celery does not support Windows")
+def test_a_celery_task_may_name_types_that_are_not_imported(url: str) -> None:
+    import celery
+
+    from fencelock.celery import LockedTask
+
+    @celery.Celery().task(base=LockedTask, bind=True, lock_name="invoice-{number}", shared=False)
+    def pay(self: Any, number: int, amount: Decimal) -> str:
+        return self.lease.name
+
+    assert pay.apply((17, 5)).get() == "invoice-17"
