@@ -221,3 +221,15 @@ test("a reader may acquire again, unless a writer is waiting", async () => {
     );
     assert.equal(await writing, "written");
 });
+
+test("the search for nesting reads a limited number of callers", async () => {
+    const lock = client.lock("deep");
+    const nest = async (depth: number): Promise<unknown> => {
+        await undefined;
+        return await (depth === 0 ? lock.acquire({ signal: AbortSignal.timeout(1) }) : nest(depth - 1));
+    };
+    await lock.using(async () => {
+        await assertDeadlock(nest(150));
+        await assert.rejects(nest(2000), (error) => !(error instanceof WouldDeadlockError));
+    });
+});

@@ -94,7 +94,7 @@ test("Client, Lock and Lease have examples with checked output", () => {
 
 for (const { name, program, output } of [...manualExamples, ...apiExamples]) {
     test(name, async () => {
-        const env = { ...process.env, FENCELOCK_URL: server.url };
+        const env = { ...process.env, FENCELOCK_URL: server.url, REDIS_URL: server.url };
         const options = { env, cwd: FOLDER, timeout: HANG_LIMIT };
         const { stdout, stderr } = await promisify(execFile)(process.execPath, [`${program}.mjs`], options);
         assert.equal(

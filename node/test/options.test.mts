@@ -37,7 +37,7 @@ test("lock() refuses invalid arguments at once, with advice", () => {
     assert.throws(lock({ label: "x".repeat(129) }), refusal(/128 bytes/));
     assert.throws(lock(5000), refusal(/the options of lock\(\) are 5000/, /\{ ttl: 5000 \} \(ms\)/));
     assert.throws(lock(null), refusal(/give them by name/));
-    assert.throws(() => client.lock(["a"] as Any), refusal(/the name is of type object; give a string/));
+    assert.throws(() => client.lock(["a"] as Any), refusal(/the name is an array; give a string/));
     assert.throws(() => client.lock(""), refusal(/the name is empty/));
     assert.throws(() => client.lock("\ud800"), refusal(/lone surrogates/));
     client.lock("a", { ttl: undefined, renew: undefined, maxHold: undefined, label: undefined });
@@ -190,4 +190,11 @@ test("each lock has the options that it was created with", async () => {
         const { holder } = await lock.using(() => client.inspect(lock.name));
         assert.equal(holder?.label, `label-${at % 25}`);
     }
+});
+
+test("lists of names and of servers, as redlock takes them, get advice", async () => {
+    assert.throws(() => client.lock(["a"] as never, 5000 as never), /lockAll/);
+    assert.throws(() => new DistributedLock(["a", "b"] as never), /lockAll/);
+    await assert.rejects(connect(["memory:", "memory:"] as never), /not a majority/);
+    assert.throws(() => new DistributedLock("a", { url: ["memory:"] as never }), /not a majority/);
 });

@@ -9,11 +9,19 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
 import { createSecureContext } from "node:tls";
-import { type ConnectOptions, connect, DistributedLock, InvalidArgumentError, type RedisClient } from "fencelock";
+import {
+    type ConnectOptions,
+    connect,
+    DistributedLock,
+    InvalidArgumentError,
+    type RedisClient,
+    setLog,
+} from "fencelock";
+import Redlock from "fencelock/redlock";
 import { Cluster, Redis } from "ioredis";
 import { Valkey } from "iovalkey";
 import { createClient, createClientPool, createCluster, createSentinel } from "redis";
-import { LONG, PACKAGE, type Server, sendCommand, startServer, withServers } from "./server.mjs";
+import { LONG, LONG_TTL, PACKAGE, type Server, sendCommand, startServer, withServers } from "./server.mjs";
 
 const HOST = "127.0.0.1";
 const PASSWORD = "p@ss:/?#%&=+ä,'x";
@@ -268,3 +276,41 @@ if (LONG) {
             assert.ok(before > 0 && seen() > before);
         }));
 }
+
+test("a prefix that the client carries and ignores is refused, unless an option decides", async () => {
+    const url = `${server.url}?prefix=billing:`;
+    const lazy = { lazyConnect: true };
+    const refusal = { name: "InvalidArgumentError", message: /parameter (prefix|keyPrefix)/ };
+    for (const redis of [
+        new Redis(url, lazy),
+        new Valkey(url, lazy),
+        new Cluster([url], lazy),
+        createClient({ url }),
+        createClient({ url: `${server.url}?keyPrefix=billing:` }),
+        createCluster({ rootNodes: [{ url }] }),
+    ]) {
+        await assert.rejects(connect(redis, { lazy: true }), refusal);
+        assert.throws(() => new DistributedLock("a", { client: redis }), refusal);
+        await (await connect(redis, { lazy: true, prefix: "" })).close();
+    }
+    await assertSeesLock(new Redis(url, { keyPrefix: "billing:" }));
+    await assertSeesLock(new Redis(`${server.url}?keyPrefix=billing:`));
+});
+
+test("each other parameter of fencelock gets one warning, and so does the prefix in a drop-in", async (context) => {
+    const source = readFileSync(join(PACKAGE, "../core/src/base/url/parameters.rs"), "utf8");
+    const own = /OWN_PARAMETERS[^;]*/.exec(source)?.[0].match(/(?<=")\w+(?=")/g) ?? [];
+    const names = own.filter((name) => !/^(prefix|protocol)$|(username|password)$/.test(name));
+    assert.ok(names.includes("min_replicas"));
+    const reported: unknown[] = [];
+    setLog(({ message }) => reported.push(...(/parameter (\w+)/.exec(message)?.slice(1) ?? [])));
+    context.after(() => setLog(undefined));
+    for (const name of [...names, ...names]) {
+        await (await connect(createClient({ url: `${server.url}?${name}=2` }), { lazy: true })).close();
+    }
+    const redis = new Redis(`${server.url}?prefix=billing:`);
+    context.after(() => redis.disconnect());
+    await new Redlock([redis]).acquire(["kept-key"], LONG_TTL);
+    assert.equal(await redis.exists("kept-key"), 1);
+    assert.deepEqual(reported, [...names, "prefix"]);
+});

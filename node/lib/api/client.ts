@@ -9,6 +9,7 @@ import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { HolderParts, InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
+import { refusePrefix } from "../redis/parameters.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
@@ -18,8 +19,10 @@ import {
     type ConnectOptions,
     checkClose,
     checkElection,
+    checkName,
     checkOnce,
     checkText,
+    checkUrl,
     connectParts,
     type ElectionOptions,
     type EveryOptions,
@@ -94,6 +97,9 @@ export interface Inspection {
  * @throws {DeniedError} The server refuses the password, the user or the client certificate.
  */
 export async function connect(url?: string | RedisClient, options: ConnectOptions = {}): Promise<Client> {
+    if (isRedisClient(url) && options?.prefix === undefined) {
+        refusePrefix(readRedisClient(url).ignored);
+    }
     const client = isRedisClient(url)
         ? Client.lazy(...toTarget(readRedisClient(url), options))
         : Client.lazy(resolveUrl(url), options);
@@ -105,7 +111,7 @@ export async function connect(url?: string | RedisClient, options: ConnectOption
 
 /** Returns the given URL, or that of the environment. @internal */
 export function resolveUrl(url: string | undefined): string {
-    if (typeof url === "object" && url !== null) {
+    if (typeof url === "object" && url !== null && !Array.isArray(url)) {
         throw new InvalidArgumentError(
             "the URL is an object; give a string, such as redis://localhost:6379/0, or a Redis client, and options after it: connect(url, options)",
         );
@@ -116,7 +122,7 @@ export function resolveUrl(url: string | undefined): string {
             `there is no URL, and ${URL_VARIABLE} is not set; pass a URL such as redis://localhost:6379/0, or set ${URL_VARIABLE}`,
         );
     }
-    checkText(chosen, "the URL");
+    checkUrl(chosen);
     return chosen;
 }
 
@@ -196,7 +202,7 @@ export class Client implements AsyncDisposable {
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
     lock(name: string, options?: LockOptions): Lock {
-        checkText(name, "the name");
+        checkName(name);
         return this.#createLock(name, options === undefined ? [] : namedOptions(options), options ?? {});
     }
 

@@ -22,8 +22,8 @@ import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, vis
 import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { checkMs, checkOptions, checkText } from "./options.js";
-import { clientFor, clientOf } from "./shared-clients.js";
+import { checkMs, checkName, checkOptions, checkText, checkUrl } from "./options.js";
+import { checkedClientOf, clientFor } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;
@@ -70,7 +70,7 @@ type WithRedisClient = Omit<DistributedLockOptions, "client"> & { client?: Clien
 const OPTIONS = {
     timeout: checkMs,
     ttl: checkMs,
-    url: checkText,
+    url: checkUrl,
     label: checkText,
     client(value: unknown) {
         if (!isRedisClient(value) && typeof (value as Partial<Client>)?.lock !== "function") {
@@ -132,7 +132,7 @@ export class DistributedLock {
      */
     constructor(name: string, options?: DistributedLockOptions);
     constructor(name: string, options: WithRedisClient = {}) {
-        checkText(name, "the name");
+        checkName(name);
         const lock = `lock ${quoted(name)}`;
         if (typeof options === "string" || options instanceof Client) {
             throw new InvalidArgumentError(`${lock}: give URL or client by name: { url }, or { client }`, {
@@ -146,7 +146,7 @@ export class DistributedLock {
         }
         this.name = name;
         this.#timeout = timeout;
-        const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
+        const given = client ? checkedClientOf(client) : url === undefined ? undefined : clientFor(url);
         // Settings are often loaded after the modules, so the first acquire reads the environment.
         this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
         // Creating a lock validates the name and the options now, rather than at the first acquire.

@@ -289,6 +289,27 @@ export function checkText(value: unknown, what: string): asserts value is string
     }
 }
 
+/** Like `checkText`, with advice for a list of names, as redlock takes. @internal */
+export function checkName(value: unknown): asserts value is string {
+    if (Array.isArray(value) && !value.some(isRedisClient)) {
+        throwInvalid(
+            "the name is an array; give a string. For several locks, write client.lockAll(names.map((name) => client.lock(name)))",
+        );
+    }
+    checkText(value, "the name");
+}
+
+/** Like `checkText`, with advice for a list of servers, as redlock takes. @internal */
+export function checkUrl(value: unknown, what = "the URL"): asserts value is string {
+    if (Array.isArray(value)) {
+        throwInvalid(
+            `${what} is an array; give one URL or one Redis client. Unlike Redlock, fencelock uses one server with replicas, not a ` +
+                "majority of servers. The hosts of Sentinels or a cluster go into one URL, as in redis://h1:26379,h2:26379",
+        );
+    }
+    checkText(value, what);
+}
+
 /** Throws unless the value is a finite, non-negative number of ms. @internal */
 export function checkMs(value: unknown, what: string, withoutIt = "the default"): asserts value is number {
     if (typeof value !== "number") {

@@ -7,6 +7,7 @@ import { InvalidArgumentError } from "../base/error.js";
 import { URL } from "../base/globals.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { functionOf, isFixedLogin } from "./credentials.js";
+import { ignoredParameters } from "./parameters.js";
 
 /** A client of ioredis, iovalkey or node-redis: for one server, for Sentinels or for a cluster. */
 export interface RedisClient {
@@ -43,6 +44,8 @@ export interface Settings extends Login {
     sentinelLogin?: Login;
     /** Maps each address that a server announces to the one at which it can be reached. */
     announced?: Record<string, Host> | undefined;
+    /** The names of fencelock's own URL parameters that the client carries, but does not apply. */
+    ignored: string[];
 }
 
 /** @internal */
@@ -125,7 +128,8 @@ function readIoredis(client: RedisClient & UntypedFields): Settings {
         refuseClient("reads from replicas, which grant no locks", "give a client of the primary");
     }
     const { username, password, keyPrefix: prefix } = options;
-    const common = { username, password, prefix, db: selectedDatabase(client) ?? options.db };
+    const ignored = ignoredParameters([options], { prefix, db: options.db });
+    const common = { username, password, prefix, ignored, db: selectedDatabase(client) ?? options.db };
     const tls = tlsOfIoredis(options.tls);
     if (!options.sentinels) {
         // The address in the TLS options wins in ioredis.
@@ -180,6 +184,7 @@ function readIoredisCluster({ options, startupNodes }: UntypedFields): Settings 
         password,
         db,
         prefix: options.keyPrefix,
+        ignored: ignoredParameters(startupNodes, { prefix: options.keyPrefix, db }),
         tls: tlsOfIoredis(tls),
         announced,
     };
@@ -228,7 +233,16 @@ function readNodeRedis3(client: UntypedFields): Settings {
     }
     const login = { username: client.auth_user, password: client.auth_pass };
     const tls = options.tls && socket;
-    return { ...login, hosts: [socket], path: socket.path, db: client.selected_db, prefix: options.prefix, tls };
+    const ignored = ignoredParameters([options], options);
+    return {
+        ...login,
+        hosts: [socket],
+        path: socket.path,
+        db: client.selected_db,
+        prefix: options.prefix,
+        tls,
+        ignored,
+    };
 }
 
 /** Reads the options of a node-redis client, which has already merged its URL into them. */
@@ -242,7 +256,8 @@ function readNodeRedis(options: UntypedFields): Settings {
     }
     const tls = socket.tls === true ? socket : undefined;
     const hosts = [{ host: socket.host, port: socket.port }];
-    return { ...login, hosts, path: socket.path, db: options.database, prefix: options.keyPrefix, tls };
+    const applied = { db: options.database, prefix: options.keyPrefix };
+    return { ...login, ...applied, hosts, path: socket.path, tls, ignored: ignoredParameters([options.url], applied) };
 }
 
 function readNodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPrefix }: UntypedFields): Settings {
@@ -257,7 +272,9 @@ function readNodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPre
     });
     const hosts = nodes.flatMap((node) => node.hosts);
     const announced = readAddressMap(nodeAddressMap, "nodeAddressMap");
-    return { ...nodes[0], kind: "cluster", hosts, prefix: keyPrefix, announced };
+    const urls = [defaults, ...rootNodes].map(({ url }) => url);
+    const ignored = ignoredParameters(urls, { prefix: keyPrefix, db: 0 });
+    return { ...nodes[0], kind: "cluster", hosts, prefix: keyPrefix, announced, ignored };
 }
 
 /** Extracts the private options of a Sentinel client: `duplicate` passes them to the constructor of its `this`. */

@@ -28,7 +28,8 @@ export function scriptSender(given: RedisClient, lock: string): SendScript {
         const advice = "give the client of ioredis, iovalkey or node-redis itself: run() is already atomic";
         refuseClient("is a pipeline, a transaction, a mock or of another library", advice);
     }
-    if ((client._keyPrefix ?? client.options?.keyPrefix ?? client.options?.prefix)?.length > 0) {
+    const prefix = kind === "node-redis-3" ? client.options.prefix : (client._keyPrefix ?? client.options?.keyPrefix);
+    if (prefix?.length > 0) {
         const advice = "give fenced() a client without a prefix, and write whole keys in the commands";
         refuseClient("adds a prefix to keys, which it can't do inside a script", advice);
     }

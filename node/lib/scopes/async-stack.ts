@@ -5,6 +5,9 @@
 
 type StackFrame = Pick<NodeJS.CallSite, "getFunctionName"> & { isAsync?(): boolean };
 
+/** How many callers are read. The stack of a loop that calls itself by `await` grows with each round. */
+const MAX_FRAMES = 200;
+
 /**
  * Returns the names of the functions that await the running one; none in runtimes without async stack traces. The running function
  * must already have awaited something.
@@ -14,7 +17,7 @@ type StackFrame = Pick<NodeJS.CallSite, "getFunctionName"> & { isAsync?(): boole
 export function awaitingFunctions(): string[] {
     const { prepareStackTrace, stackTraceLimit } = Error;
     try {
-        Error.stackTraceLimit = Number.POSITIVE_INFINITY;
+        Error.stackTraceLimit = MAX_FRAMES;
         Error.prepareStackTrace = (_, sites) => sites;
         const sites: unknown = new Error("who awaits this").stack;
         const frames = Array.isArray(sites) ? (sites as StackFrame[]) : [];
