@@ -19,6 +19,7 @@ from programs import server  # noqa: E402
 os.environ.setdefault("FENCELOCK_PREBUILT", str(TARGET / "debug"))
 # No example may reach a server of the developer's.
 os.environ.pop("FENCELOCK_URL", None)
+os.environ.pop("REDIS_URL", None)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -29,8 +30,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 @pytest.fixture
-def redis_url() -> Iterator[str]:
+def redis_url(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     with server() as url:
+        monkeypatch.setenv("REDIS_URL", url)
         yield url
 
 

@@ -94,7 +94,7 @@ class Worker:
     def __init__(self, command: list[str], folder: str, url: str) -> None:
         self.events: queue.Queue[Event] = queue.Queue()
         # Node would spend a third of its start on extra certificates.
-        env = os.environ | {"FENCELOCK_URL": url, "NODE_EXTRA_CA_CERTS": ""}
+        env = os.environ | {"FENCELOCK_URL": url, "REDIS_URL": url, "NODE_EXTRA_CA_CERTS": ""}
         self._process = subprocess.Popen(
             command, cwd=folder, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )

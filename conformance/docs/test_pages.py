@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 
 import pytest
@@ -59,6 +60,14 @@ def test_no_two_examples_have_one_name() -> None:
 @pytest.mark.parametrize("name", FILES)
 def test_example_is_the_same_as_its_file(name: str) -> None:
     assert marked()[name] == (ROOT / FILES[name]).read_text()
+
+
+def test_no_example_gives_our_url_to_another_library() -> None:
+    files = (file for file in ROOT.glob("bindings/*/examples/**/*.*") if file.is_file())
+    codes = [*(example.code for example in all_examples()), *(file.read_text() for file in files)]
+    reading = [line for code in codes for line in re.findall(r"(?i).*env\S*FENCELOCK_URL.*", code)]
+    assert reading
+    assert [line for line in reading if not re.search(r"\bconnect\(|^Environment=", line)] == []
 
 
 def test_performance_page_shows_the_published_run() -> None:

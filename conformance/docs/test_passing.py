@@ -18,7 +18,7 @@ EXPORTS = """
 import os, signal
 import redis
 
-r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+r = redis.Redis.from_url(os.environ["REDIS_URL"])
 
 def is_done(job):
     return r.exists(f"done:{job}")
