@@ -57,7 +57,7 @@ def test_a_decorator_is_no_result_and_no_lock(locks: Any) -> None:
     ],
 )
 def test_every_fills_parameters_and_keeps_hash_tags(
-    locks: Any, template: Any, expected: str, caplog: Log
+    locks: fencelock.Client, template: Any, expected: str, caplog: Log
 ) -> None:
     names = []
 
