@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import sqlite3
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
@@ -16,6 +18,7 @@ import django
 import pytest
 import redis
 import sqlalchemy
+from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.handlers.base import BaseHandler
 from django.db import connection, connections, transaction
@@ -220,6 +223,272 @@ def test_a_transaction_keeps_no_lock_while_it_waits(client: fencelock.Client) ->
         # The wait is one acquire, which keeps its place in the queue.
         assert client.locked("c")(lambda: fencelock.current_lease().waited)() > 0.5
     other.join()
+
+
+def read(alias: str = "default") -> None:
+    with connections[alias].cursor() as cursor:
+        cursor.execute("SELECT 1")
+
+
+def roll_back(work: Callable[[], object] = pay) -> None:
+    with transaction.atomic():
+        work()
+        transaction.set_rollback(True)
+
+
+def pay_with_lease() -> fencelock.Lease:
+    pay()
+    return fencelock.current_lease()
+
+
+@pytest.mark.parametrize(
+    "work",
+    [lambda: None, transaction.atomic(lambda: None), roll_back, lambda: read("other")],
+    ids=["nothing", "empty savepoint", "rolled back", "other database"],
+)
+def test_a_call_without_open_work_keeps_no_lock(
+    client: fencelock.Client, locked: Decorator, work: Callable[[], None]
+) -> None:
+    @locked
+    def call() -> None:
+        work()
+
+    with transaction.atomic():
+        client.locked("b")(pay)()
+        call()
+        pay()
+        assert not is_taken(client)
+        assert client.inspect("b").holders
+
+
+@pytest.mark.parametrize("how", ["read", "old cursor", "driver", "nested", "async", "error"])
+def test_any_work_keeps_the_lock(
+    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    # asgiref would leave the main thread marked as one of its own for later tests.
+    monkeypatch.setattr(SyncToAsync, "threadlocal", threading.local())
+    with transaction.atomic(), connection.cursor() as cursor:
+        works: dict[str, Callable[[], object]] = {
+            "read": read,
+            "old cursor": lambda: cursor.execute(INSERT),
+            # Like `callproc` and `copy`, this bypasses `execute_wrapper`.
+            "driver": lambda: connection.cursor().cursor.execute(INSERT),
+            "nested": client.locked("b")(pay),
+            "async": async_to_sync(sync_to_async(pay)),
+            "error": lambda: pay() / 0,
+        }
+        with contextlib.suppress(ZeroDivisionError):
+            client.locked("a")(lambda: works[how]())()
+        client.locked("a")(lambda: None)()
+        assert is_taken(client)
+    assert not is_taken(client)
+
+
+def test_a_savepoint_frees_only_the_locks_of_its_own_work(client: fencelock.Client) -> None:
+    call = client.locked("a")(transaction.atomic(pay))
+    with transaction.atomic():
+        roll_back(call)
+        assert not is_taken(client)
+        client.locked("b")(pay)()
+        savepoint = connection.savepoint()
+        for _ in range(2):
+            call()
+            roll_back(call)
+            assert is_taken(client)
+            transaction.savepoint_rollback(savepoint)
+            assert not is_taken(client)
+        assert client.inspect("b").holders
+        assert client.locked("a")(lambda: roll_back() or is_taken(client))()  # type: ignore[func-returns-value]
+
+
+def test_a_loss_without_open_work_lets_the_caller_commit(
+    client: fencelock.Client, committed: Callable[[], int]
+) -> None:
+    with transaction.atomic():
+        pay()
+        with pytest.raises(fencelock.LockLostError):
+            client.locked("a")(lambda: lose(client))()
+        with pytest.raises(fencelock.LockLostError):
+            client.once("a", "1", lambda lease: lose(client, lease.name))
+        with pytest.raises(fencelock.LockLostError), transaction.atomic():
+            client.once("a", "2", losing_job(client))
+        with transaction.atomic():
+            client.locked("a")(pay)()
+            lose(client)
+            transaction.set_rollback(True)
+    assert committed() == 1
+
+
+@pytest.mark.parametrize("aliases", [["default"], ["other"], ["default", "other"]])
+def test_a_lock_is_free_for_the_hooks_of_its_last_database(
+    client: fencelock.Client, aliases: list[str]
+) -> None:
+    taken: list[bool] = []
+    with transaction.atomic("other"), transaction.atomic():
+        for alias in ("default", "other"):
+            transaction.on_commit(lambda: taken.append(is_taken(client)), alias)
+        client.locked("a")(lambda: list(map(read, aliases)))()
+    assert taken == ["other" in aliases, False]
+
+
+def test_a_manual_transaction_keeps_no_lock(client: fencelock.Client) -> None:
+    transaction.set_autocommit(False)
+    transaction.atomic(client.locked("a")(pay))()
+    assert not is_taken(client)
+
+
+def test_a_lock_is_not_reentrant_in_a_transaction(client: fencelock.Client) -> None:
+    with transaction.atomic(), pytest.raises(fencelock.WouldDeadlockError):
+        client.locked("a")(lambda: pay() + client.locked("a")(pay)())()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("limit", [{"max_hold": 3}, {"ttl": 3, "renew": False}])
+def test_a_limit_that_ends_after_the_call_is_a_warning(
+    client: fencelock.Client,
+    committed: Callable[[], int],
+    caplog: pytest.LogCaptureFixture,
+    limit: dict[str, Any],
+) -> None:
+    with transaction.atomic():
+        lease = client.locked("a", **limit)(pay_with_lease)()
+        eventually(lambda: not lease.is_held())
+        assert client.locked("a")(pay_with_lease)().fence > lease.fence
+    assert committed() == 2
+    assert caplog.text.count("raise that limit") == 1
+
+
+@pytest.mark.ci
+def test_a_limit_that_ends_in_the_call_rolls_back(
+    client: fencelock.Client, committed: Callable[[], int]
+) -> None:
+    @client.locked("a", max_hold=3)
+    def overrun() -> None:
+        lease = pay_with_lease()
+        eventually(lambda: not lease.is_held())
+
+    lost = fencelock.LockLostError
+    with pytest.raises(lost), transaction.atomic(), contextlib.suppress(lost):
+        overrun()
+    assert committed() == 0
+
+
+@pytest.mark.parametrize("limit", [{"max_hold": 300}, {"renew": False}])
+def test_each_call_gets_the_full_limit_and_lets_no_waiter_in(
+    client: fencelock.Client, limit: dict[str, Any]
+) -> None:
+    call = client.locked("a", ttl=600, **limit)(pay_with_lease)
+    waiter = threading.Thread(target=lambda: client.lock("a").acquire(HANG_LIMIT).release())
+    with transaction.atomic():
+        lease = call()
+        at_first = lease.remaining()
+        waiter.start()
+        eventually(lambda: client.inspect("a").waiters and lease.remaining() < at_first - 0.2)
+        before = lease.remaining()
+        eventually(lambda: call().remaining() > before)
+        assert client.inspect("a").waiters
+    waiter.join()
+
+
+def test_kept_locks_cost_later_calls_no_steps_and_no_thread(
+    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def count_steps(row: int) -> int:
+        steps: list[None] = []
+
+        def trace(*_event: object) -> Any:
+            steps.append(None)
+            return trace
+
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            client.locked(f"row-{row}")(transaction.atomic(pay))()
+            with client.lock_all([client.lock("a"), client.lock("b")]):
+                roll_back(client.locked("c")(pay))
+        finally:
+            sys.settrace(before)
+        return len(steps)
+
+    with monkeypatch.context() as patch, transaction.atomic():
+        patch.delattr(threading.Thread, "start")
+        costs = [count_steps(row) for row in range(50)]
+    assert min(costs[-5:]) <= min(costs[5:10])
+
+
+@pytest.mark.parametrize("is_decorated", [True, False])
+def test_a_long_wait_in_a_transaction_is_logged(
+    client: fencelock.Client, caplog: pytest.LogCaptureFixture, is_decorated: bool
+) -> None:
+    def plain() -> None:
+        client.lock("a").acquire().release()
+
+    def request() -> None:
+        with contextlib.closing(connection), transaction.atomic():
+            (client.locked("a")(read) if is_decorated else plain)()
+
+    waiter = threading.Thread(target=request)
+    with client.lock("a"):
+        waiter.start()
+        eventually(lambda: "may be a deadlock" in caplog.text)
+    waiter.join()
+
+
+def test_the_sender_of_a_task_is_told_of_its_kept_lock(
+    client: fencelock.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    app = celery.Celery(broker="memory://", set_as_current=False)
+    taken: list[bool] = []
+    app.send_task = lambda *_, **__: taken.append(is_taken(client))
+
+    def send(name: str) -> None:
+        pass
+
+    task = app.task(base=LockedTask, lock_name="{name}", shared=False)(send)
+    with transaction.atomic():
+        client.locked("a")(lambda: (task.delay("a"), pay()))()
+        task.s(name="a").delay()
+        task.delay("b")
+        task.delay_on_commit("a")
+    assert caplog.text.count("delay_on_commit") == 2
+    assert taken == [True, True, True, False]
+
+
+@pytest.mark.parametrize("orm", ["django", "sqlalchemy"])
+def test_a_cancelled_call_stops_only_the_transaction_that_began_in_it(
+    client: fencelock.Client, url: str, database: Path, committed: Callable[[], int], orm: str
+) -> None:
+    engine, cancelled = sqlalchemy.create_engine(f"sqlite:///{database}"), threading.Event()
+
+    def write(before_commit: Callable[[], object]) -> None:
+        begin: Any = transaction.atomic if orm == "django" else engine.begin
+        with begin() as opened:
+            if orm == "django":
+                pay()
+            else:
+                opened.execute(sqlalchemy.text(INSERT))
+            before_commit()
+
+    def serve() -> None:
+        with contextlib.closing(connection):
+            with contextlib.suppress(fencelock.LockLostError):
+                write(lambda: (client.force_release("a"), cancelled.wait(HANG_LIMIT)))
+            write(lambda: None)
+
+    async def view() -> None:
+        # The thread keeps this context for later work, as in free-threaded Python 3.14.
+        context = contextvars.copy_context()
+        await asyncio.get_running_loop().run_in_executor(None, context.run, serve)
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as locks:
+            with pytest.raises(fencelock.LockLostError):
+                await locks.locked("a")(view)()
+            cancelled.set()
+
+    asyncio.run(main())
+    engine.dispose()
+    assert committed() == 1
 
 
 def test_a_task_outlives_the_guard_of_its_creator(

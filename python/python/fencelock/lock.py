@@ -16,8 +16,8 @@ from fencelock._arguments._options import Duration, deferred_kind, optional_seco
 from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes import _commits, _own_waits
-from fencelock._scopes._commits import CommitGuard, acquire_hooks, call_scope
+from fencelock._scopes import _own_waits
+from fencelock._scopes._commits import CommitGuard, call_scope, make_way
 from fencelock._scopes._entries import FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
@@ -114,7 +114,9 @@ class Lock(LockBase[Lease]):
         lease._native.has_reached_caller = True
         return lease
 
-    def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+    def _take(
+        self, limit: float | None, caller_id: CallerId | None, is_watched: bool = False
+    ) -> Lease:
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
         # The checks below are guarded by inline conditions: most acquires need none of them, and a
         # condition is cheaper than a call.
@@ -123,9 +125,9 @@ class Lock(LockBase[Lease]):
             and (lease := self._take_lingering(caller_id)) is not None
         ):
             return lease
-        if acquire_hooks and acquire_hooks[0](self):
-            with _commits.wait_with_kept_leases():
-                return self._take_untraced(limit, caller_id)
+        if "django.db" in sys.modules and not is_watched and (transaction := make_way(self)):
+            # The transaction calls this method again, and watches that wait for a deadlock.
+            return transaction.take(self, limit, caller_id)
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
@@ -186,8 +188,8 @@ class Lock(LockBase[Lease]):
         """Like `_take`, but makes a single attempt."""
         if _events.started_generation != _native.fork_generation():
             _events.start()
-        if acquire_hooks:
-            acquire_hooks[0](self)
+        if "django.db" in sys.modules:
+            make_way(self)
         hub = _greenlets.current_hub()
         if hub is None:
             native = self._native.try_acquire(within)

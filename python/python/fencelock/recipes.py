@@ -24,7 +24,7 @@ from fencelock._arguments._signatures import read_signature
 from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
+from fencelock._scopes._commits import CommitGuard, job_scope, make_way
 from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._tracking import (
     CallerId,
@@ -70,8 +70,7 @@ class LocksBase(Generic[LockT]):
     def _check_not_nested(self, *, has_timeout: bool) -> None:
         """Raises `WouldDeadlockError` if a scope around the caller holds one of the locks."""
         for lock in self._locks:
-            if acquire_hooks:
-                acquire_hooks[0](lock)
+            make_way(lock)
             check_not_nested(lock._key, has_timeout=has_timeout)
 
     def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
@@ -334,9 +333,7 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
 
 def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
     """Runs a job in the scope of its lease, and marks it as done."""
-    if (transaction := open_transaction()) is not None:
-        transaction.watch(lease)
-    with CommitGuard(lease):
+    with job_scope(lease), CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         refuse_deferred_work(job, result)
         if is_periodic:

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import importlib
 import sys
-from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakKeyDictionary
 
+from fencelock._scopes._tracking import is_in_event_loop
 from fencelock.errors import LossReason, NotHeldError
 
 if TYPE_CHECKING:
@@ -30,18 +31,16 @@ _missing_hooks = {
 }
 """For each ORM that has no hook yet, the module whose import installs it."""
 
-acquire_hooks: list[Callable[[LockBase[Any]], bool]] = []
-"""Empty until a transaction has kept a lease. Then it has the function that each acquire calls
-first, which returns whether the caller's transaction keeps other locks.
-"""
+_guards_at_begin: WeakKeyDictionary[object, list[CommitGuard]] = WeakKeyDictionary()
+"""For each connection, the blocks in which its open transaction has begun."""
 
 
 class CommitGuard:
     """A `with` block in which commits fail after the loss of a lease.
 
     Threads and tasks inherit the guard with the block's context, until the block ends. If the block
-    is cancelled, threads stay guarded: a loss cancels a coroutine, but not the thread that it waits
-    for.
+    is cancelled, the transactions that threads have begun in it stay guarded: a loss cancels a
+    coroutine, but not the thread that it waits for.
 
     Attributes:
         has_committed: Whether an ORM has begun a commit in the block.
@@ -68,16 +67,9 @@ class CommitGuard:
         self._has_ended = True
         _guards.reset(self._token)
 
-    def applies_to_caller(self) -> bool:
-        """Whether the caller, which has inherited this guard, works for the block."""
-        if not self._has_ended:
-            return True
-        asyncio = sys.modules.get("asyncio")
-        return self._is_cancelled and not (asyncio and asyncio._get_running_loop())
-
 
 def _active_guards() -> list[CommitGuard]:
-    return [guard for guard in _guards.get() if guard.applies_to_caller()]
+    return [guard for guard in _guards.get() if not guard._has_ended]
 
 
 def check_not_lost(lease: LeaseBase) -> None:
@@ -88,9 +80,15 @@ def check_not_lost(lease: LeaseBase) -> None:
             lease.check()
 
 
-def before_commit() -> None:
+def note_transaction(connection: object, *, is_open: bool) -> None:
+    """Records that a transaction has begun or ended. The hooks of the ORMs call this."""
+    _guards_at_begin[connection] = _active_guards() if is_open else []
+
+
+def before_commit(connection: object) -> None:
     """Raises `LockLostError` if the caller must not commit. The hooks of the ORMs call this."""
-    guards = _active_guards()
+    cancelled = [guard for guard in _guards_at_begin.pop(connection, ()) if guard._is_cancelled]
+    guards = _active_guards() + ([] if is_in_event_loop() else cancelled)
     for guard in guards:
         check_not_lost(guard.lease)
     for guard in guards:
@@ -107,12 +105,21 @@ def open_transaction() -> Transaction | None:
 
 
 def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
-    """Returns what a decorated call enters to hold `lock`, until its caller's transaction ends."""
+    """Returns what a decorated call enters to hold `lock`, until the call's work is committed."""
     transaction = open_transaction()
-    return lock if transaction is None else transaction.hold(lock)
+    if transaction is None:
+        return lock
+    return transaction.keep(transaction.reuse_lease(lock) or lock.acquire(lock._enter_timeout))
 
 
-def wait_with_kept_leases() -> AbstractContextManager[None]:
-    """Returns the scope of a wait by a caller whose transaction keeps other locks."""
+def job_scope(lease: Lease) -> AbstractContextManager[object]:
+    """Returns a block whose work in the caller's transaction can't commit after a loss."""
     transaction = open_transaction()
-    return nullcontext() if transaction is None else transaction.wait()
+    return nullcontext() if transaction is None else transaction.watch(lease)
+
+
+def make_way(lock: LockBase[Any]) -> Transaction | None:
+    """Frees `lock` if only the caller's transaction keeps it. Returns that transaction, if any."""
+    if (transaction := open_transaction()) is not None:
+        transaction.make_way(lock)
+    return transaction

@@ -1,35 +1,36 @@
 """Ties leases to the transactions of Django. Importing this module installs the hooks.
 
-A commit checks its leases, and a lock that a decorator takes inside `transaction.atomic` is held
-until the transaction ends. Django has no signal before a commit or after a rollback, so this module
-wraps three methods of its connections.
+A lease outlives its decorated call while the call's statements are in an open transaction. Django
+has no signals for transactions or savepoints, so this module wraps methods of its connections.
 """
 
 # Django comes without types.
 # mypy: disable-error-code="import-untyped"
+# ruff: noqa: ANN401
 
 from __future__ import annotations
 
 import functools
 import threading
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakKeyDictionary
 
 import django
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from fencelock._process import _events
-from fencelock._scopes._commits import acquire_hooks, before_commit, check_not_lost
-from fencelock.errors import FencelockError, LockLostError, LossReason
+from fencelock._process._events import log_extra, logger
+from fencelock._scopes._commits import before_commit, check_not_lost, note_transaction
+from fencelock.errors import FencelockError, LockLostError, LossReason, UnsupportedError
+from fencelock.lease import Lease, exit_scope
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
-    from fencelock.lease import Lease
+    from fencelock._scopes._tracking import CallerId
     from fencelock.lock import Lock
 
 _DEADLOCK_TIMEOUT: Final = 1.0
@@ -37,47 +38,103 @@ _DEADLOCK_TIMEOUT: Final = 1.0
 
 
 @dataclass(slots=True, eq=False)
-class _KeptLease:
-    """A lease that a commit checks, and the number of open transactions that still need it."""
+class _Hold:
+    """A lease, with the numbers of running calls and of open transactions that need it."""
 
     lease: Lease
-    open_count: int
     call_count: int = 0
-    """How many running calls use the lease. A wait for another lock counts as one, too."""
+    open_count: int = 0
+    is_shareable: bool = False
+    """Whether the first call has ended, so that further calls may use the lease."""
     has_outlasted_calls: bool = False
-    """Whether the lease was still held when the last call ended."""
+    """Whether no call is running, and the lease was still held when the last one ended."""
     loss: LockLostError | None = None
-    """The loss that an early release has found."""
+    """The loss that a release has found, which the lease itself does not record."""
 
     def check(self) -> None:
-        """Raises `LockLostError` after a loss. Closing the client after the calls is a release."""
-        if self.loss is not None:
-            raise self.loss
-        if not (self.has_outlasted_calls and self.lease.lost_reason() is LossReason.CLOSED):
-            check_not_lost(self.lease)
-
-    def release_early(self) -> None:
-        """Releases the lease before the transaction ends."""
-        _events.logger.warning(
-            "lock %r is released before its transaction commits, to avoid a deadlock, so the next "
-            "holder may miss its writes; take the locks around the transaction",
-            self.lease.name,
-            extra=_events.log_extra(self.lease.name, fence=self.lease.fence),
-        )
+        """Raises `LockLostError` after a loss, but not for a planned end after the calls."""
         try:
-            self.lease.release()
+            if self.loss is not None:
+                raise self.loss
+            check_not_lost(self.lease)
+        except LockLostError as loss:
+            is_ttl = loss.reason is LossReason.EXPIRED and not self.lease._lock.renew
+            is_planned = is_ttl or loss.reason in (LossReason.MAX_HOLD, LossReason.CLOSED)
+            if not (is_planned and self.has_outlasted_calls):
+                raise
+
+    def restart_limits(self) -> None:
+        """Gives another call the full `max_hold` or TTL, without letting a waiter in."""
+        lock = self.lease._lock
+        with suppress(LockLostError, UnsupportedError):
+            if not lock.renew:
+                self.lease.renew()
+            # PostgreSQL refuses an adoption if the transaction has called `fencelock.check`.
+            if lock.max_hold is not None and not lock._client.server.startswith("postgres"):
+                adopted = lock._native.adopting(self.lease.detach()).acquire(0, None)
+                self.lease = lock._wrap_lease(adopted, None).__enter__()
+
+    def release(self, *, is_early: bool = False) -> None:
+        """Releases the lease, unless a call needs it. A loss is left for `check` to raise."""
+        if self.call_count:
+            return
+        if is_early and self.lease.is_held():
+            self.warn("to avoid a deadlock", "take the locks around the transaction")
+        try:
+            exit_scope(self.lease.release, None)
         except LockLostError as loss:
             self.loss = loss
-        except FencelockError:
-            # The engine retries an unconfirmed release.
-            pass
+
+    def warn(self, why: str, advice: str) -> None:
+        """Logs that the lock has not lasted until the commit."""
+        text = "lock %r is released before its transaction commits, %s, so the next holder may "
+        extra = log_extra(self.lease.name, fence=self.lease.fence)
+        logger.warning(text + "miss its writes; %s", self.lease.name, why, advice, extra=extra)
 
 
-_kept: WeakKeyDictionary[object, list[_KeptLease]] = WeakKeyDictionary()
-"""The leases that wait for the end of each connection's transaction."""
+class _Journal:
+    """The holds that have worked in one connection's transaction."""
+
+    def __init__(self) -> None:
+        self.running: list[_Hold] = []
+        # `holds` is in the order of first statements, so a savepoint only has to store its length.
+        self.holds: dict[_Hold, None] = {}
+        self.savepoints: dict[str, int] = {}
+        self.by_name: dict[str, list[_Hold]] = {}
+
+    def note_work(self, connection: Any) -> None:
+        """Adds the holds of all running calls."""
+        for hold in self.running:
+            if hold not in self.holds and _will_commit(connection):
+                name = hold.lease.name
+                self.by_name[name] = [one for one in self.find(name) if one.lease.is_held()]
+                self.by_name[name].append(hold)
+                self.holds[hold] = None
+                hold.open_count += 1
+
+    def find(self, name: str) -> list[_Hold]:
+        """Returns the holds of the locks with this name, on any server."""
+        return [hold for hold in self.by_name.get(name, ()) if hold in self.holds]
+
+    def truncate(self, length: int) -> None:
+        """Drops the newest holds, and releases those that no other transaction needs."""
+        while len(self.holds) > length:
+            hold, _ = self.holds.popitem()
+            hold.open_count -= 1
+            if not hold.open_count:
+                hold.release()
+        if not length:
+            self.savepoints, self.by_name = {}, {}
 
 
-def _will_commit(connection: Any) -> bool:  # noqa: ANN401
+def _journal(connection: Any) -> _Journal:
+    journal: _Journal | None = vars(connection).get("_fencelock_journal")
+    if journal is None:
+        journal = connection._fencelock_journal = _Journal()
+    return journal
+
+
+def _will_commit(connection: Any) -> bool:
     """Whether a connection is in an `atomic` block that commits. That of a `TestCase` does not."""
     return bool(
         connection.in_atomic_block
@@ -90,8 +147,9 @@ def _will_commit(connection: Any) -> bool:  # noqa: ANN401
 class Transaction:
     """The open `atomic` blocks of a thread, on one or more databases."""
 
-    def __init__(self, open_connections: list[object]) -> None:
+    def __init__(self, open_connections: list[Any]) -> None:
         self._connections = open_connections
+        self._journals = [_journal(connection) for connection in open_connections]
 
     @classmethod
     def of_caller(cls) -> Transaction | None:
@@ -101,139 +159,167 @@ class Transaction:
         found = list(filter(_will_commit, connections.all(initialized_only=True)))
         return cls(found) if found else None
 
-    def _kept_leases(self) -> list[_KeptLease]:
-        """Returns the leases of all connections, each once."""
-        return list(dict.fromkeys(kept for one in self._connections for kept in _kept.get(one, ())))
+    def _find(self, lock: LockBase[Any]) -> list[_Hold]:
+        named = (hold for journal in self._journals for hold in journal.find(lock.name))
+        return [hold for hold in named if hold.lease._lock._key == lock._key]
 
-    def find_lease(self, lock: Lock) -> Lease | None:
+    def has_lock(self, name: str) -> bool:
+        """Whether the transaction, or a running call in it, holds a lock with this name."""
+        holds = (hold for one in self._journals for hold in one.running + one.find(name))
+        return any(hold.lease.name == name and hold.lease.is_held() for hold in holds)
+
+    def reuse_lease(self, lock: Lock) -> Lease | None:
         """Returns the lease that an earlier call in this transaction has left for `lock`."""
-        for kept in self._kept_leases():
-            held = kept.lease._lock
+        for hold in self._find(lock):
+            held = hold.lease._lock
             is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
-            if held._key == lock._key and (is_same_kind or not held._allows_many_holders()):
-                kept.check()
-                if kept.lease.is_held():
-                    return kept.lease
+            if hold.is_shareable and (is_same_kind or not held._allows_many_holders()):
+                if not hold.call_count and hold.lease.is_held():
+                    hold.restart_limits()
+                hold.check()
+                if hold.lease.is_held():
+                    return hold.lease
         return None
 
-    def watch(self, lease: Lease) -> None:
-        """Lets the commit fail if `lease` is lost before its holder releases it."""
-        kept = _KeptLease(lease, len(self._connections), call_count=1)
-        for connection in self._connections:
-            _kept.setdefault(connection, []).append(kept)
+    def make_way(self, lock: LockBase[Any]) -> None:
+        """Frees `lock` for an acquire, if only this transaction keeps it."""
+        for hold in self._find(lock):
+            hold.release(is_early=True)
 
-    def unused_leases(self) -> list[_KeptLease]:
-        """Returns the held leases whose calls have all ended."""
-        return [one for one in self._kept_leases() if not one.call_count and one.lease.is_held()]
-
-    @contextmanager
-    def wait(self) -> Iterator[None]:
-        """Releases the unused leases if the block, which waits for another lock, lasts long."""
-        unused = self.unused_leases()
-
-        def release() -> None:
-            for kept in unused:
-                kept.release_early()
-
-        # With a timer, the acquire keeps its place in the queue and its own timeout.
-        timer = threading.Timer(_DEADLOCK_TIMEOUT, release)
-        timer.start()
-        for kept in unused:
-            kept.call_count += 1
+    def take(self, lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Like `Lock._take`, but a long wait is logged, and releases the kept locks."""
+        if limit is not None and limit <= _DEADLOCK_TIMEOUT:
+            return lock._take_untraced(limit, caller_id, is_watched=True)
+        began = time.monotonic()
         try:
-            yield
+            # This attempt spares a free lock the timer's thread.
+            if lease := lock._try_take_untraced(_DEADLOCK_TIMEOUT, caller_id):
+                return lease
+        except FencelockError:
+            # The wait below outlasts an outage, and raises any other error again.
+            limit = limit and max(0, limit - (time.monotonic() - began))
+        timer = threading.Timer(_DEADLOCK_TIMEOUT, self._break_deadlock, [lock.name])
+        timer.name, timer.daemon = "fencelock-deadlock", True
+        try:
+            with suppress(RuntimeError):  # The system may have no thread to spare.
+                timer.start()
+            return lock._take_untraced(limit, caller_id, is_watched=True)
         finally:
             timer.cancel()
-            timer.join()
-            for kept in unused:
-                kept.call_count -= 1
+            if timer.is_alive():
+                timer.join()
+
+    def _break_deadlock(self, name: str) -> None:
+        text = (
+            "lock %r: a wait inside a transaction has lasted %g s, and may be a deadlock; take "
+            "locks and rows in the same order everywhere, and give the lock a timeout"
+        )
+        logger.warning(text, name, _DEADLOCK_TIMEOUT, extra=log_extra(name))
+        for hold in [hold for journal in self._journals for hold in journal.holds]:
+            hold.release(is_early=True)
 
     @contextmanager
-    def hold(self, lock: Lock) -> Iterator[Lease]:
-        """Like `with lock`, but the release waits for the end of the transaction."""
-        with self.keep(self.find_lease(lock) or lock.acquire(lock._enter_timeout)) as lease:
-            yield lease
+    def watch(self, lease: Lease) -> Iterator[_Hold]:
+        """Makes each transaction in which the block works check `lease` at its commit."""
+        hold = next((one for one in self._find(lease._lock) if one.lease is lease), _Hold(lease))
+        with ExitStack() as stack:
+            for connection, journal in zip(self._connections, self._journals, strict=True):
+                stack.enter_context(connection.execute_wrapper(_execute))
+                journal.running.append(hold)
+                stack.callback(journal.running.remove, hold)
+            hold.call_count, hold.has_outlasted_calls = hold.call_count + 1, False
+            try:
+                yield hold
+            finally:
+                hold.call_count -= 1
 
     @contextmanager
     def keep(self, lease: Lease) -> Iterator[Lease]:
-        """Like `with lease`, but the release waits for the end of the transaction."""
-        kept = next((kept for kept in self._kept_leases() if kept.lease is lease), None)
-        if kept is None:
-            kept = _KeptLease(lease.__enter__(), 0)
-        acquire_hooks[:] = [_make_way]
-        kept.call_count += 1
-        kept.has_outlasted_calls = False
-        try:
-            yield lease
-        finally:
-            kept.call_count -= 1
-            kept.has_outlasted_calls = not kept.call_count and lease.is_held()
-            for connection in filter(_will_commit, self._connections):
-                if kept not in (leases := _kept.setdefault(connection, [])):
-                    leases.append(kept)
-                    kept.open_count += 1
-            if not kept.open_count:
-                _release(lease)
+        """Like `with lease`, but the release waits for the transactions that the block works in."""
+        with ExitStack() as release, self.watch(lease) as hold:
+            release.push(lease if hold.is_shareable else lease.__enter__())
+            try:
+                yield lease
+            finally:
+                hold.is_shareable = True
+                hold.has_outlasted_calls = hold.call_count == 1 and lease.is_held()
+                if hold.open_count or hold.call_count > 1:
+                    release.pop_all()
         # A release would show a loss that only the server knows of, but comes after the commit.
         if lease.is_held() and lease._lock.renew:
             with suppress(FencelockError):
                 lease.renew()
-        check_not_lost(lease)
+        hold.check()
 
 
-def _make_way(lock: LockBase[Any]) -> bool:
-    """Frees `lock` if only the caller's transaction keeps it. Returns whether it keeps others."""
-    transaction = Transaction.of_caller() if _kept else None
-    if transaction is None:
-        return False
-    for kept in transaction.unused_leases():
-        if kept.lease._lock._key == lock._key:
-            kept.release_early()
-    return bool(transaction.unused_leases())
+def _execute(execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Any) -> Any:
+    _journal(context["connection"]).note_work(context["connection"])
+    return execute(sql, params, many, context)
 
 
-def _release(lease: Lease) -> None:
-    # The transaction has ended, so a loss changes nothing any more. It is already logged.
-    with suppress(LockLostError):
-        lease.__exit__(None, None, None)
+def _wrap(name: str, hook: Callable[..., Any]) -> None:
+    """Replaces a method of all connections by `hook`, which gets the original first."""
+    method = getattr(BaseDatabaseWrapper, name)
+    wrapper = functools.wraps(method)(lambda *args, **kwargs: hook(method, *args, **kwargs))
+    setattr(BaseDatabaseWrapper, name, wrapper)
 
 
-def _release_kept(connection: object) -> None:
-    for kept in _kept.pop(connection, ()):
-        kept.open_count -= 1
-        if not kept.open_count:
-            _release(kept.lease)
+def _cursor(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
+    # A new cursor counts as work, as its `callproc` and `copy` bypass `execute_wrapper`.
+    _journal(connection).note_work(connection)
+    return method(connection, *args, **kwargs)
 
 
-def _checking(commit: Callable[[Any], None]) -> Callable[[Any], None]:
-    @functools.wraps(commit)
-    def checked(connection: Any) -> None:  # noqa: ANN401
-        connection.validate_no_atomic_block()
-        try:
-            for kept in _kept.get(connection, ()):
-                kept.check()
-            before_commit()
-        except LockLostError:
-            # `atomic` rolls back only after a `DatabaseError`.
-            connection.rollback()
-            raise
-        commit(connection)
-
-    return checked
+def _set_autocommit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
+    method(connection, *args, **kwargs)
+    note_transaction(connection, is_open=not connection.autocommit)
 
 
-def _releasing(end: Callable[[Any], None]) -> Callable[[Any], None]:
-    @functools.wraps(end)
-    def ended(connection: Any) -> None:  # noqa: ANN401
-        try:
-            end(connection)
-        finally:
-            if connection in _kept and not _will_commit(connection):
-                _release_kept(connection)
-
-    return ended
+def _savepoint(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
+    """Creates or releases a savepoint. The statement for that does not count as work."""
+    journal = _journal(connection)
+    length = len(journal.holds)
+    if (sid := method(connection, *args, **kwargs)) is not None:
+        journal.savepoints[sid] = length
+    journal.truncate(length)
+    return sid
 
 
-BaseDatabaseWrapper.commit = _releasing(_checking(BaseDatabaseWrapper.commit))
-BaseDatabaseWrapper.rollback = _releasing(BaseDatabaseWrapper.rollback)
-BaseDatabaseWrapper.close = _releasing(BaseDatabaseWrapper.close)
+def _savepoint_rollback(method: Any, connection: Any, sid: str) -> None:
+    method(connection, sid)
+    if connection.features.uses_savepoints:
+        _journal(connection).truncate(_journal(connection).savepoints.get(sid, 0))
+
+
+def _commit(method: Any, connection: Any) -> None:
+    connection.validate_no_atomic_block()
+    try:
+        for hold in _journal(connection).holds:
+            hold.check()
+            if hold.lease.lost_reason() in (LossReason.MAX_HOLD, LossReason.EXPIRED):
+                hold.warn("by its max_hold or ttl", "raise that limit, or commit sooner")
+        before_commit(connection)
+    except LockLostError:
+        # `atomic` rolls back only after a `DatabaseError`.
+        connection.rollback()
+        raise
+    _end(method, connection)
+
+
+def _end(method: Any, connection: Any) -> None:
+    try:
+        method(connection)
+    finally:
+        if not _will_commit(connection):
+            note_transaction(connection, is_open=False)
+            _journal(connection).truncate(0)
+
+
+_wrap("cursor", _cursor)
+_wrap("set_autocommit", _set_autocommit)
+_wrap("savepoint", _savepoint)
+_wrap("savepoint_commit", _savepoint)
+_wrap("savepoint_rollback", _savepoint_rollback)
+_wrap("commit", _commit)
+_wrap("rollback", _end)
+_wrap("close", _end)

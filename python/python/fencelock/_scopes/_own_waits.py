@@ -42,7 +42,8 @@ def refuse_behind_interrupted() -> None:
     waits = []
     frame = sys._getframe().f_back
     while frame is not None:
-        if frame.f_code is acquire_code:
+        # A wait inside a transaction has two frames, of which the inner one is watched.
+        if frame.f_code is acquire_code and not frame.f_locals["is_watched"]:
             waits.append(frame.f_locals)
         frame = frame.f_back
     if not waits:

@@ -89,6 +89,9 @@ def check_not_nested(key: LockKey, *, has_timeout: bool) -> None:
     Raises:
         WouldDeadlockError: The caller would wait for itself.
     """
+    # Look at the scopes only if needed, as a transaction has one for each lock that it keeps.
+    if not this_thread.leases.find_held(key):
+        return
     for lease in enclosing_leases(key):
         if lease._is_held_indefinitely() and not _can_end_elsewhere(lease):
             reads = lease._lock.shared

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import importlib
 import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -215,6 +216,49 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         """Whether the task is called from inside itself. `self.request` is then the outer one."""
         return any(task is self for task, _ in _leases.get())
 
+    def apply_async(
+        self,
+        args: Sequence[object] | None = None,
+        kwargs: Mapping[str, object] | None = None,
+        *more: object,
+        **options: object,
+    ) -> Any:  # noqa: ANN401
+        """Queues the task. Logs a warning if the sender's transaction has the task's lock."""
+        may_time_out = self.when_locked == "wait" and self.lock_timeout is not None
+        if (self.when_locked == "skip" or may_time_out) and not self.app.conf.task_always_eager:
+            self._warn_if_sender_has_lock(args or (), kwargs or {})
+        return super().apply_async(args, kwargs, *more, **options)
+
+    def _warn_if_sender_has_lock(
+        self, args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> None:
+        if (transaction := open_transaction()) is None:
+            return
+        try:
+            # Avoid the default `lock_for`, as only workers need a server for the task.
+            if type(self).lock_for is LockedTask.lock_for:
+                name = self._lock_name_for(args, kwargs)
+            else:
+                name = self.lock_for(args, kwargs).name
+        except Exception:
+            # A name may need the worker's settings. If it fails there too, the worker reports that.
+            return
+        if transaction.has_lock(name):
+            _events.logger.warning(
+                "task %s may not run, as it is queued while the sender's transaction has its lock "
+                '%r; queue it after the last commit (delay_on_commit), or set when_locked="retry"',
+                self.name,
+                name,
+                extra=_events.log_extra(name),
+            )
+
+    def delay_on_commit(self, *args: object, **kwargs: object) -> Any:  # noqa: ANN401
+        """Calls `delay` after Django's commit, like the `DjangoTask` that `base=` replaces."""
+        if inherited := getattr(super(), "delay_on_commit", None):
+            return inherited(*args, **kwargs)
+        on_commit = importlib.import_module("django.db.transaction").on_commit
+        return on_commit(functools.partial(self.delay, *args, **kwargs))
+
     def __call__(self, *args: object, **kwargs: object) -> object:
         """Runs the task under its lock.
 
@@ -236,7 +280,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         transaction = open_transaction()
         try:
             lock = self.lock_for(args, kwargs)
-            lease = (transaction and transaction.find_lease(lock)) or self._acquire(lock)
+            lease = (transaction and transaction.reuse_lease(lock)) or self._acquire(lock)
         except FencelockError as error:
             return self._guarded_run.raise_inside(error, args, kwargs)
         if lease is None:
