@@ -1,6 +1,5 @@
 # frozen_string_literal: true
 
-require "zlib"
 require_relative "../fencelock"
 require_relative "job_reservation"
 
@@ -76,7 +75,7 @@ module Fencelock
       return true if @strategy == :while_executing
 
       translate_outage do
-        reserve(delay) { |seconds| with_legacy_guard { queued_lock(seconds, push).try_acquire } } or next false
+        reserve(delay) { |seconds| queued_lock(seconds, push).try_acquire } or next false
         @reservation.confirm_now if [@ttl, delay].max > JobReservation::MAX_TTL
         true
       end
@@ -140,28 +139,15 @@ module Fencelock
 
     def label(state) = "#{state} job #{@id}"
 
-    # Runs the block under one of 256 guard locks. Workers of earlier releases free a job's lock before they acquire it
-    # again, and hold the guard meanwhile so that no duplicate gets in. This release holds the guard as a shared lock,
-    # so it only waits for those workers.
-    def with_legacy_guard
-      guard = @client.lock("fencelock:job-guard:#{Zlib.crc32(@name) % 256}", shared: true, group: "job guards")
-      # Try first, as that fails at once without a server, whereas a wait would last through the outage.
-      lease = guard.try_acquire || guard.acquire(timeout: HANDOVER_WAIT)
-      yield
-    ensure
-      lease&.release_nowait
-    end
-
     # Sets the reservation from the lease that the block returns, if any. The block gets the lock's TTL in seconds.
     def reserve(delay)
       seconds = queued_seconds([delay, 0].max)
       @reservation = yield(seconds)&.then { |lease| JobReservation.new(@client, lease, seconds) }
     end
 
-    # Returns the TTL of a queued job's lock: its TTL plus its delay. Workers of earlier releases don't find the label
-    # of a lock above 24 h, so a short delay is capped at that. The job still gets its whole TTL: Sidekiq acquires the
-    # lock again when the job is due, and activejob-uniqueness counts from the enqueue. :until_expired is never capped,
-    # as its lock is neither acquired again nor looked up.
+    # Returns the TTL of a queued job's lock: its TTL plus its delay. Only Redis keeps a lock above 24 h, so a short
+    # delay is capped at that. The job still gets its whole TTL: Sidekiq acquires the lock again when the job is due,
+    # and activejob-uniqueness counts from the enqueue. :until_expired is never capped, as it is not acquired again.
     def queued_seconds(delay)
       longest = JobReservation::MAX_TTL
       seconds = [@ttl + delay, 0.05].max
