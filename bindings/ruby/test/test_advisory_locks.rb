@@ -4,11 +4,19 @@ require_relative "servers"
 require "active_record"
 require "fencelock/with_advisory_lock"
 
+# The railtie of Rails 6.1 would register this handler.
+if ActiveRecord::VERSION::MAJOR < 7
+  ActiveRecord::Base.connection_handlers[:writing] = ActiveRecord::Base.connection_handler
+end
 ActiveRecord::Base.establish_connection(Servers.url("postgres"))
 ActiveRecord::Base.connection.create_table(:invoices)
 Fencelock.logger = nil
 
 class Invoice < ActiveRecord::Base; end
+
+class Sharded < ActiveRecord::Base
+  self.abstract_class = true
+end
 
 # The calls of with_advisory_lock on a real PostgreSQL.
 class TestAdvisoryLocks < Minitest::Test
@@ -32,6 +40,19 @@ class TestAdvisoryLocks < Minitest::Test
     end
     assert_equal [17, false], [result, taken?]
     assert_predicate Invoice.with_advisory_lock_result(name, &-> { false }), :lock_was_acquired?
+  end
+
+  def test_a_reading_role_locks_in_the_writing_database_of_its_shard
+    writer = {url: Servers.url("postgres")}
+    unreachable = {url: Servers::NOWHERE.sub("redis", "postgres")}
+    Sharded.connects_to(shards: {default: {writing: unreachable}, readers_only: {reading: writer},
+                                 west: {writing: writer, reading: unreachable, slow: {**unreachable, replica: true}}})
+    [%i[reading west], %i[slow west], %i[reading readers_only]].each do |role, shard|
+      ActiveRecord::Base.connected_to(role:, shard:) do
+        seen = Sharded.with_advisory_lock(name, 0) { [taken?, Sharded.current_role] }
+        assert_equal [true, role], seen
+      end
+    end
   end
 
   def test_nested_blocks_and_the_prefix

@@ -11,7 +11,7 @@ module Fencelock
   #
   #   Invoice.with_advisory_lock("invoice-17", timeout_seconds: 5) { |lease| pay(lease.fence) }
   #
-  # A model on PostgreSQL has its locks in its own database. Other models use {Fencelock.client}.
+  # A model on PostgreSQL has its locks in its writing database. Other models use {Fencelock.client}.
   #
   # While that gem is in the Gemfile too, each call takes its lock and then fencelock's. So a process with both gems
   # excludes processes with either of them.
@@ -33,7 +33,7 @@ module Fencelock
       end
 
       # @api private
-      def client_for(model) = @client || Database.client(model.connection_db_config) || Fencelock.client
+      def client_for(model) = @client || Database.client(model) || Fencelock.client
     end
   end
 end

@@ -20,7 +20,7 @@ module Fencelock
       # The methods that are added to every model class.
       module ClassMethods
         # Runs the block under a lock, and returns its result; false if the lock was not acquired in time. A block with
-        # a parameter gets the {Lease}. The lock is reentrant for its thread.
+        # a parameter gets the {Lease}. The lock is reentrant for its fiber.
         #
         # - `timeout_seconds`, or a number in place of the options: the longest wait. Default: no limit.
         # - `shared`: whether others may hold the lock too if they also set `shared`. Default false.
