@@ -106,6 +106,41 @@ class TestActiveJob < Minitest::Test
     end
   end
 
+  def test_a_callback_that_fails_after_the_enqueue_leaves_the_lock
+    job(:until_executed).around_enqueue { |_, enqueue| enqueue.call.then { raise IOError } }
+    assert_raises(IOError) { ReportJob.perform_later(17) }
+    assert_equal 1, queue.size
+    assert_operator redis.ttl(key), :>, 86_000
+  end
+
+  def test_each_end_of_a_job_frees_its_lock
+    {discarded: -> { ReportJob.discard_on(IOError) },
+     rescued: -> { ReportJob.rescue_from(IOError) { nil } },
+     out_of_attempts: -> { ReportJob.retry_on(IOError, attempts: 1) { nil } },
+     retry_aborted: -> { ReportJob.tap { _1.retry_on(IOError) }.before_enqueue { throw :abort } },
+     aborted: -> { ReportJob.before_perform(prepend: true) { throw :abort } },
+     no_longer_unique: -> { ReportJob.lock_strategy_name = nil },
+     other_strategy: -> { job(:while_executing, on_conflict: :raise) },
+     other_ttl: -> { job(:until_executed, lock_ttl: 600) },
+     class_gone: -> { Object.send(:remove_const, :ReportJob) }}.each do |ending, prepare|
+      assert job(:until_executed) { raise IOError }.perform_later(17)
+      prepare.call
+      error = {no_longer_unique: IOError, class_gone: NameError}[ending]
+      error ? assert_raises(error) { work_off } : work_off
+      assert_equal [nil, []], [redis.get(key), queue], ending
+    end
+  end
+
+  def test_a_job_in_the_memory_of_a_process_has_a_renewed_lease
+    leases = Queue.new
+    job(:until_executed) { leases << Fencelock.job_lease&.held? }.queue_adapter = :async
+    ReportJob.perform_later(17)
+    assert Timeout.timeout(HANG_LIMIT) { leases.pop }
+    eventually { ReportJob.set(wait: 600).perform_later(17) }
+    refute ReportJob.perform_later(17)
+    assert_includes 1..30, redis.ttl(key)
+  end
+
   def test_perform_now_leaves_the_lock_of_a_queued_job
     job(:until_executed).perform_later(17)
     ReportJob.perform_now(17)

@@ -84,6 +84,26 @@ class TestJobLock < Minitest::Test
     end
   end
 
+  def test_a_lock_of_many_days_is_short_until_its_job_is_stored
+    assert job("a", ttl: 200_000).enqueue(0, 300)
+    assert_operator holder.remaining, :<=, 300
+  end
+
+  def test_a_fetch_frees_the_lock_unless_its_job_returns_to_the_queue
+    {proc {} => nil, proc { |_, lock| lock.run(nil, fetched: true) { nil } } => nil,
+     proc { |fetch| fetch.returned = true } => "queued job a",
+     proc { |_, lock| lock.requeue_for_retry(600) && lock.reservation.confirm } => "queued job a"}.each do |step, label|
+      assert enqueue(job("a"))
+      fetch = Fencelock.const_get(:JobFetch).new([lock = job("a")])
+      fetch.run do
+        assert_equal 30, holder.ttl, "the lock must end soon after a crash"
+        step.call(fetch, lock)
+      end
+      assert_equal [label], [holder&.label]
+      @other.force_release(name)
+    end
+  end
+
   def test_other_backends_refuse_or_report_what_they_cannot_keep
     client = Fencelock.connect("file:#{Servers.folder}/long")
     assert_raises(Fencelock::InvalidArgumentError) { job("a", client, ttl: 200_000).enqueue(0) }

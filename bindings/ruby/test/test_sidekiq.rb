@@ -160,7 +160,7 @@ class TestSidekiq < Minitest::Test
     Executed.perform_async(name)
     started && order("fail")
     failed = await(Sidekiq::RetrySet.new)
-    assert_operator holder(failed).remaining, :>, 86_000
+    eventually { holder(failed).remaining > 86_000 }
     refute free?(Executed)
     failed.retry
     started && order("fail")
@@ -221,7 +221,8 @@ class TestSidekiq < Minitest::Test
     scheduled.add_to_queue
     assert_predicate started, :positive?
     order "fail"
-    assert_in_delta 200_000, holder(await(Sidekiq::RetrySet.new)).remaining, 100
+    eventually { holder(await(Sidekiq::RetrySet.new)).remaining > 200_000 }
+    assert_in_delta 200_600, holder(scheduled).remaining, 100
     await(Sidekiq::RetrySet.new).delete
     assert free?(Executed)
   end
@@ -338,6 +339,19 @@ class TestSidekiq < Minitest::Test
     Sidekiq::Queue.new(name).clear
     await(Sidekiq::ScheduledSet.new).add_to_queue
     assert_equal 1, Sidekiq::Queue.new(name).size
+  end
+
+  def test_replace_finds_its_job_without_reading_the_backlog
+    sent = -> { redis.info["total_net_output_bytes"].to_i }
+    [Executed, Expired].each do |job|
+      older = parked(job).perform_async(name)
+      redis.lpush("queue:#{name}", Array.new(12_000) { JSON.generate("class" => "Other", "args" => ["x" * 100]) })
+      before = sent.call
+      assert parked(job, on_conflict: "replace").perform_async(name)
+      assert_operator sent.call - before, :<, 200_000
+      refute_includes redis.lindex("queue:#{name}", -1), older
+      Sidekiq::Queue.new(name).clear
+    end
   end
 
   def test_a_duplicate_waits_for_its_lock_timeout

@@ -36,6 +36,7 @@ END
 tool newer-gems install_newer_gems "$(cat Cargo.toml bindings/ruby/fencelock.gemspec | cksum)" \
     'ruby-redis=5.3.0-*' 'ruby-redis-client=0.22.2-*' 'ruby-redis-clustering=5.3.0-*' 'ruby-redis-cluster-client=0.10.0-*' \
     'ruby-connection-pool=2.4.1-*' 'ruby-sidekiq=7.3.2+*' 'ruby-with-advisory-lock=5.1.0-*'
+tool newer-rails unpack_gems ruby-active{job,record,model,support}'=2:7.2.*' ruby-concurrent 'ruby-connection-pool=2.4.1-*'
 
 # Each gem comes before those that depend on it, which would otherwise pull in a later version.
 from_rubygems() {

@@ -106,14 +106,14 @@ module Fencelock
         raise InvalidOnConflictAction, "Unexpected '#{action}' action; give a proc, or one of #{names.join(", ")}"
       end
 
-      # Subscribes to Sidekiq's removals of jobs, to free the locks of those jobs.
+      # Returns the lock that a serialized job names; nil if it names none.
+      # @api private
+      def lock_of(data) = (JobLock.read(config.client, data, data["job_id"]) if enabled? && data&.[](JobLock::NAME))
+
+      # Follows the jobs through Sidekiq, if the program has it.
       # @api private
       def watch_sidekiq
-        require_relative "sidekiq/removals"
-        SidekiqRemovals.subscribe do |item|
-          data = item["args"].first if item["wrapped"]
-          JobLock.new(config.client, data[Job::NAME], data["job_id"]).dequeue if data.is_a?(Hash) && data[Job::NAME]
-        end
+        require_relative "active_job/sidekiq" if defined?(::Sidekiq::VERSION) || Gem.loaded_specs.key?("sidekiq")
       end
     end
   end
@@ -130,5 +130,8 @@ ActiveSupport.on_load(:active_job) do
   require "active_job/arguments"
   require "active_support/json"
   Fencelock::ActiveJobLocks::Job.install(self)
-  Fencelock::ActiveJobLocks.watch_sidekiq if defined?(Sidekiq) || Gem.loaded_specs.key?("sidekiq")
+  Fencelock::ActiveJobLocks.watch_sidekiq
 end
+# Sidekiq can fetch or delete a job before Rails has loaded ActiveJob::Base.
+Fencelock::ActiveJobLocks.watch_sidekiq if defined?(Sidekiq::VERSION)
+ActiveSupport.on_load(:after_initialize) { Fencelock::ActiveJobLocks.watch_sidekiq }

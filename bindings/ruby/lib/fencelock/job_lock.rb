@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require_relative "../fencelock"
+require_relative "job_fetch"
 require_relative "job_reservation"
 
 module Fencelock
@@ -26,8 +27,20 @@ module Fencelock
     RUNNING_TTL = 30
     # How many seconds to wait for a lock whose holder is shutting down or has crashed.
     HANDOVER_WAIT = 2 * RUNNING_TTL
+    # The field of a payload that has the lock's name, once the job is accepted.
+    NAME = "fencelock_lock"
+    # The field of a payload that has the lock's strategy and TTL, for code that runs without the job's class.
+    TERMS = "fencelock_terms"
 
     class << self
+      # Returns the lock that a payload names. A payload of an earlier release has no terms. Its strategy is then nil,
+      # and its lock can only be freed or left as it is.
+      def read(client, payload, id)
+        strategy, ttl = payload[TERMS]
+        JobFetch.current&.find(client, payload[NAME], id) ||
+          new(client, payload[NAME], id, strategy: strategy&.to_sym, ttl:)
+      end
+
       def current = Thread.current[:fencelock_job]
 
       # Returns a `lock_ttl` in seconds. Nil and 0 stand for the default.
@@ -53,7 +66,7 @@ module Fencelock
       end
     end
 
-    attr_reader :name, :id
+    attr_reader :client, :name, :id
     # The {JobReservation} of the last {#enqueue} or {#requeue}, to confirm or withdraw; nil if that acquired no lock.
     attr_reader :reservation
 
@@ -69,15 +82,33 @@ module Fencelock
 
     def lease = @exclusive || @running
 
+    # Whether the block of the last {#run} has ended without returning.
+    def failed? = @failed
+
+    # Returns the fields for the job's payload.
+    def fields = {NAME => @name, TERMS => [@strategy.to_s, @ttl]}
+
+    # Replaces the terms of the payload by those of the job's class, which a deploy may have changed.
+    def update(strategy:, ttl:, unavailable:)
+      finish(again: false) if @strategy && !ends_with_job?(strategy)
+      logging_failure { abandon_running } unless ttl == @ttl
+      @strategy = strategy
+      @ttl = ttl
+      @unavailable = unavailable
+    end
+
+    def ends_with_job?(strategy = @strategy) = !%i[until_expired while_executing].include?(strategy)
+
     # Acquires the lock for a new job that is due in `delay` seconds. Returns false if another job has the lock. Until
     # the reservation is confirmed, the lock lasts `push` seconds.
     def enqueue(delay, push = JobReservation::PUSH_TTL)
       return true if @strategy == :while_executing
 
+      JobFetch.current&.give_way_to(self)
       translate_outage do
         reserve(delay) { |seconds| queued_lock(seconds, push).try_acquire } or next false
-        @reservation.confirm_now if [@ttl, delay].max > JobReservation::MAX_TTL
-        true
+        @reservation.check_ttl if [@ttl, delay].max > JobReservation::MAX_TTL
+        @settled = true
       end
     end
 
@@ -93,14 +124,46 @@ module Fencelock
 
       @settled = true
       @reservation = nil
+      return unless @strategy
+
       logging_failure do
         abandon_running
         reserve(delay) { |seconds| replace_own { queued_lock(seconds, push) } }
       end
     end
 
+    # Calls {#requeue} for a failed job that its queue will retry, unless its strategy has freed the lock on purpose, or
+    # the job has queued itself. Returns whether it did.
+    def requeue_for_retry(delay)
+      return false if settled? || (@taken_over && @strategy != :until_executed)
+
+      requeue(delay)
+      true
+    end
+
+    # Replaces the queued job's lease, if it has one, by a renewed lease. That is for a job which now exists only in
+    # this process, so that its lock ends soon after a crash.
+    def hold(delay = 0)
+      return unless @strategy && ends_with_job?
+
+      logging_failure do
+        holder = own_holder(%w[queued]) or next
+        @running = running_lock(@name, max_hold: [@ttl + delay, @ttl, 0.05].max).replacing(holder.id).try_acquire
+      end
+    end
+
+    # Stops renewing the lease of {#hold}. It then expires soon, unless the job is queued or begins to run.
+    def stop_holding = logging_failure { abandon_running }
+
     # Frees the lock of a job that has left the queue without a run. The lock of another job stays.
-    def dequeue = logging_failure { release_holder(own_holder([queued_state])) }
+    def dequeue(state = "queued") = logging_failure { release_holder(own_holder([state])) }
+
+    # Frees the lock as if the job had never been enqueued, also with :until_expired.
+    def cancel
+      @settled = false
+      release_running
+      dequeue(queued_state)
+    end
 
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
     # `exclusive` for more than `timeout` seconds. {#finish} must follow.
@@ -109,30 +172,37 @@ module Fencelock
     # true if another library has enqueued the job, and may hold its lock. `options` are lock options.
     def run(exclusive, fetched:, timeout: 0, foreign: false, **options)
       outer = JobLock.current
-      @settled = false
+      @settled = @failed = false
       attempt = -> { begin_run(exclusive, timeout, foreign, options) }
       return false unless fetched ? JobLock.retrying(@id, UnavailableError, &attempt) : translate_outage(&attempt)
 
       Thread.current[:fencelock_job] = self
+      failed = true
       yield
+      failed = false
       true
     ensure
+      @failed = failed
       Thread.current[:fencelock_job] = outer
       release_exclusive
     end
 
     # Ends the lock after a run. `again` is true if the job returns to the queue, and so keeps its lock.
     def finish(again:)
-      return if @settled || !ends_with_job?
-      return again || dequeue unless @taken_over
-      return release_running unless again && @running
+      return if settled? || !ends_with_job?
 
-      logging_failure { keep_for_retry }
+      if again
+        logging_failure { keep_for_retry } if @running
+      else
+        release_running
+        dequeue unless @taken_over
+      end
     end
 
     private
 
-    def ends_with_job? = !%i[until_expired while_executing].include?(@strategy)
+    # Whether the job was queued since its run began, so that the end of that run must leave the lock.
+    def settled? = @settled && !@reservation&.withdrawn?
 
     # Returns the state in a queued job's label. :until_expired has its own, so that {#dequeue} doesn't free its lock.
     def queued_state = @strategy == :until_expired ? "expiring" : "queued"
@@ -206,9 +276,10 @@ module Fencelock
 
     def take_over(foreign)
       if @strategy == :until_executed
-        @running = replace_own(foreign:) { running_lock(@name) }
+        release_running unless @running&.held?
+        @running ||= replace_own(foreign:) { running_lock(@name) }
       else
-        release_holder(own_holder(foreign:))
+        @running ? release_running : release_holder(own_holder(foreign:))
       end
       @taken_over = true
     end

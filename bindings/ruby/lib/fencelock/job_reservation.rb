@@ -11,6 +11,8 @@ module Fencelock
     PUSH_TTL = 10
     # The longest TTL of a lease in seconds. Only Redis keeps a lock for longer.
     MAX_TTL = 86_400
+    # An owner token in the protocol's format that no lease has.
+    UNUSED_TOKEN = "fl1-#{"A" * 22}".freeze
 
     # `seconds` is the lock's TTL once the job is in the queue.
     def initialize(client, lease, seconds)
@@ -23,9 +25,10 @@ module Fencelock
     # Extends the lock to its full TTL. Returns whether the request succeeded.
     def confirm = logging_failure { @seconds > MAX_TTL ? keep_longer : act(:at_least, @seconds) }
 
-    # Extends the lock before the push, so that a TTL which the server can't keep raises before the job is queued.
-    def confirm_now
-      act(:set, @seconds)
+    # Raises before the job is queued if the server can't keep the TTL. The request changes no lock, so this one
+    # stays short until it is confirmed.
+    def check_ttl
+      @client.token_action(@name, UNUSED_TOKEN, :set, @seconds)
     rescue Error => e
       withdraw
       raise unless e.is_a?(UnsupportedError)
@@ -35,7 +38,19 @@ module Fencelock
     end
 
     # Releases the lock. Returns whether the request succeeded.
-    def withdraw = logging_failure { act(:release) }
+    def withdraw
+      @withdrawn = true
+      logging_failure { act(:release) }
+    end
+
+    def withdrawn? = @withdrawn
+
+    # Confirms the reservation if the block, which stores the job, returns a true value. Withdraws it otherwise.
+    def settle
+      stored = yield
+    ensure
+      stored ? confirm : withdraw
+    end
 
     def inspect = "#<Fencelock::JobReservation #{@name.inspect}>"
 

@@ -2,7 +2,9 @@
 
 require "sidekiq"
 require_relative "job_lock"
+require_relative "sidekiq/fetches"
 require_relative "sidekiq/removals"
+require_relative "sidekiq/search"
 require_relative "sidekiq/job"
 require_relative "sidekiq/pushes"
 require_relative "sidekiq/middleware"
@@ -79,9 +81,9 @@ module Fencelock
       def self.configure(_sidekiq) = nil
     end
 
-    install(SidekiqRemovals.sidekiq)
-    SidekiqRemovals.subscribe do |item|
-      JobLock.new(client_for(::Sidekiq.redis_pool), item[Job::NAME], Job.id(item)).dequeue if item[Job::NAME]
+    install(SidekiqPayloads.sidekiq)
+    SidekiqPayloads.add_reader do |item, pool|
+      JobLock.read(client_for(pool), item, Job.id(item)) if item[JobLock::NAME]
     end
   end
 end

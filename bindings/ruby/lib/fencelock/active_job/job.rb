@@ -8,7 +8,7 @@ module Fencelock
     module Job
       # The field of a serialized job that has its lock's name.
       # @api private
-      NAME = "fencelock_lock"
+      NAME = JobLock::NAME
 
       # The methods that are added to every job class.
       module ClassMethods
@@ -37,6 +37,15 @@ module Fencelock
 
         # Frees the locks of the job with these arguments.
         def unlock!(*arguments) = ActiveJobLocks.unlock!(job_class_name: name, arguments:)
+
+        # Ends the lock of a job from a queue, even if its class is gone or no longer unique.
+        # @api private
+        def execute(data)
+          return super if !data[NAME] || JobFetch.current&.of?(data["provider_job_id"])
+
+          Enqueue.in_memory.delete(data["job_id"])&.stop_holding
+          JobFetch.new([ActiveJobLocks.lock_of(data)].compact).run { super }
+        end
       end
 
       # @api private
@@ -59,7 +68,10 @@ module Fencelock
       def runtime_lock_key = "#{ActiveJobLocks.lock_key(self.class.name, lock_key_arguments)}:runtime"
 
       # @api private
-      def serialize = @lock_lifecycle&.name ? super.merge(NAME => @lock_lifecycle.name) : super
+      def serialize = @lock_lifecycle ? super.merge(@lock_lifecycle.fields) : super
+
+      # @api private
+      def storing_with_lock(&) = @lock_lifecycle ? @lock_lifecycle.storing(&) : yield
 
       # @api private
       def deserialize(data)

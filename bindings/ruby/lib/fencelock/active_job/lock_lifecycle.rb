@@ -1,13 +1,12 @@
 # frozen_string_literal: true
 
+require_relative "enqueue"
+
 module Fencelock
   module ActiveJobLocks
     # Manages the lock of one unique job through ActiveJob's callbacks, from its enqueue to the end of its run.
     # @api private
     class LockLifecycle
-      # The lock's name; nil until the job first uses its lock.
-      attr_reader :name
-
       # `dequeued` is true if the job was read from a queue.
       def initialize(job, name: nil, dequeued: false)
         @job = job
@@ -17,9 +16,11 @@ module Fencelock
         @foreign = dequeued && name.nil?
       end
 
+      # Returns the lock's fields for the serialized job; none until the job first uses its lock.
+      def fields = @name ? {JobLock::NAME => @name, JobLock::TERMS => [strategy.to_s, ttl]} : {}
+
       # Returns whether the job may enter the queue.
       def admit
-        delay = @job.scheduled_at ? @job.scheduled_at.to_f - Time.now.to_f : 0
         return true.tap { lock.requeue(delay) } if @dequeued || @job.executions.to_i.positive?
 
         lock.enqueue(delay) || conflict(:conflict, @name, option(:on_conflict))
@@ -31,16 +32,14 @@ module Fencelock
         false
       end
 
-      # Runs the enqueue in the block. Extends the lock to its full TTL if that succeeds, and frees the lock otherwise.
-      def enqueuing
-        reservation = lock.reservation
-        # The inline adapter runs the whole job within the block, so the lock needs its full TTL now.
-        reservation&.confirm if @job.class.queue_adapter_name == "inline"
-        enqueued = yield
-        enqueued = @job.successfully_enqueued? if @job.respond_to?(:successfully_enqueued?)
-        free_on_rollback if enqueued
-      ensure
-        enqueued ? reservation&.confirm : reservation&.withdraw
+      # Runs the callbacks of an enqueue in the block.
+      def enqueuing(&) = lock.reservation ? (@enqueue = Enqueue.new(@job, lock)).run(&) : yield
+
+      # Runs the call of the queue's adapter in the block.
+      def storing(&)
+        enqueue = @enqueue
+        @enqueue = nil
+        enqueue ? enqueue.store(delay, &) : yield
       end
 
       def performing(&)
@@ -51,9 +50,9 @@ module Fencelock
         conflict(:runtime_conflict, exclusive, @job.lock_options[:on_runtime_conflict] || option(:on_conflict))
       end
 
-      # Keeps the lock of a failed job only on Sidekiq, which retries it and reports its death. Others may drop it.
+      # Frees the lock after a run. After a failure, the {JobFetch} keeps it if Sidekiq retries the job.
       def finish(failed:)
-        lock.finish(again: failed && @dequeued && @job.class.queue_adapter_name == "sidekiq") if @name
+        lock.finish(again: false) if @name && !JobFetch.decides?(lock, failed:)
         @lock = nil
       end
 
@@ -61,26 +60,22 @@ module Fencelock
 
       def strategy = @job.lock_strategy_name
 
+      def ttl = JobLock.ttl(option(:lock_ttl))
+
+      def delay = @job.scheduled_at ? @job.scheduled_at.to_f - Time.now.to_f : 0
+
       # Whether the adapter runs jobs in the caller, which should get an error instead of waiting through an outage.
       def in_caller? = %w[inline test].include?(@job.class.queue_adapter_name)
 
       def option(name) = @job.lock_options[name] || ActiveJobLocks.config.public_send(name)
 
       def lock
-        @lock ||= JobLock.new(ActiveJobLocks.config.client, @name ||= @job.lock_key, @job.job_id,
-                              strategy:, ttl: JobLock.ttl(option(:lock_ttl)), unavailable:)
+        @lock ||= JobFetch.lock(ActiveJobLocks.config.client, @name ||= @job.lock_key, @job.job_id,
+                                @job.provider_job_id, strategy:, ttl:, unavailable:)
       end
 
       # Returns the error class for an outage. Code for activejob-uniqueness rescues that of redis-client.
       def unavailable = defined?(::RedisClient::Config) ? ::RedisClient::CannotConnectError : UnavailableError
-
-      # Since Rails 7.2, a job can wait for a commit before it enters the queue. A rollback then drops the job.
-      def free_on_rollback
-        return unless defined?(::ActiveRecord::Base) && ::ActiveRecord.respond_to?(:all_open_transactions)
-
-        queued = lock
-        ::ActiveRecord.all_open_transactions.each { |transaction| transaction.after_rollback { queued.dequeue } }
-      end
 
       def conflict(event, resource, action)
         message = "Not unique#{" runtime" if event == :runtime_conflict} #{@job.class.name} " \

@@ -9,8 +9,7 @@ module Fencelock
     # Reads the options of a unique job from its payload, its class and the defaults, in this order.
     # @api private
     class Job
-      # The field of the payload that has the lock's name, once the job is accepted.
-      NAME = "fencelock_lock"
+      NAME = JobLock::NAME
       ALIASES = {
         while_enqueued: :until_executing, until_completed: :until_executed, until_performed: :until_executed,
         until_processed: :until_executed, until_successfully_completed: :until_executed,
@@ -23,18 +22,13 @@ module Fencelock
       def self.of(item, job_class) = SidekiqLocks.enabled? ? new(item, job_class).then { _1 if _1.unique? } : nil
 
       # Returns the job's id. It prefers ActiveJob's, as `retry_on` creates a new Sidekiq job with a new jid.
-      def self.id(item) = active_job(item)&.fetch("job_id") || item["jid"]
-
-      def self.active_job(item)
-        data = item["args"].first if item["wrapped"]
-        data if data.is_a?(Hash) && data.key?("job_id")
-      end
+      def self.id(item) = SidekiqPayloads.active_job(item)&.fetch("job_id") || item["jid"]
 
       attr_reader :item
 
       def initialize(item, job_class)
         @item = item
-        @active_job = Job.active_job(item)
+        @active_job = SidekiqPayloads.active_job(item)
         @class = find_class(item["wrapped"] || job_class)
         @options = @class.respond_to?(:get_sidekiq_options) ? @class.get_sidekiq_options : default_options
       end
@@ -55,8 +49,8 @@ module Fencelock
       def lock(pool)
         # Sidekiq 7 went from redis-rb to redis-client.
         library = ::Sidekiq::VERSION.to_i >= 7 ? ::RedisClient : ::Redis
-        JobLock.new(SidekiqLocks.client_for(pool), name, Job.id(@item),
-                    strategy:, ttl:, unavailable: library::CannotConnectError)
+        JobFetch.lock(SidekiqLocks.client_for(pool), name, Job.id(@item), @item["jid"],
+                      strategy:, ttl:, unavailable: library::CannotConnectError)
       end
 
       # Returns the base error class of Sidekiq's Redis client. A restarting server also sends error replies.

@@ -37,7 +37,10 @@ module Fencelock
         private_constant :POSTPONED, :POLL_INTERVAL
 
         # @api private
-        def call(job_class, item, _queue, pool, &)
+        def call(job_class, item, _queue, pool = nil, &)
+          # Some initializers add this class to the server's chain too, which gives no pool.
+          return yield unless pool
+
           job = Job.of(item, job_class)
           return yield if job.nil? || item.delete(POSTPONED)
 
@@ -45,7 +48,7 @@ module Fencelock
           lock = job.lock(pool)
           if job.accepted?
             lock.requeue(job.delay, Pushes.seconds)
-          elsif !admit(job, lock)
+          elsif !admit(job, lock, pool)
             action = job.on_conflict(:client)
             return action == :reschedule ? reschedule(job, pool, POSTPONED => true) : drop(job, action)
           end
@@ -54,11 +57,11 @@ module Fencelock
 
         private
 
-        def admit(job, lock)
+        def admit(job, lock, pool)
           deadline = now + (job.timeout || Float::INFINITY)
           until lock.enqueue(job.delay, Pushes.seconds)
             if now >= deadline
-              replaced = job.on_conflict(:client) == :replace && delete_queued(job)
+              replaced = job.on_conflict(:client) == :replace && delete_queued(job, pool)
               return replaced && lock.enqueue(job.delay, Pushes.seconds)
             end
 
@@ -68,25 +71,29 @@ module Fencelock
           true
         end
 
-        # Deletes the queued job that has this lock, which frees the lock. A running job is not found.
-        def delete_queued(job)
-          places = [::Sidekiq::ScheduledSet.new, ::Sidekiq::RetrySet.new].map { |set| set.scan(job.name[-32..]) }
-          places << ::Sidekiq::Queue.new(job.item["queue"])
-          places.lazy.flat_map(&:lazy).find { |entry| entry.item[Job::NAME] == job.name }&.delete
+        # Deletes the waiting job that has this lock, and frees the lock. Returns whether there was such a job.
+        def delete_queued(job, pool)
+          entry = Search.find(job.name, job.item["queue"])
+          return false unless entry&.delete
+
+          # A deletion frees every lock but that of :until_expired.
+          SidekiqPayloads.locks(entry.item, pool).each { _1.dequeue("expiring") } if job.strategy == :until_expired
+          true
         end
 
         def continue_push(job, lock)
-          job.item.update(Job::NAME => job.name, "lock_ttl" => job.ttl)
+          job.item.update(lock.fields, "lock_ttl" => job.ttl)
+          jid = job.item["jid"]
           passed = yield
         ensure
           # Later middleware may have stopped the job.
-          lock.reservation&.then { |reservation| passed ? Pushes.add(reservation) : reservation.withdraw }
+          passed ? Pushes.add(jid, lock) : lock.reservation&.withdraw
         end
 
         def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
       end
 
-      # Holds the lock while a job runs. A job that fails keeps its lock for the retry, until it dies.
+      # Holds the lock while a job runs. After a failure, the {JobFetch} keeps the lock or frees it.
       class Server
         include Duplicates
 
@@ -94,7 +101,8 @@ module Fencelock
         def call(instance, item, _queue, &)
           job = Job.of(item, instance.class) or return yield
           # `perform_inline` comes here without a queue, and no retry follows.
-          again = fetched = item.key?("enqueued_at")
+          fetched = item.key?("enqueued_at")
+          failed = true
           lock = job.lock(::Sidekiq.redis_pool)
           begin
             ran = lock.run("#{job.name}:run", fetched:, timeout: job.timeout, slots: job.slots, &)
@@ -102,9 +110,10 @@ module Fencelock
             JobLock.retrying(lock.id, *(job.redis_error if fetched)) do
               action == :reschedule ? reschedule(job, ::Sidekiq.redis_pool) : drop(job, action)
             end
-            again = action == :reschedule
+            failed = false
           ensure
-            lock.finish(again:)
+            again = failed ? fetched : action == :reschedule
+            lock.finish(again:) unless JobFetch.decides?(lock, failed: failed || again)
           end
           after_unlock(instance) if ran && job.strategy != :until_expired
           ran

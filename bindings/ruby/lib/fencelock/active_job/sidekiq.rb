@@ -1,0 +1,28 @@
+# frozen_string_literal: true
+
+require_relative "../sidekiq/fetches"
+require_relative "../sidekiq/removals"
+
+module Fencelock
+  module ActiveJobLocks
+    # Keeps the lock of a job that Sidekiq pushes without ActiveJob's callbacks: a retry, a scheduled job that is due, a
+    # job that middleware puts back, or one that has waited for a commit.
+    # @api private
+    module SidekiqPush
+      def push(item)
+        data = SidekiqPayloads.active_job(item) if item.is_a?(Hash)
+        return super unless data&.key?(JobLock::NAME)
+        return super.tap { Enqueue.current.pushed = true } if Enqueue.current&.of?(data["job_id"])
+
+        # Sidekiq's client middleware looks after a lock of `sidekiq_options`.
+        lock = SidekiqPayloads.locks(item.except(JobLock::NAME), redis_pool).first
+        lock&.requeue(item["at"] ? item["at"].to_f - Time.now.to_f : 0)
+        lock&.reservation ? lock.reservation.settle { super } : super
+      end
+
+      ::Sidekiq::Client.prepend(self)
+      SidekiqPayloads.add_reader { |item| ActiveJobLocks.lock_of(SidekiqPayloads.active_job(item)) }
+    end
+    private_constant :SidekiqPush
+  end
+end
