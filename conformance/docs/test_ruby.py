@@ -14,7 +14,7 @@ FOLDER = "bindings/ruby/examples"
 
 def run_example(name: str, url: str, folder: Path) -> None:
     command = ["ruby", f"-I{ROOT}/bindings/ruby/lib", f"{ROOT}/{FOLDER}/{name}.rb"]
-    assert "writing under fence" in run(command, folder, {"FENCELOCK_URL": url})
+    assert "writing under fence" in run(command, folder, {"FENCELOCK_URL": url, "REDIS_URL": url})
 
 
 @pytest.mark.parametrize("name", ["leader", "passing"])

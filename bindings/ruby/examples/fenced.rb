@@ -1,7 +1,7 @@
 require "fencelock"
 require "redis"
 
-redis = Redis.new(url: ENV.fetch("FENCELOCK_URL"))
+redis = Redis.new(url: ENV.fetch("REDIS_URL"))
 Fencelock.connect(redis).lock("invoice-17").synchronize do |lease|
   puts "writing under fence #{lease.fence}"
   data = Fencelock.fenced(redis, lease)
