@@ -45,9 +45,13 @@ pub(crate) fn run_unless_exiting<T: Send>(
     run_detached(py, work)
 }
 
+pub(crate) fn is_exiting() -> bool {
+    EXITING.load(Ordering::Relaxed)
+}
+
 /// Refuses to begin an operation when the interpreter is about to exit.
 pub(crate) fn check_running(py: Python<'_>) -> PyResult<()> {
-    if EXITING.load(Ordering::Relaxed) {
+    if is_exiting() {
         let what = "the interpreter is exiting; acquire locks before";
         return Err(make_exception(py, ErrorKind::Closed, what, None, [false, false], None));
     }
@@ -80,7 +84,7 @@ pub(crate) fn run_checked_wait<T: Send>(
     let (mut raised, mut checked_at) = (None, None::<Instant>);
     let mut interrupt = || {
         let is_due = MAIN_ENDED.load(Ordering::Relaxed) == fork_generation()
-            && !EXITING.load(Ordering::Relaxed)
+            && !is_exiting()
             && checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
         if is_due && raised.is_none() {
             raised = Python::attach(|py| {

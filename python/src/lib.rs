@@ -13,6 +13,7 @@ mod interpreter;
 mod lease;
 mod leaving;
 mod lock;
+mod long_wait;
 mod measurements;
 mod options;
 mod port;

@@ -8,6 +8,7 @@ use crate::calls::{check_running, run_checked_wait, run_wait};
 use crate::client::Client;
 use crate::error::to_exception;
 use crate::lease::Lease;
+use crate::long_wait::LongWait;
 use crate::options::{from_seconds, text};
 use crate::port::{Operation, Port, begin_operation};
 
@@ -123,22 +124,32 @@ impl Lock {
 
     /// Acquires the lock, and waits up to `timeout` seconds, or without limit. `checked` is the
     /// Python-level lock object, if this wait could prevent the program from exiting.
-    #[pyo3(signature = (timeout, checked, /))]
+    /// `long_wait` has a number of seconds, and a function to call if the wait lasts so long.
+    #[pyo3(signature = (timeout, checked, long_wait=None, /))]
     fn acquire(
         &self,
         py: Python<'_>,
         timeout: Option<f64>,
         checked: Option<Py<PyAny>>,
+        long_wait: Option<(f64, Py<PyAny>)>,
     ) -> PyResult<Lease> {
         let timeout = timeout.map(|time| from_seconds(py, time)).transpose()?;
         let checked = move || checked.as_ref().map(|lock| lock.clone_ref(py));
-        let mut lease = run_checked_wait(py, checked(), |interrupt| {
-            self.inner.acquire_with(timeout, interrupt)
-        })?;
+        let mut long_wait = match long_wait {
+            Some((delay, function)) => LongWait::after(from_seconds(py, delay)?, function),
+            None => LongWait::default(),
+        };
+        let outcome = run_checked_wait(py, checked(), |interrupt| {
+            long_wait.watch(interrupt, |interrupt| self.inner.acquire_with(timeout, interrupt))
+        });
+        let mut lease = long_wait.finish(outcome)?;
         // Another thread may have held the GIL for so long since the grant that the lease has
         // ended.
         while !lease.accept() {
-            lease = run_checked_wait(py, checked(), |interrupt| lease.resume_with(interrupt))?;
+            let outcome = run_checked_wait(py, checked(), |interrupt| {
+                long_wait.watch(interrupt, |interrupt| lease.resume_with(interrupt))
+            });
+            lease = long_wait.finish(outcome)?;
         }
         Ok(lease.into())
     }

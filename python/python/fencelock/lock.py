@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
@@ -114,9 +115,7 @@ class Lock(LockBase[Lease]):
         lease._native.has_reached_caller = True
         return lease
 
-    def _take(
-        self, limit: float | None, caller_id: CallerId | None, is_watched: bool = False
-    ) -> Lease:
+    def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
         # The checks below are guarded by inline conditions: most acquires need none of them, and a
         # condition is cheaper than a call.
@@ -125,9 +124,9 @@ class Lock(LockBase[Lease]):
             and (lease := self._take_lingering(caller_id)) is not None
         ):
             return lease
-        if "django.db" in sys.modules and not is_watched and (transaction := make_way(self)):
-            # The transaction calls this method again, and watches that wait for a deadlock.
-            return transaction.take(self, limit, caller_id)
+        long_wait = None
+        if "django.db" in sys.modules and (transaction := make_way(self)):
+            long_wait = transaction.deadlock_check(self._name, limit)
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
@@ -150,13 +149,14 @@ class Lock(LockBase[Lease]):
                     raise
                 return lease
         if hub is not None:
-            return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
+            with _greenlets.call_if_slow(*long_wait) if long_wait else nullcontext():
+                return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
         if may_block_holder and has_acquired(key):
             with explain_own_wait(key):
-                return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
-        return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+                return self._wrap_lease(self._native.acquire(limit, checked, long_wait), caller_id)
+        return self._wrap_lease(self._native.acquire(limit, checked, long_wait), caller_id)
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
@@ -197,8 +197,7 @@ class Lock(LockBase[Lease]):
             native = hub.run(self._native.begin_try_acquire, within)
         return None if native is None else self._wrap_lease(native, caller_id)
 
-    # Aliases that `_spans` does not wrap, since a call inside `_take` already has a span.
-    _take_untraced = _take
+    # An alias that `_spans` does not wrap, since a call inside `_take` already has a span.
     _try_take_untraced = _try_take
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:

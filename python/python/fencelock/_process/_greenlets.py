@@ -11,8 +11,8 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from importlib import import_module
 from typing import Any
@@ -300,3 +300,17 @@ def _after_fork() -> None:
     for hub in list(_hubs.values()):
         hub.stop_watching()
     _hubs.clear()
+
+
+@contextmanager
+def call_if_slow(seconds: float, function: Callable[[], None]) -> Iterator[None]:
+    """Calls a function if the block lasts so long. Once patched, the timer is a greenlet."""
+    timer = threading.Timer(seconds, function)
+    timer.name, timer.daemon = "fencelock-long-wait", True
+    try:
+        timer.start()
+        yield
+    finally:
+        timer.cancel()
+        if timer.is_alive():
+            timer.join()

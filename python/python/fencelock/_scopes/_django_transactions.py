@@ -11,8 +11,6 @@ has no signals for transactions or savepoints, so this module wraps methods of i
 from __future__ import annotations
 
 import functools
-import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -30,7 +28,6 @@ from fencelock.lease import Lease, exit_scope
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
-    from fencelock._scopes._tracking import CallerId
     from fencelock.lock import Lock
 
 _DEADLOCK_TIMEOUT: Final = 1.0
@@ -186,28 +183,13 @@ class Transaction:
         for hold in self._find(lock):
             hold.release(is_early=True)
 
-    def take(self, lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
-        """Like `Lock._take`, but a long wait is logged, and releases the kept locks."""
+    def deadlock_check(
+        self, name: str, limit: float | None
+    ) -> tuple[float, Callable[[], None]] | None:
+        """Returns when and how to break a deadlock of a wait; None if its timeout comes first."""
         if limit is not None and limit <= _DEADLOCK_TIMEOUT:
-            return lock._take_untraced(limit, caller_id, is_watched=True)
-        began = time.monotonic()
-        try:
-            # This attempt spares a free lock the timer's thread.
-            if lease := lock._try_take_untraced(_DEADLOCK_TIMEOUT, caller_id):
-                return lease
-        except FencelockError:
-            # The wait below outlasts an outage, and raises any other error again.
-            limit = limit and max(0, limit - (time.monotonic() - began))
-        timer = threading.Timer(_DEADLOCK_TIMEOUT, self._break_deadlock, [lock.name])
-        timer.name, timer.daemon = "fencelock-deadlock", True
-        try:
-            with suppress(RuntimeError):  # The system may have no thread to spare.
-                timer.start()
-            return lock._take_untraced(limit, caller_id, is_watched=True)
-        finally:
-            timer.cancel()
-            if timer.is_alive():
-                timer.join()
+            return None
+        return _DEADLOCK_TIMEOUT, functools.partial(self._break_deadlock, name)
 
     def _break_deadlock(self, name: str) -> None:
         text = (

@@ -42,8 +42,7 @@ def refuse_behind_interrupted() -> None:
     waits = []
     frame = sys._getframe().f_back
     while frame is not None:
-        # A wait inside a transaction has two frames, of which the inner one is watched.
-        if frame.f_code is acquire_code and not frame.f_locals["is_watched"]:
+        if frame.f_code is acquire_code:
             waits.append(frame.f_locals)
         frame = frame.f_back
     if not waits:
