@@ -198,3 +198,16 @@ test("lists of names and of servers, as redlock takes them, get advice", async (
     await assert.rejects(connect(["memory:", "memory:"] as never), /not a majority/);
     assert.throws(() => new DistributedLock("a", { url: ["memory:"] as never }), /not a majority/);
 });
+
+test("a function that a call would never run is refused", async () => {
+    const lock = client.lock("unrun");
+    const advice = refusal(/runs no function.*using/);
+    for (const given of [[assert.fail], [{}, assert.fail]]) {
+        assert.throws(() => (client as Any).lock("unrun", ...given), advice);
+        for (const target of [lock, client.lockAll([lock])] as Any[]) {
+            await assert.rejects(target.acquire(...given), advice);
+            await assert.rejects(target.tryAcquire(...given), advice);
+        }
+    }
+    await assert.rejects((new DistributedLock("unrun", { client }) as Any).acquire(assert.fail), advice);
+});

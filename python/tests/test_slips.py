@@ -88,6 +88,14 @@ def test_a_typo_in_the_name_of_a_job_is_reported(locks: Any, template: str, capl
     assert warnings_with("did you mean {tenant}?", caplog) == 1
 
 
+@pytest.mark.parametrize("job", [lambda org: None, lambda *args, **kwargs: None])
+def test_a_turn_that_other_arguments_share_is_reported(locks: Any, job: Any, caplog: Log) -> None:
+    sync = locks.every("sync-{tenant}", HOUR)(job)
+    for tenant, count in (("north", 0), ("north", 0), ("south", 1), ("west", 1)):
+        sync(tenant)
+        assert warnings_with("share one turn", caplog) == count
+
+
 def test_a_template_that_nothing_fills_is_reported(locks: Any, caplog: Log) -> None:
     def settle(number: int) -> object:
         return locks.inspect("invoice-{number}").holder

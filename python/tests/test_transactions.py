@@ -597,20 +597,25 @@ def test_sqlalchemy_does_not_commit_after_a_loss(
     assert committed() == 1
 
 
-def test_a_response_that_streams_a_generator_is_refused(client: fencelock.Client) -> None:
+def test_a_view_that_streams_a_generator_gets_one_warning(
+    client: fencelock.Client, caplog: pytest.LogCaptureFixture
+) -> None:
     def rows() -> Iterator[str]:
         yield "a"
 
     async def stream() -> AsyncIterator[str]:
         yield "a"
 
-    for decorate in (client.locked("a"), client.lock("a")):
-        for content in (rows, stream):
-            with pytest.raises(TypeError, match="take the lock in the generator"):
-                decorate(lambda content: StreamingHttpResponse(content()))(content)
-        assert list(decorate(lambda: StreamingHttpResponse(list(rows())))()) == [b"a"]
-        with open(os.devnull, "rb") as file:
-            decorate(FileResponse)(file)
+    def export(content: Any) -> Any:
+        return StreamingHttpResponse(content())
+
+    for index, content in enumerate((lambda: ["a"], rows, stream)):
+        export.__qualname__ = f"export_{index}"
+        for decorate in (client.locked("a"), client.lock("a")):
+            assert decorate(export)(content).status_code == 200
+            with open(os.devnull, "rb") as file:
+                decorate(FileResponse)(file)
+            assert caplog.text.count("take the lock in the generator") == index
 
 
 @pytest.mark.parametrize("method", ["post", "dispatch"])

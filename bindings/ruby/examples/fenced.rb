@@ -2,7 +2,7 @@ require "fencelock"
 require "redis"
 
 redis = Redis.new(url: ENV.fetch("REDIS_URL"))
-Fencelock.connect(redis).lock("invoice-17").synchronize do |lease|
+Fencelock.connect.lock("invoice-17").synchronize do |lease|
   puts "writing under fence #{lease.fence}"
   data = Fencelock.fenced(redis, lease)
   total, = data.run(["GET", "{invoice-17}:total"])

@@ -4,6 +4,7 @@ require_relative "servers"
 require_relative "certificates"
 require "delegate"
 require "fencelock"
+require "logger"
 require "redis"
 require "redis/distributed"
 
@@ -33,6 +34,17 @@ class TestRedisClients < Minitest::Test
   def test_address_and_database
     assert_same_server Redis.new(url:)
     assert_same_server Redis.new(host: "127.0.0.1", port:, db: 3)
+  end
+
+  if IS_OLD
+    def test_a_parameter_that_the_client_ignores_gets_one_warning
+      before = Fencelock.logger
+      Fencelock.logger = Logger.new(log = StringIO.new)
+      2.times { assert_same_server Redis.new(url: "#{url}?prefix=billing:&min_replicas=1") }
+      assert_equal %w[prefix min_replicas], log.string.scan(/parameter (\w+)/).flatten
+    ensure
+      Fencelock.logger = before
+    end
   end
 
   def test_a_user_with_an_odd_password

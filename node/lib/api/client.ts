@@ -31,6 +31,7 @@ import {
     namedOptions,
     type OnceOptions,
     periodicOptions,
+    refuseWork,
 } from "./options.js";
 import { checkJob, Election, Locks, runIfDue, runOnce } from "./recipes.js";
 
@@ -201,8 +202,10 @@ export class Client implements AsyncDisposable {
      * @param options The TTL (ms; default 10,000, on Kubernetes 30,000), renewal, the longest hold (ms), a label and more.
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
-    lock(name: string, options?: LockOptions): Lock {
+    lock(name: string, options?: LockOptions): Lock;
+    lock(name: string, options?: LockOptions, work?: unknown): Lock {
         checkName(name);
+        refuseWork(work ?? options, "lock()");
         return this.#createLock(name, options === undefined ? [] : namedOptions(options), options ?? {});
     }
 

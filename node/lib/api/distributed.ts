@@ -22,7 +22,7 @@ import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, vis
 import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { checkMs, checkName, checkOptions, checkText, checkUrl } from "./options.js";
+import { checkMs, checkName, checkOptions, checkText, checkUrl, unrunWorkError } from "./options.js";
 import { checkedClientOf, clientFor } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
@@ -169,6 +169,9 @@ export class DistributedLock {
      */
     acquire(): Promise<true>;
     acquire(options?: unknown): Promise<true> {
+        if (typeof options === "function") {
+            return Promise.reject(unrunWorkError("acquire()"));
+        }
         if (options !== undefined) {
             const text = "acquire() takes no options; give them to new DistributedLock(name, { timeout })";
             const { name } = this;

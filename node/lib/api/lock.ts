@@ -17,7 +17,9 @@ import {
     checkAcquire,
     checkTryAcquire,
     type LockOptions,
+    refuseWork,
     type TryAcquireOptions,
+    unrunWorkError,
 } from "./options.js";
 
 /** A lease that the engine has delivered, and that its caller has not accepted yet. */
@@ -151,7 +153,11 @@ export class Lock {
      * @throws {BackendError} The server answered with an error.
      * @throws The signal's reason, if it aborts. The call then leaves the queue, and releases a lock that was just granted.
      */
-    acquire(options?: AcquireOptions): Promise<Lease> {
+    acquire(options?: AcquireOptions): Promise<Lease>;
+    acquire(options?: AcquireOptions, work?: unknown): Promise<Lease> {
+        if (typeof (work ?? options) === "function") {
+            return Promise.reject(unrunWorkError("acquire()"));
+        }
         if (isObserved()) {
             return this.#acquireObserved(options ?? {});
         }
@@ -242,7 +248,9 @@ export class Lock {
      * @throws {UnavailableError} The server can't be reached, or did not respond in time.
      * @throws The errors of {@link acquire}, except `AcquireTimeoutError` and `WouldDeadlockError`.
      */
-    async tryAcquire(options: TryAcquireOptions = {}): Promise<Lease | null> {
+    tryAcquire(options?: TryAcquireOptions): Promise<Lease | null>;
+    async tryAcquire(options: TryAcquireOptions = {}, work?: unknown): Promise<Lease | null> {
+        refuseWork(work ?? options, "tryAcquire()");
         checkTryAcquire(options);
         return isObserved()
             ? this.#observe({}, () => this.#attemptOnce(options.within))

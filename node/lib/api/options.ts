@@ -289,6 +289,20 @@ export function checkText(value: unknown, what: string): asserts value is string
     }
 }
 
+/** Refuses a function that the call would never run. Other lock libraries take the work or a callback there. @internal */
+export function refuseWork(value: unknown, where: string): void {
+    if (typeof value === "function") {
+        throw unrunWorkError(where);
+    }
+}
+
+/** @internal */
+export function unrunWorkError(where: string): InvalidArgumentError {
+    return new InvalidArgumentError(
+        `${where} runs no function; to run work under a lock, write client.lock(name).using(work)`,
+    );
+}
+
 /** Like `checkText`, with advice for a list of names, as redlock takes. @internal */
 export function checkName(value: unknown): asserts value is string {
     if (Array.isArray(value) && !value.some(isRedisClient)) {
@@ -386,7 +400,7 @@ const URL_HINT = "the URL has it: redis://user:password@host:6379/0";
 
 /** Hints for options that users bring along from redlock, redis-semaphore and Redis clients. */
 const FOREIGN_OPTION_HINTS: Record<string, string> = {
-    retryCount: NO_POLLING_HINT,
+    retryCount: "waiters don't poll: limit the wait by a timeout, or call tryAcquire() for one attempt",
     retryDelay: NO_POLLING_HINT,
     retryInterval: NO_POLLING_HINT,
     refreshInterval: RENEWAL_HINT,

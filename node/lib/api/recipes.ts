@@ -5,7 +5,14 @@ import type { Body } from "../scopes/scope.js";
 import type { Holder } from "./client.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
-import { type AcquireOptions, checkAcquire, checkWatch, type TryAcquireOptions, type WatchOptions } from "./options.js";
+import {
+    type AcquireOptions,
+    checkAcquire,
+    checkWatch,
+    refuseWork,
+    type TryAcquireOptions,
+    type WatchOptions,
+} from "./options.js";
 
 /** How many locks are read from the iterable: more than the engine accepts, even for a drop-in's semaphore with 1,024 permits. */
 const MAX_LOCKS_READ = 2000;
@@ -42,7 +49,9 @@ export class Locks {
      * @returns The leases, in the order of the locks. Release each.
      * @throws The errors of {@link Lock.acquire}. The error names the lock that was taken, and no lock is held.
      */
-    async acquire(options: AcquireOptions = {}): Promise<Lease[]> {
+    acquire(options?: AcquireOptions): Promise<Lease[]>;
+    async acquire(options: AcquireOptions = {}, work?: unknown): Promise<Lease[]> {
+        refuseWork(work ?? options, "acquire()");
         checkAcquire(options);
         return this.#collectLeases(await this.#combinedLock.acquire(options));
     }
@@ -53,7 +62,9 @@ export class Locks {
      * @returns The leases, or `null` if another client holds one of the locks or waits for it.
      * @throws The errors of {@link Lock.tryAcquire}.
      */
-    async tryAcquire(options: TryAcquireOptions = {}): Promise<Lease[] | null> {
+    tryAcquire(options?: TryAcquireOptions): Promise<Lease[] | null>;
+    async tryAcquire(options: TryAcquireOptions = {}, work?: unknown): Promise<Lease[] | null> {
+        refuseWork(work ?? options, "tryAcquire()");
         const first = await this.#combinedLock.tryAcquire(options);
         return first && this.#collectLeases(first);
     }

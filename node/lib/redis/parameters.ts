@@ -80,7 +80,7 @@ export function warnOfParameters(ignored: string[], { prefix }: { prefix?: unkno
         if (!warnedOf.has(name) && (prefix === undefined || !isPrefix(name))) {
             warnedOf.add(name);
             warn(
-                `the Redis client has fencelock's parameter ${name}, which has no effect there; give fencelock the URL itself, ` +
+                `the Redis client has fencelock's parameter ${name}, which has no effect there; use connect(url) in its place, ` +
                     "or remove the parameter",
             );
         }

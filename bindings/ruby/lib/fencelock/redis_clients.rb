@@ -2,6 +2,7 @@
 
 require_relative "redis_clients/address"
 require_relative "redis_clients/login"
+require_relative "redis_clients/parameters"
 require_relative "redis_clients/tls"
 
 module Fencelock
@@ -121,6 +122,7 @@ module Fencelock
       end
 
       def read_options(options)
+        Parameters.warn_of(options[:url])
         has_tls = options[:ssl] || options[:scheme] == "rediss"
         Address.new(options.values_at(:username, :password), options[:db], has_tls && (options[:ssl_params] || {}))
       end

@@ -140,6 +140,8 @@ def refuse_deferred_work(
         advice = "wait for its result in the function"
     elif isinstance(result, GeneratorType):
         advice = "return a list"
+    elif isinstance(result, AbstractContextManager | AbstractAsyncContextManager):
+        advice = "decorate the function that enters it"
     raise TypeError(
         f"{function!r} has returned a {type(result).__name__}, which would run without the lock; "
         f"{advice}, or take the lock in the body"

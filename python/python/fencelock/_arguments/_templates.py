@@ -9,6 +9,7 @@ import functools
 import inspect
 import re
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from string import Formatter
 from typing import Any
 
@@ -56,10 +57,17 @@ def job_name_function(name: LockName, signature: inspect.Signature) -> Callable[
     named = _named_parameters(name)
     for tag in named - signature.parameters.keys():
         _warn_of_typo(name, tag, signature.parameters)
+    first_call: list[dict[str, Any]] = []
 
     def fill(*args: object, **kwargs: object) -> str:
         values = _values_of(signature, args, kwargs)
-        return name if named.isdisjoint(values) else _fill(_escape_tags(name, values), values)
+        if not named.isdisjoint(values):
+            return _fill(_escape_tags(name, values), values)
+        if named:
+            values.pop("self", None)
+            first_call[:] = first_call or [values]
+            _warn_if_different(name, first_call[0], values)
+        return name
 
     return fill
 
@@ -92,6 +100,16 @@ def _warn_of_typo(name: str, tag: str, parameters: Collection[str]) -> None:
             f"arguments share one turn; did you mean {{{meant[0]}}}?",
             name,
         )
+
+
+def _warn_if_different(name: str, first: dict[str, Any], values: dict[str, Any]) -> None:
+    with suppress(Exception):  # Some values can't be compared, such as NumPy's arrays.
+        if values != first:
+            warn_once(
+                f"job {name!r}: calls with different arguments share one turn, as the braces have "
+                f"none of the parameters {list(values)}; name one, or give a function as the name",
+                name,
+            )
 
 
 def _escape_tags(template: str, parameters: Collection[str]) -> str:

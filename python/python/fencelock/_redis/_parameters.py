@@ -56,6 +56,6 @@ def warn_of_parameters(client: object, *, has_prefix: bool = False) -> None:
     """Warns of each parameter that has no effect. An option for the prefix replaces the URL's."""
     for name in _find(client, _OTHERS if has_prefix else _OTHERS | _PREFIXES):
         warn_once(
-            f"the Redis client has fencelock's parameter {name}, which has no effect there; give "
-            "fencelock the URL itself, or remove the parameter"
+            f"the Redis client has fencelock's parameter {name}, which has no effect there; use "
+            "fencelock.connect(url) in its place, or remove the parameter"
         )

@@ -30,6 +30,7 @@ from fencelock._arguments._options import (
     timeout_seconds,
     to_seconds,
 )
+from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
 from fencelock._scopes._commits import CommitGuard, open_transaction
@@ -126,7 +127,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
     @functools.cached_property
     def _parameters(self) -> inspect.Signature:
-        return inspect.signature(self.run)
+        return read_signature(self.run)
 
     def _check_options(self) -> None:
         to_seconds(self.lock_countdown, "lock_countdown")
