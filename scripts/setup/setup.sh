@@ -72,7 +72,6 @@ set_up_orms() {
     install ruby ruby-activerecord ruby-pg default-jdk-headless maven node-orms jvm-orms psycopg2
 }
 
-# Only `make test-all` and the benchmarks use Rails and Sidekiq.
 set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
 }

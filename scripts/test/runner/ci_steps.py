@@ -189,6 +189,7 @@ _LANGUAGES = [
             "job_lock",
         ]
     ),
+    ruby("ruby-sidekiq-endings", "sidekiq_endings", "setup-rails"),
     script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
 ]
 
