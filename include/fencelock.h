@@ -2,7 +2,7 @@
 // Link with -lfencelock; docs/languages/c.md shows how.
 // Generated from bindings/c/src (make fmt); do not edit.
 //
-// While fencelock_lease_is_held returns 1, no other client holds the lock, if the server's stated
+// While fencelock_lease_is_held sets *held, no other client holds the lock, if the server's stated
 // assumptions hold. A process can be paused between that call and its write. Where correctness
 // matters, pass fencelock_lease_fence to the resource that you write to, and let it reject smaller
 // numbers.
