@@ -269,10 +269,10 @@ class RolloutTest {
     ours.close();
     CompletableFuture<Void> closed = CompletableFuture.runAsync(() -> client.close(Duration.ofMinutes(2)));
     await().atMost(Redis.HANG_LIMIT).untilAsserted(() ->
-        assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
+        assertThatThrownBy(() -> client.lock("job-lock:default:a").tryAcquire()).isInstanceOf(ClosedException.class));
     running.extend(Duration.ofHours(2), Duration.ofMinutes(3)).orElseThrow().unlock();
     closed.join();
-    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("a"))).allMatch(left -> left > 0 && left <= 180);
+    assertThat(secondsOf("job-lock:default:a")).isBetween(1L, 180L);
   }
 
   @Test
@@ -295,24 +295,12 @@ class RolloutTest {
   }
 
   @Test
-  void aJobRunsIfItsBareNameIsNotALockOrIsForbidden() {
-    redis.cli("set", "text", "data");
-    redis.cli("hset", "hash", "field", "data");
-    redis.cli("acl", "setuser", "jobs", "on", ">word", "~*job-lock:*", "&*", "+@all");
-    for (String name : List.of("text", "hash")) {
-      excludes(new FencelockLockProvider(Fencelock.shared(factory)), new RedisLockProvider(factory), name);
-    }
-    Client limited = Fencelock.shared("redis://jobs:word@" + redis.address());
-    excludes(new FencelockLockProvider(limited), new RedisLockProvider(factory), "a");
-    assertThat(List.of(redis.cli("get", "text"), redis.cli("hget", "hash", "field"))).containsOnly("data");
-  }
-
-  @Test
   void aClientThatMayOnlyUseItsJobsNamesRunsThem() throws Exception {
     redis.cli("acl", "setuser", "shop", "on", ">word", "~shop:*", "~{shop:*", "&*", "+@all");
     try (Client client = Fencelock.connect("redis://shop:word@" + redis.address())) {
       var limited = new FencelockLockProvider(client);
-      excludes(limited, new FencelockLockProvider(Fencelock.shared(factory)), "shop:a");
+      excludes(limited, new FencelockLockProvider(client), "shop:a");
+      assertThat(secondsOf("shop:a")).isPositive();
       assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class)
           .hasMessageContaining("job-lock:default:other");
       // This constructor promises to exclude ShedLock's provider, which needs the prefixed key.
@@ -333,7 +321,7 @@ class RolloutTest {
         running.extend(Duration.ofMinutes(10), Duration.ZERO).orElseThrow();
       }
     }
-    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("a"))).allMatch(left -> left > 500 && left <= 600);
+    assertThat(secondsOf("job-lock:default:a")).isBetween(501L, 600L);
   }
 
   @Test

@@ -1,6 +1,5 @@
 package io.github.fencelock.shedlock
 
-import io.github.fencelock.BackendException
 import io.github.fencelock.Client
 import io.github.fencelock.ClosedException
 import io.github.fencelock.DeniedException
@@ -28,6 +27,7 @@ import java.util.concurrent.ScheduledThreadPoolExecutor
 import java.util.concurrent.TimeUnit.MILLISECONDS
 import java.util.concurrent.TimeUnit.NANOSECONDS
 import java.util.concurrent.TimeUnit.SECONDS
+import java.util.concurrent.atomic.AtomicBoolean
 
 /** The shortest TTL that fencelock accepts. */
 private val MIN_TTL: Duration = Duration.ofMillis(50)
@@ -67,8 +67,8 @@ private const val AUX_GROUP = "lockAtLeastFor"
  * job's end. There a guard, `job-lock:default:<name>:lockAtLeastFor`, keeps that time. More than 24 h needs Redis, and
  * ZooKeeper and Kubernetes keep none. [lock] then throws an [UnsupportedException] before the job runs.
  *
- * A provider that is given only a [Client], with or without a `ttl`, also locks the job's bare name in the same way,
- * as this was its key in earlier versions. That doubles its requests. Any other provider leaves the name alone.
+ * Both times count from each call of [lock], as with `usingDbTime()` of ShedLock's JDBC provider. So a program may use
+ * one `LockConfiguration` for many runs.
  *
  * A job's lock is measured in a group with the job's name, and all further locks in the group `lockAtLeastFor`.
  */
@@ -77,18 +77,19 @@ public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration?,
     private val client: Client,
-    private val usesBareName: Boolean,
+    private val allowsBareName: Boolean,
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
-     * Makes a provider that locks `job-lock:default:<name>` and the job's bare name. If the server forbids the first,
-     * it locks only the bare name, as earlier versions did.
+     * Makes a provider that locks `job-lock:default:<name>`. If the server forbids that key, it warns, and locks the
+     * job's bare name instead.
      *
      * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default: the job's
      * `lockAtMostFor`.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client, usesBareName = true)
+    public constructor(client: Client, ttl: Duration? = null) :
+        this(DEFAULT_PREFIX, ttl, client, allowsBareName = true)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
@@ -103,7 +104,7 @@ public class FencelockLockProvider private constructor(
         environment: String = "default",
         keyPrefix: String = "job-lock",
         ttl: Duration? = null,
-    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), usesBareName = false)
+    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), allowsBareName = false)
 
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
@@ -111,7 +112,7 @@ public class FencelockLockProvider private constructor(
 
     private val isOnRedis = client.lock(prefix).canShortenExpiry()
 
-    /** Releases jobs' locks at `lockAtMostUntil`. It is never shut down, as jobs may outlast the provider's bean. */
+    /** Releases jobs' locks after `lockAtMostFor`. It is never shut down, as jobs may outlast the provider's bean. */
     private val timer = ScheduledThreadPoolExecutor(1) { work ->
         Thread(work, "fencelock-shedlock").apply { isDaemon = true }
     }.apply {
@@ -123,13 +124,26 @@ public class FencelockLockProvider private constructor(
     /** The jobs that have already caused the warning about a renewed lock. */
     private val warnedJobs = ConcurrentHashMap.newKeySet<String>()
 
+    private val hasWarnedOfBareName = AtomicBoolean()
+
     override fun lock(configuration: LockConfiguration): Optional<SimpleLock> = try {
+        require(configuration.lockAtMostFor >= Duration.ofMillis(1)) {
+            "the job ${configuration.name} has a lockAtMostFor below 1 ms, so it would run without a lock; " +
+                "give more time than the job takes"
+        }
         checkKeepsLockAtLeastFor(configuration)
-        Optional.ofNullable(if (ttl == null) acquireFixed(configuration) else acquire(configuration, ttl))
+        val current = startNow(configuration)
+        Optional.ofNullable(if (ttl == null) acquireFixed(current) else acquire(current, ttl))
     } catch (_: InterruptedException) {
         // The service is being stopped, so another host runs the job.
         Thread.currentThread().interrupt()
         Optional.empty()
+    }
+
+    /** Returns a configuration whose times count from now. Those of a stored one may have passed, or nearly so. */
+    private fun startNow(configuration: LockConfiguration): LockConfiguration = with(configuration) {
+        val createdAt = lockAtMostUntil - lockAtMostFor
+        LockConfiguration(maxOf(ClockProvider.now(), createdAt), name, lockAtMostFor, lockAtLeastFor)
     }
 
     /** Refuses a `lockAtLeastFor` whose guard would end when this host stops, so that another host repeats the job. */
@@ -156,74 +170,64 @@ public class FencelockLockProvider private constructor(
         return acquire(configuration, MAX_RENEWED_TTL)
     }
 
-    /** Acquires a job's locks; null if this host may not run the job. Without a `ttl`, they have a fixed expiry. */
+    /** Acquires a job's lock; null if this host may not run the job. Without a `ttl`, it has a fixed expiry. */
     private fun acquire(configuration: LockConfiguration, ttl: Duration?): JobLock? {
         val name = configuration.name
         val renewedTtl = minOf(ttl ?: MAX_RENEWED_TTL, maxOf(MIN_TTL, configuration.lockAtMostFor))
-        fun describe(key: String, group: String): Lock = client.lock(key).group(group).run {
-            if (ttl == null) expireAfter(timeUntil(configuration.lockAtMostUntil)) else ttl(renewedTtl)
+        fun describe(key: String): Lock = client.lock(key).group(groupOf(name)).run {
+            if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl)
         }
-        val leases = ArrayList<Lease>(2)
+        var lease: Lease? = null
         var registration: AutoCloseable? = null
         var held: JobLock? = null
         try {
-            leases += acquireJobKey(name) { describe(it, groupOf(name)) } ?: return null
-            val jobKey = leases.first().name
-            if (usesBareName && jobKey != name && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
+            lease = acquireJobKey(name, ::describe) ?: return null
+            val keyName = lease.name
             if (ttl == null && client.isClosable()) {
                 registration = client.registerJob {
-                    client.lock("$jobKey:running").group(AUX_GROUP).shared(true).ttl(renewedTtl)
+                    client.lock("$keyName:running").group(AUX_GROUP).shared(true).ttl(renewedTtl)
                 }
             }
-            val usesGuards = ttl != null || !isOnRedis
-            if (!passGuards(leases.map(Lease::name), configuration, usesGuards)) return null
-            val keys = leases.map(if (ttl == null) ::FixedKey else ::RenewedKey)
-            held = JobLock(configuration, JobRun(keys, usesGuards, registration), configuration.lockAtLeastUntil)
+            val usesGuard = ttl != null || !isOnRedis
+            if (!passGuard(keyName, configuration, usesGuard)) return null
+            val key = if (ttl == null) FixedKey(lease) else RenewedKey(lease)
+            held = JobLock(configuration, JobRun(key, usesGuard, registration), configuration.lockAtLeastUntil)
             return held
         } catch (_: LockLostException) {
-            // The job's lockAtMostFor has passed already.
+            // The lock has ended before the job could start.
             return null
         } finally {
-            if (held == null) registration.use { leases.asReversed().forEach { loggingFailure(it::close) } }
+            if (held == null) registration.use { loggingFailure { lease?.close() } }
         }
     }
 
-    /** Acquires the job's own lock; null if it is taken. An ACL for earlier versions may allow only the bare name. */
+    /** Acquires the job's lock; null if it is taken. An ACL for earlier versions may allow only the bare name. */
     private fun acquireJobKey(name: String, describe: (String) -> Lock): Lease? = try {
         describe(prefix + name).tryAcquireBlocking().orElse(null)
     } catch (denied: DeniedException) {
-        if (!usesBareName) throw denied
+        if (!allowsBareName) throw denied
         try {
-            describe(name).tryAcquireBlocking().orElse(null)
+            describe(name).tryAcquireBlocking().orElse(null).also { warnOfBareName(name) }
         } catch (alsoDenied: DeniedException) {
             // The first error names the key that the user should allow.
             throw denied.apply { addSuppressed(alsoDenied) }
         }
     }
 
-    /**
-     * Acquires the lock under the job's bare name, which earlier versions used. Returns false if such a host has the
-     * job. If the key holds the service's own data or is forbidden, no host can lock it, so the job runs without it.
-     */
-    private fun acquireBareName(lock: Lock, leases: MutableList<Lease>): Boolean = try {
-        lock.tryAcquireBlocking().orElse(null)?.let(leases::add)
-            ?: client.inspectBlocking(lock.name).holders.any { it.isForeign && it.remaining.isEmpty }
-    } catch (_: BackendException) {
-        true
-    } catch (_: DeniedException) {
-        true
+    private fun warnOfBareName(name: String) {
+        if (hasWarnedOfBareName.getAndSet(true)) return
+        val line = "the server forbids the lock $prefix$name, so this host locks $name, and excludes only hosts with " +
+            "the same permissions; allow ~job-lock:* ~{job-lock:* for all hosts while no job runs"
+        log.log(System.Logger.Level.WARNING, line)
     }
 
-    /** Returns whether no guard of an earlier run blocks the job, and sets this run's guards if it needs them. */
-    private fun passGuards(keys: List<String>, configuration: LockConfiguration, usesGuards: Boolean): Boolean {
+    /** Returns whether no guard of an earlier run blocks the job, and sets this run's guard if it needs one. */
+    private fun passGuard(key: String, configuration: LockConfiguration, usesGuard: Boolean): Boolean {
         // On Redis, a guard outlasts the job's lock only if that was renewed, and its host stopped within the job's
         // lockAtLeastFor. So a job without that time is spared the request.
-        if (!usesGuards) return configuration.lockAtLeastFor.isZero || keys.none(::isGuarded)
+        if (!usesGuard) return configuration.lockAtLeastFor.isZero || !isGuarded(key)
         val least = timeUntil(configuration.lockAtLeastUntil)
-        if (least <= Duration.ZERO) return keys.none(::isGuarded)
-        // Check the other guards before taking the first. If this host then gave up, that one would block the job,
-        // although the job never ran.
-        return keys.drop(1).none(::isGuarded) && keys.all { acquireGuard(it, least) }
+        return if (least > Duration.ZERO) acquireGuard(key, least) else !isGuarded(key)
     }
 
     private fun guardKeyOf(key: String) = "$key:lockAtLeastFor"
@@ -250,6 +254,10 @@ public class FencelockLockProvider private constructor(
      */
     private fun timeUntil(time: Instant): Duration = Duration.between(ClockProvider.now(), time.truncatedTo(MILLIS))
 
+    /** Returns how long a job may hold its lock from now. A slow connection must not use up that time. */
+    private fun longestHold(configuration: LockConfiguration): Duration =
+        maxOf(configuration.lockAtMostFor, timeUntil(configuration.lockAtMostUntil))
+
     /** Does nothing. Running jobs can still extend and unlock, and the server keeps `lockAtLeastFor`. */
     override fun close() {}
 
@@ -263,30 +271,25 @@ public class FencelockLockProvider private constructor(
         }
     }
 
-    /** The locks of one run of a job, through all its extensions. A graceful close waits for `registration`. */
-    private inner class JobRun(
-        val keys: List<JobKey>,
-        val usesGuards: Boolean,
-        private val registration: AutoCloseable?,
-    ) {
-        /** Releases the job's locks by [endKey]. A caller also waits for another thread that is releasing them. */
+    /** The lock of one run of a job, through all its extensions. A graceful close waits for `registration`. */
+    private inner class JobRun(val key: JobKey, val usesGuard: Boolean, private val registration: AutoCloseable?) {
+        /** Releases the job's lock by [endKey]. A caller also waits for another thread that is releasing it. */
         @Synchronized
         fun end(endKey: (JobKey) -> Unit = JobKey::release) {
-            keys.asReversed().forEach { loggingFailure { endKey(it) } }
+            loggingFailure { endKey(key) }
             registration?.close()
         }
     }
 
-    /** ShedLock's handle for a running job. `guardedUntil` is when its guard locks expire, if it has any. */
+    /** ShedLock's handle for a running job. `guardedUntil` is when its guard lock expires, if it has one. */
     private inner class JobLock(
         configuration: LockConfiguration,
         private val run: JobRun,
         private val guardedUntil: Instant,
     ) : AbstractSimpleLock(configuration) {
-        private val expiryTimer =
-            timer.schedule({ run.end() }, timeUntil(configuration.lockAtMostUntil).toMillis(), MILLISECONDS)
+        private val expiryTimer = timer.schedule({ run.end() }, longestHold(configuration).toMillis(), MILLISECONDS)
 
-        /** Whether `lockAtMostUntil` has passed. `cancel` can't show that: it also succeeds during the task. */
+        /** Whether `lockAtMostFor` has passed. `cancel` can't show that: it also succeeds during the task. */
         private val hasExpired: Boolean get() = expiryTimer.getDelay(NANOSECONDS) <= 0
 
         override fun doUnlock() {
@@ -316,8 +319,8 @@ public class FencelockLockProvider private constructor(
 
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
             checkKeepsLockAtLeastFor(newConfiguration)
-            if (!hasExpired && run.keys.all { it.extend(timeUntil(newConfiguration.lockAtMostUntil)) }) {
-                val guarded = if (run.usesGuards) moveGuards(newConfiguration.lockAtLeastUntil) else guardedUntil
+            if (!hasExpired && run.key.extend(longestHold(newConfiguration))) {
+                val guarded = if (run.usesGuard) moveGuard(newConfiguration.lockAtLeastUntil) else guardedUntil
                 expiryTimer.cancel(false)
                 if (!hasExpired) return Optional.of(JobLock(newConfiguration, run, guarded))
             }
@@ -325,21 +328,21 @@ public class FencelockLockProvider private constructor(
             return Optional.empty()
         }
 
-        /** Moves the expiry of the guard locks to `until`, and returns the expiry that they actually have. */
-        private fun moveGuards(until: Instant): Instant = try {
+        /** Moves the expiry of the guard lock to `until`, and returns the expiry that it actually has. */
+        private fun moveGuard(until: Instant): Instant = try {
             val isSet = timeUntil(guardedUntil) > Duration.ZERO
-            for (key in run.keys.map(JobKey::name)) {
-                // Try to take the new guard lock first. If the server does not support this expiry, that throws while
-                // the old guard lock is still in place.
-                val least = timeUntil(until)
-                val isDone = if (least > Duration.ZERO) acquireGuard(key, least) else !isSet
-                if (isDone) continue
+            val key = run.key.name
+            // Try to take the new guard lock first. If the server does not support this expiry, that throws while
+            // the old guard lock is still in place.
+            val least = timeUntil(until)
+            val isDone = if (least > Duration.ZERO) acquireGuard(key, least) else !isSet
+            if (!isDone) {
                 client.forceReleaseBlocking(guardKeyOf(key))
                 acquireGuard(key, timeUntil(until))
             }
             until
         } catch (_: ClosedException) {
-            // A closing client acquires no new guard lock. The job's own locks then enforce lockAtLeastFor.
+            // A closing client acquires no new guard lock. The job's own lock then enforces lockAtLeastFor.
             minOf(guardedUntil, until)
         }
     }

@@ -9,7 +9,7 @@ import java.time.Duration
 
 internal val log: System.Logger = System.getLogger("io.github.fencelock")
 
-/** One of the locks that keep other hosts from starting a running job. */
+/** The lock that keeps other hosts from starting a running job. Each constructor throws if its lease is lost. */
 internal sealed interface JobKey {
     val name: String
 
@@ -67,6 +67,10 @@ internal class FixedKey(lease: Lease) : JobKey {
 @OptIn(InternalFencelockApi::class)
 internal class RenewedKey(private val lease: Lease) : JobKey {
     override val name = lease.name
+
+    init {
+        lease.check()
+    }
 
     override fun extend(most: Duration): Boolean = try {
         lease.renew()

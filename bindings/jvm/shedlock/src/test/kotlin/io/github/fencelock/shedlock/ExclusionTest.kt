@@ -15,7 +15,7 @@ private const val PREFIX = "job-lock:default:"
 private val ONE_HOUR: Duration = Duration.ofHours(1)
 
 /** A host's provider. A crash frees its keys early if it `renews` them. */
-private class Host(val name: String, val provider: LockProvider, val prefixes: Set<String>, val renews: Boolean)
+private class Host(val name: String, val provider: LockProvider, val renews: Boolean)
 
 /** Tests that today's providers and the released ones exclude each other, in both directions. */
 class ExclusionTest(@param:TempDir private val folder: Path) {
@@ -31,23 +31,17 @@ class ExclusionTest(@param:TempDir private val folder: Path) {
     private fun testAllPairs(url: String, isRedis: Boolean) = Fencelock.connectBlocking(url).use { client ->
         val current = listOf(null, ONE_HOUR).flatMap { ttl ->
             listOf(
-                Host(
-                    "today's, ttl $ttl",
-                    FencelockLockProvider(client, "default", ttl = ttl),
-                    setOf(PREFIX),
-                    ttl != null,
-                ),
-                Host("today's bare, ttl $ttl", FencelockLockProvider(client, ttl), setOf(PREFIX, ""), ttl != null),
+                Host("today's, ttl $ttl", FencelockLockProvider(client, "default", ttl = ttl), ttl != null),
+                Host("today's of a client, ttl $ttl", FencelockLockProvider(client, ttl), ttl != null),
             )
         }
         val all = current + listOf(
-            Host("ef130c7e", ProviderOfEf130c7e(client, PREFIX), setOf(PREFIX), renews = true),
-            Host("ef130c7e bare", ProviderOfEf130c7e(client, ""), setOf(""), renews = true),
-            Host("d5c6ccda", ProviderOfD5c6ccda(client), setOf(PREFIX, ""), renews = false),
+            Host("ef130c7e", ProviderOfEf130c7e(client), renews = true),
+            Host("d5c6ccda", ProviderWithBareName(client, setsGuards = true), renews = false),
+            Host("e043aae4", ProviderWithBareName(client, setsGuards = !isRedis), renews = false),
         )
         for (first in all) {
-            val others = (if (first in current) all else current).filter { it.prefixes.any(first.prefixes::contains) }
-            for (second in others) testPair(client, first, second, isRedis)
+            for (second in if (first in current) all else current) testPair(client, first, second, isRedis)
         }
     }
 
@@ -72,7 +66,7 @@ class ExclusionTest(@param:TempDir private val folder: Path) {
         if (!first.renews) return
         first.provider.lock(job(crashed, ONE_HOUR)).orElseThrow()
         // This leaves the server as it is one TTL after a crash.
-        first.prefixes.forEach { client.forceReleaseBlocking(it + crashed) }
+        client.forceReleaseBlocking(PREFIX + crashed)
         assertSkips(crashed, "has crashed", ONE_HOUR)
         if (second.renews || !isRedis) assertSkips(crashed, "has crashed", Duration.ZERO)
     }

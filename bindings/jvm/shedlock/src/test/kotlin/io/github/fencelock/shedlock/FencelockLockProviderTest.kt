@@ -21,8 +21,11 @@ import java.nio.file.Path
 import java.time.Clock
 import java.time.Duration
 import java.time.Instant
+import java.time.InstantSource
 import java.time.ZoneOffset
 import java.util.concurrent.FutureTask
+
+private const val KEY = "job-lock:default:report"
 
 /** Runs ShedLock's own provider tests, and tests the behaviour that is specific to this provider. */
 class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest() {
@@ -51,14 +54,14 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         LockConfiguration(Instant.now(), "report", most, least)
 
     private fun awaitUnlocked() {
-        while (holders("report") > 0 || client.inspectBlocking("report").holders.isNotEmpty()) Thread.sleep(20)
+        while (holders("report") > 0) Thread.sleep(20)
     }
 
     private fun assertExtendsTo(vararg hours: Long) {
         var running = provider.lock(job()).orElseThrow()
         for (most in hours.map(Duration::ofHours)) {
             running = running.extend(most, Duration.ZERO).orElseThrow()
-            val left = client.inspectBlocking("job-lock:default:report").holders.single().remaining.orElseThrow()
+            val left = client.inspectBlocking(KEY).holders.single().remaining.orElseThrow()
             assertTrue(left > most.minusHours(1), "$left")
         }
         running.unlock()
@@ -146,7 +149,7 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         val (long, short) = Duration.ofMinutes(10) to Duration.ofMinutes(5)
         val held = provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow()
         held.extend(long, short.minusMillis(5000)).orElseThrow().unlock()
-        val guard = client.inspectBlocking("report:lockAtLeastFor").holders.single()
+        val guard = client.inspectBlocking("$KEY:lockAtLeastFor").holders.single()
         assertTrue(guard.remaining.orElseThrow() > Duration.ofMinutes(3))
     }
 
@@ -154,34 +157,54 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     fun `a quick job stays locked for lockAtLeastFor, and no longer`() {
         val (long, short) = Duration.ofMinutes(10) to Duration.ofMinutes(5)
         provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow().unlock()
-        val holders = listOf("report", "report:lockAtLeastFor").flatMap { client.inspectBlocking(it).holders }
+        val holders = listOf(KEY, "$KEY:lockAtLeastFor").flatMap { client.inspectBlocking(it).holders }
         assertTrue(holders.maxOf { it.remaining.orElseThrow() } in Duration.ofMinutes(4)..short)
     }
 
     @Test
-    fun `a provider with only a client takes and respects both forms of key`() {
-        for (key in listOf("report", "job-lock:default:report")) {
-            for (taken in listOf(key, "$key:lockAtLeastFor")) {
-                client.lock(taken).acquireBlocking().use {
-                    assertTrue(provider.lock(job(Duration.ofHours(1))).isEmpty, "[broken promise] beside $taken")
-                }
-            }
-            val running = provider.lock(job()).orElseThrow()
-            assertTrue(client.lock(key).tryAcquireBlocking().isEmpty, "[broken promise] $key is free")
-            running.unlock()
-        }
-        provider.lock(job()).orElseThrow()
+    fun `a provider leaves the job's bare name to the program, and other environments alone`() {
+        client.lock("report").acquireBlocking().use { provider.lock(job(Duration.ofHours(1))).orElseThrow() }
+        assertEquals(0, client.inspectBlocking("report:lockAtLeastFor").holders.size)
         assertTrue(FencelockLockProvider(client, "staging").lock(job()).isPresent)
     }
 
     @Test
-    fun `a provider with an environment leaves the bare name to the program, and still excludes the other`() {
-        val prefixed = FencelockLockProvider(client, "default")
-        client.lock("report").acquireBlocking().use { prefixed.lock(job()).orElseThrow().unlock() }
-        provider.lock(job()).orElseThrow().also { assertTrue(prefixed.lock(job()).isEmpty) }.unlock()
-        prefixed.lock(job(least = Duration.ofHours(1))).orElseThrow()
-        assertTrue(provider.lock(job()).isEmpty, "[broken promise] the job runs twice")
-        assertEquals(0, listOf("report", "report:lockAtLeastFor").sumOf { client.inspectBlocking(it).holders.size })
+    fun `the times of a stored configuration count from each run`() {
+        for (ttl in listOf(null, Duration.ofHours(1))) {
+            for (age in listOf(Duration.ofDays(1), Duration.ofMinutes(299))) {
+                val host = FencelockLockProvider(client, ttl)
+                val stored =
+                    LockConfiguration(Instant.now() - age, "$ttl-$age", Duration.ofHours(5), Duration.ofHours(1))
+                val running = host.lock(stored).orElseThrow()
+                val holder = client.inspectBlocking("job-lock:default:${stored.name}").holders.single()
+                assertTrue(holder.remaining.get() > Duration.ofMinutes(30), "[broken promise] lockAtMostFor")
+                running.unlock()
+                assertTrue(host.lock(stored).isEmpty, "[broken promise] lockAtLeastFor")
+            }
+        }
+    }
+
+    @Test
+    fun `a slow acquire does not use up lockAtMostFor`() {
+        val aDayForEachReading = object : InstantSource {
+            private var now = Instant.now()
+
+            override fun instant(): Instant = (now + Duration.ofDays(1)).also { now = it }
+        }
+        ClockProvider.setClock(aDayForEachReading.withZone(ZoneOffset.UTC))
+        try {
+            for (ttl in listOf(null, Duration.ofHours(1))) {
+                val running = FencelockLockProvider(client, ttl).lock(job()).orElseThrow()
+                running.extend(Duration.ofHours(6), Duration.ZERO).orElseThrow().unlock()
+            }
+        } finally {
+            ClockProvider.setClock(Clock.systemUTC())
+        }
+    }
+
+    @Test
+    fun `a job without a lockAtMostFor is refused`() {
+        assertThrows<IllegalArgumentException> { provider.lock(job(most = Duration.ZERO)) }
     }
 
     @Test
@@ -210,7 +233,7 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         running.extend(Duration.ofHours(2), Duration.ofMinutes(5)).orElseThrow().unlock()
         client.close()
         Fencelock.connectBlocking("file:${folder.resolve("locks")}").use { other ->
-            val keys = listOf("report", "job-lock:default:report").flatMap { listOf(it, "$it:lockAtLeastFor") }
+            val keys = listOf(KEY, "$KEY:lockAtLeastFor")
             val longest = keys.flatMap { other.inspectBlocking(it).holders }.maxOf { it.remaining.orElseThrow() }
             assertTrue(longest in Duration.ofMinutes(3)..Duration.ofMinutes(5), "$longest")
         }
@@ -255,9 +278,9 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         try {
             val configuration = LockConfiguration(ClockProvider.now(), "report", Duration.ofMinutes(5), Duration.ZERO)
             val held = provider.lock(configuration).orElseThrow()
-            assertEquals(1, client.inspectBlocking("report").holders.size)
+            assertEquals(1, client.inspectBlocking(KEY).holders.size)
             held.unlock()
-            assertEquals(0, client.inspectBlocking("report").holders.size)
+            assertEquals(0, client.inspectBlocking(KEY).holders.size)
         } finally {
             ClockProvider.setClock(Clock.systemUTC())
         }
@@ -280,10 +303,8 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         provider.lock(job()).orElseThrow().extend(Duration.ofHours(9), Duration.ZERO).orElseThrow()
         client.close()
         Fencelock.connectBlocking("file:${folder.resolve("locks")}").use { other ->
-            for (key in listOf("report", "job-lock:default:report")) {
-                val left = other.inspectBlocking(key).holders.singleOrNull()?.remaining?.get() ?: Duration.ZERO
-                assertTrue(left > Duration.ofHours(8), "[broken promise] $key ends in $left")
-            }
+            val left = other.inspectBlocking(KEY).holders.singleOrNull()?.remaining?.get() ?: Duration.ZERO
+            assertTrue(left > Duration.ofHours(8), "[broken promise] the lock ends in $left")
         }
     }
 
@@ -292,14 +313,14 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         val running = provider.lock(job()).orElseThrow()
         assertThrows<UnsupportedException> { running.extend(Duration.ofDays(2), Duration.ZERO) }
         running.extend(Duration.ofSeconds(3), Duration.ZERO).orElseThrow()
-        client.lock("job-lock:default:report").acquireBlocking(Duration.ofMinutes(1)).close()
+        client.lock(KEY).acquireBlocking(Duration.ofMinutes(1)).close()
     }
 
     @Test
     fun `a lock is renewed if the provider has a ttl, or if the store can't keep lockAtMostFor`() {
         fun ttlBy(provider: FencelockLockProvider): Duration = provider.use {
             val held = it.lock(job(most = Duration.ofDays(7))).orElseThrow()
-            client.inspectBlocking("report").holders.single().ttl.orElseThrow().also { held.unlock() }
+            client.inspectBlocking(KEY).holders.single().ttl.orElseThrow().also { held.unlock() }
         }
         assertEquals(Duration.ofHours(1), ttlBy(FencelockLockProvider(client)))
         assertEquals(Duration.ofMinutes(3), ttlBy(FencelockLockProvider(client, Duration.ofMinutes(3))))

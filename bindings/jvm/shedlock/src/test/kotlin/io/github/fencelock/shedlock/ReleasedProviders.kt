@@ -15,10 +15,10 @@ import java.util.Optional
 
 private fun leastOf(job: LockConfiguration): Duration = Duration.between(Instant.now(), job.lockAtLeastUntil)
 
-/** The provider of `ef130c7e`. Its prefix is empty if it was given only a client. */
-internal class ProviderOfEf130c7e(private val client: Client, private val prefix: String) : LockProvider {
+/** The provider of `ef130c7e` with the default prefix. */
+internal class ProviderOfEf130c7e(private val client: Client) : LockProvider {
     override fun lock(job: LockConfiguration): Optional<SimpleLock> {
-        val key = prefix + job.name
+        val key = "job-lock:default:${job.name}"
         val lease = client.lock(key).ttl(Duration.ofMinutes(5)).tryAcquireBlocking().orElse(null)
             ?: return Optional.empty()
         val stays = leastOf(job) > Duration.ZERO
@@ -31,17 +31,18 @@ internal class ProviderOfEf130c7e(private val client: Client, private val prefix
     }
 }
 
-/** The provider of `d5c6ccda` with the default prefix, which locked the bare name with every constructor. */
+/** The providers of `d5c6ccda` and `e043aae4` that are given only a client. On Redis, the latter sets no guards. */
 @OptIn(InternalFencelockApi::class)
-internal class ProviderOfD5c6ccda(private val client: Client) : LockProvider {
+internal class ProviderWithBareName(private val client: Client, private val setsGuards: Boolean) : LockProvider {
     override fun lock(job: LockConfiguration): Optional<SimpleLock> {
         val keys = listOf("job-lock:default:${job.name}", job.name)
+        val guards = keys.map { "$it:lockAtLeastFor" }
         val leases = ArrayList<Lease>()
         val stays = leastOf(job) > Duration.ZERO
         fun acquire(key: String, time: Duration) = client.lock(key).expireAfter(time).tryAcquireBlocking()
         val mayRun = keys.all { acquire(it, job.lockAtMostFor).map(leases::add).isPresent } &&
-            keys.all { client.inspectBlocking("$it:lockAtLeastFor").holders.isEmpty() } &&
-            keys.all { !stays || acquire("$it:lockAtLeastFor", leastOf(job)).map(Lease::abandon).isPresent }
+            (!(setsGuards || stays) || guards.all { client.inspectBlocking(it).holders.isEmpty() }) &&
+            (!(setsGuards && stays) || guards.all { acquire(it, leastOf(job)).map(Lease::abandon).isPresent })
         if (!mayRun) {
             leases.forEach(Lease::close)
             return Optional.empty()

@@ -37,15 +37,13 @@ class RoundTripsTest(@TempDir folder: Path) {
     @Test
     fun `a job takes two round trips, and one more to read the guard if it has a lockAtLeastFor`() {
         assertEquals(listOf(2, 3), countJobs(FencelockLockProvider(redis.url)))
+        assertEquals(listOf(2, 3), countJobs(FencelockLockProvider(client)))
         assertEquals(listOf(2, 3), countJobs(FencelockLockProvider(client, "default")))
     }
 
     @Test
     fun `a job with a renewed lock reads or takes the guard`() =
         assertEquals(listOf(3, 3), countJobs(FencelockLockProvider(client, "default", ttl = oneHour)))
-
-    @Test
-    fun `the bare name doubles the round trips`() = assertEquals(listOf(4, 6), countJobs(FencelockLockProvider(client)))
 
     @Test
     fun `an extension and a skipped run take one round trip each, and the job has one lock`() {
