@@ -6,6 +6,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
 
+import com.zaxxer.hikari.HikariDataSource;
 import io.github.fencelock.Client;
 import io.github.fencelock.ClosedException;
 import io.github.fencelock.DeniedException;
@@ -32,20 +33,26 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.function.UnaryOperator;
+import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.postgresql.ds.PGSimpleDataSource;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
 import org.springframework.core.io.ClassPathResource;
 import org.springframework.integration.support.locks.DefaultLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 
 /** The starter in a service with all of Boot's configurations, and alone. */
@@ -165,15 +172,59 @@ class StarterTest {
       for (var runner : List.of(settings, service.withPropertyValues("fencelock.url=${spring.datasource.url}",
           "spring.datasource.url=" + url + "?sslmode=disable&user=a%2Bb", "spring.datasource.username=other",
           "spring.datasource.password=" + Redis.PASSWORD, "fencelock.lazy=false"))) {
-        FutureTask<String> login = new FutureTask<>(() -> readLogin(database));
-        new Thread(login).start();
-        runner.run(context -> assertThat(context).getFailure().hasRootCauseInstanceOf(DeniedException.class));
-        assertThat(login.get(LIMIT_S, SECONDS)).contains("user\0a+b\0", "database\0shop\0")
-            .endsWith(Redis.PASSWORD + "\0");
+        assertLogsInToShop(runner, database);
       }
     }
     alone.withPropertyValues("spring.datasource.url=jdbc:mysql://" + Redis.HOST + "/shop")
         .run(context -> assertThat(context).getFailure().hasMessageContaining("set fencelock.url"));
+  }
+
+  static class MigratingUnderALock {
+    @Bean
+    DataSource database(Client client) {
+      return new DriverManagerDataSource();
+    }
+  }
+
+  @Test
+  void theBeansOfTheServiceOverrideItsPropertiesForTheDatabase() throws Exception {
+    try (ServerSocket database = new ServerSocket(0, 5, InetAddress.getByName(Redis.HOST))) {
+      database.setSoTimeout((int) Redis.HANG_LIMIT.toMillis());
+      String server = "jdbc:postgresql://" + Redis.HOST + ":" + database.getLocalPort();
+      String url = server + "/shop?sslmode=disable";
+      String[] unused = {"spring.datasource.url=" + server + "/unused?sslmode=disable", "fencelock.lazy=false",
+          "spring.datasource.username=unused", "spring.datasource.password=unused"};
+      var pool = new HikariDataSource();
+      pool.setJdbcUrl(server + "/shop");
+      pool.setUsername("a+b");
+      pool.setPassword(Redis.PASSWORD);
+      pool.addDataSourceProperty("sslmode", "disable");
+      var simple = new PGSimpleDataSource();
+      simple.setUrl(url);
+      simple.setUser("a+b");
+      simple.setPassword(Redis.PASSWORD);
+      var plain = new DriverManagerDataSource(url, "a+b", Redis.PASSWORD);
+      var base = alone.withPropertyValues(unused);
+      for (DataSource source : List.of(pool, simple, plain, new LazyConnectionDataSourceProxy(pool),
+          (DataSource) new ProxyFactory(plain).getProxy())) {
+        assertLogsInToShop(base.withBean("other", DataSource.class, () -> new DriverManagerDataSource(server + "/b"))
+            .withBean("main", DataSource.class, () -> source, bean -> bean.setPrimary(true)), database);
+      }
+      for (var runner : List.of(
+          base,
+          base.withUserConfiguration(MigratingUnderALock.class),
+          base.withPropertyValues("fencelock.url=" + url),
+          service.withPropertyValues(unused).withPropertyValues("fencelock.url=${spring.datasource.url}"))) {
+        assertLogsInToShop(runner.withBean(Details.class, () -> new Details(url, "a+b", Redis.PASSWORD)), database);
+      }
+    }
+  }
+
+  private static void assertLogsInToShop(ApplicationContextRunner runner, ServerSocket database) throws Exception {
+    FutureTask<String> login = new FutureTask<>(() -> readLogin(database));
+    new Thread(login).start();
+    runner.run(context -> assertThat(context).getFailure().hasRootCauseInstanceOf(DeniedException.class));
+    assertThat(login.get(LIMIT_S, SECONDS)).contains("user\0a+b\0", "database\0shop\0").endsWith(Redis.PASSWORD + "\0");
   }
 
   /** Acts as a PostgreSQL that refuses a login. Returns the client's startup message and password. */

@@ -1,80 +1,96 @@
 package io.github.fencelock.spring.boot;
 
-import java.net.URLEncoder;
-import java.nio.charset.StandardCharsets;
-import java.util.Map;
-import java.util.TreeMap;
-import java.util.regex.Pattern;
-import org.springframework.boot.context.properties.bind.Bindable;
+import java.util.List;
+import javax.sql.DataSource;
+import org.springframework.beans.factory.BeanCreationException;
+import org.springframework.beans.factory.BeanCurrentlyInCreationException;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.core.env.Environment;
-import org.springframework.util.StringUtils;
+import org.springframework.util.ClassUtils;
 
-/** Builds a URL from the service's PostgreSQL settings, {@code spring.datasource.*}. */
+/** Finds the URL of the PostgreSQL that the service uses. Its beans override {@code spring.datasource.*}. */
 final class DataSourceUrl {
-  private static final Pattern POSTGRES = Pattern.compile("jdbc:([\\w-]+:)*postgresql:");
+  /** Where Spring Boot 3 and 4 have the type by which Testcontainers and Docker Compose name a database. */
+  private static final List<String> DETAILS_TYPES = List.of(
+      "org.springframework.boot.autoconfigure.jdbc.JdbcConnectionDetails",
+      "org.springframework.boot.jdbc.autoconfigure.JdbcConnectionDetails");
 
-  /** The JDBC driver's properties for the login and for TLS, which are copied to the URL. */
-  private static final Pattern PASSED_PROPERTIES = Pattern.compile("user|password|channelBinding|ssl.*");
+  /** The value of {@code fencelock.url} by which a service that also has Redis chooses its database. */
+  private static final String OWN_DATABASE = "${spring.datasource.url}";
 
+  private final ConfigurableListableBeanFactory beans;
   private final Environment environment;
+  private final JdbcSettings properties;
 
-  /** The data source's JDBC URL; null if it is missing or not for PostgreSQL. */
-  private final String url;
-
-  DataSourceUrl(Environment environment) {
+  DataSourceUrl(ConfigurableListableBeanFactory beans, Environment environment) {
+    this.beans = beans;
     this.environment = environment;
-    String given = readSetting("hikari.jdbc-url", "url");
-    this.url = given != null && POSTGRES.matcher(given).lookingAt() ? given : null;
+    this.properties = JdbcSettings.ofProperties(environment);
   }
 
   /** Returns the URL with the login; null if the service has no PostgreSQL. */
   String get() {
-    return url == null ? null : complete(url);
+    JdbcSettings used = readBean(DataSource.class);
+    JdbcSettings settings = used == null ? readDeclared() : used;
+    if (!JdbcSettings.isPostgres(settings.url)) {
+      return null;
+    }
+    if (used == null && beans.getBeanNamesForType(DataSource.class).length > 0) {
+      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
+          "fencelock can't read a PostgreSQL's URL from a primary DataSource, so it locks in the database of "
+              + "JdbcConnectionDetails or spring.datasource.url, which the service may not use; set fencelock.url");
+    }
+    return properties.complete(settings.complete(settings.url));
   }
 
-  /**
-   * Adds the login to a URL of the service's database, and returns any other URL as it is. The
-   * URL's own parameters win, as in the JDBC driver.
-   */
-  String complete(String target) {
-    if (url == null || !withoutQuery(url).equals(withoutQuery(target))) {
-      return target;
+  /** Returns the URL for this value of {@code fencelock.url}, with the service's login if it is for its database. */
+  String resolve(String given) {
+    // This binder leaves placeholders as they are.
+    String written = new Binder(ConfigurationPropertySources.get(environment))
+        .bind("fencelock.url", String.class).orElse(null);
+    String own = OWN_DATABASE.equals(written) ? get() : null;
+    if (own != null) {
+      return own;
     }
-    Map<String, String> parameters = new TreeMap<>();
-    parameters.put("user", readSetting("hikari.username", "username"));
-    parameters.put("password", readSetting("hikari.password", "password"));
-    Binder.get(environment)
-        .bind("spring.datasource.hikari.data-source-properties", Bindable.mapOf(String.class, String.class))
-        .ifBound(parameters::putAll);
-    if (hasParameter(target, "password_file")) {
-      parameters.remove("password");
+    if (!JdbcSettings.isPostgres(given)) {
+      return given;
     }
-    StringBuilder completed = new StringBuilder(target);
-    parameters.forEach((name, value) -> {
-      if (PASSED_PROPERTIES.matcher(name).matches() && StringUtils.hasLength(value) && !hasParameter(target, name)) {
-        completed.append(completed.indexOf("?") < 0 ? '?' : '&').append(name).append('=');
-        completed.append(URLEncoder.encode(value, StandardCharsets.UTF_8).replace("+", "%20"));
+    JdbcSettings used = readBean(DataSource.class);
+    return properties.complete((used == null ? readDeclared() : used).complete(given));
+  }
+
+  /** Returns the settings from which Spring Boot would make a data source. */
+  private JdbcSettings readDeclared() {
+    ClassLoader loader = beans.getBeanClassLoader();
+    for (String type : DETAILS_TYPES) {
+      JdbcSettings details =
+          ClassUtils.isPresent(type, loader) ? readBean(ClassUtils.resolveClassName(type, loader)) : null;
+      // Boot's own details only repeat the general properties, which those of the pool override.
+      if (details != null && !details.url.equals(readGeneralUrl())) {
+        return details;
       }
-    });
-    return completed.toString();
+    }
+    return properties;
   }
 
-  /**
-   * Reads the connection pool's setting, or else the general one. It uses Boot's Binder, which leaves
-   * text in a password unchanged if it only looks like a placeholder.
-   */
-  private String readSetting(String ofPool, String general) {
-    Binder binder = Binder.get(environment);
-    return binder.bind("spring.datasource." + ofPool, String.class)
-        .orElseGet(() -> binder.bind("spring.datasource." + general, String.class).orElse(null));
+  private String readGeneralUrl() {
+    return Binder.get(environment).bind("spring.datasource.url", String.class).orElse(null);
   }
 
-  private static boolean hasParameter(String url, String parameter) {
-    return url.contains("?" + parameter + "=") || url.contains("&" + parameter + "=");
-  }
-
-  private static String withoutQuery(String url) {
-    return url.split("\\?", 2)[0];
+  /** Returns the settings of the only or primary bean of a type; null unless they name a PostgreSQL. */
+  private JdbcSettings readBean(Class<?> type) {
+    try {
+      Object bean = beans.getBeanProvider(type).getIfUnique();
+      JdbcSettings settings = bean == null ? null : JdbcSettings.ofBean(bean);
+      return settings != null && JdbcSettings.isPostgres(settings.url) ? settings : null;
+    } catch (BeanCreationException failed) {
+      // The bean may itself need the client, such as to migrate its database under a lock.
+      if (failed.contains(BeanCurrentlyInCreationException.class)) {
+        return null;
+      }
+      throw failed;
+    }
   }
 }

@@ -9,8 +9,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  *
  * @param url URL of the server, also from the environment variable FENCELOCK_URL. Default: the
  *     server of the RedisConnectionFactory bean, or of the RedissonClient bean, or else the
- *     PostgreSQL of spring.datasource.url. For that database, the login is also that of
- *     spring.datasource.
+ *     PostgreSQL of the DataSource bean. For that database, the login is also that of the bean.
  * @param prefix Text that is prepended to every lock's name.
  * @param connectTimeout How long connecting may take. Default 5 s.
  * @param responseTimeout How long the server may take to respond to a request. Default 5 s.

@@ -26,7 +26,7 @@ final class ManagedClient implements DisposableBean {
   ManagedClient(FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment)
       throws InterruptedException {
     this.grace = properties.shutdownGrace();
-    Object server = serverOf(properties, beans, new DataSourceUrl(environment));
+    Object server = serverOf(properties, beans, new DataSourceUrl(beans, environment));
     boolean hasUrl = server instanceof String;
     String bundle = properties.tls().bundle();
     if (bundle == null && !hasUrl && environment.getProperty("spring.data.redis.ssl.enabled", Boolean.class, true)) {
@@ -48,7 +48,7 @@ final class ManagedClient implements DisposableBean {
   private static Object serverOf(
       FencelockProperties properties, ConfigurableListableBeanFactory beans, DataSourceUrl database) {
     if (StringUtils.hasText(properties.url())) {
-      return database.complete(properties.url());
+      return database.resolve(properties.url());
     }
     ClassLoader loader = beans.getBeanClassLoader();
     for (String type : REDIS_TYPES) {
