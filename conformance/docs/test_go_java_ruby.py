@@ -55,7 +55,8 @@ def test_example_writes_under_a_fence(
 ) -> None:
     # Rotating.java reads this password. A server without one accepts any for its default user.
     (tmp_path / "token").write_text("any")
-    output = run(prepare(name, tmp_path, request), tmp_path, {"FENCELOCK_URL": redis_url})
+    variables = {"FENCELOCK_URL": redis_url, "REDIS_URL": redis_url}
+    output = run(prepare(name, tmp_path, request), tmp_path, variables)
     assert "writing under fence" in output
 
 
