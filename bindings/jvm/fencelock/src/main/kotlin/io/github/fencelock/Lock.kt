@@ -324,9 +324,9 @@ public class Lock private constructor(
     internal fun awaitUninterruptibly(timeout: Long): Lease =
         awaitAccepted(beginAcquire(timeout, mayBlock())) { it.join() }
 
-    internal fun awaitBlocking(timeout: Long): Lease {
+    internal fun awaitBlocking(timeout: Long, wait: (CompletableFuture<Outcome>) -> Unit = { it.get() }): Lease {
         if (Thread.interrupted()) throw InterruptedException()
-        return awaitAccepted(beginAcquire(timeout, mayBlock())) { it.get() }
+        return awaitAccepted(beginAcquire(timeout, mayBlock()), wait)
     }
 
     /** Calls `wait` for the outcome of an acquire, and again each time that the engine resumes the acquire. */

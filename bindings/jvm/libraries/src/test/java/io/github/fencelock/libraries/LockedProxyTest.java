@@ -11,13 +11,17 @@ import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
 import io.github.fencelock.spring.boot.Locked;
 import jakarta.annotation.PostConstruct;
 import jakarta.annotation.PreDestroy;
+import java.io.File;
+import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.stream.Collectors;
 import kotlin.coroutines.Continuation;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
@@ -119,6 +123,30 @@ class LockedProxyTest {
       }
       assertThat(runs).containsExactly("lost", "kept");
     });
+  }
+
+  static class WithoutTransactions {
+    @Locked("a")
+    public void work() {
+      CurrentLease.get().check();
+    }
+
+    public static void main(String[] arguments) {
+      new LockedProxyTest().starter.withBean(WithoutTransactions.class)
+          .run(context -> context.getBean(WithoutTransactions.class).work());
+    }
+  }
+
+  /** It needs another process, as a {@code FilteredClassLoader} hides nothing from the starter's own classes. */
+  @Test
+  void aServiceWithoutSpringTxIsLocked() throws Exception {
+    String path = Arrays.stream(System.getProperty("java.class.path").split(File.pathSeparator))
+        .filter(jar -> !jar.contains("spring-tx") && !jar.contains("spring-integration-core"))
+        .collect(Collectors.joining(File.pathSeparator));
+    Process service = new ProcessBuilder(Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+        "-cp", path, WithoutTransactions.class.getName()).redirectErrorStream(true).start();
+    String output = new String(service.getInputStream().readAllBytes());
+    assertThat(service.waitFor()).as(output).isZero();
   }
 
   static class Private {

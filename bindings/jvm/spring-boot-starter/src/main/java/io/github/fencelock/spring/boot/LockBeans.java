@@ -23,8 +23,8 @@ final class LockBeans {
   @ConditionalOnClass(name = "org.springframework.transaction.TransactionExecutionListener")
   static class ForTransactions {
     @Bean
-    static CommitCheck fencelockCommitCheck() {
-      return new CommitCheck();
+    static TransactionWatcher fencelockTransactionWatcher() {
+      return new TransactionWatcher();
     }
   }
 

@@ -10,9 +10,10 @@ import java.lang.annotation.Target;
  * Makes each call of a bean's method hold a lock, which the method's arguments may name.
  *
  * <p>The lock is acquired before the method's transaction begins, and released after its end. If
- * the caller's transaction is already open, the lock is held until that one ends. After a loss of
- * the lease, these transactions roll back, and so does each that begins in the method. A thread that
- * holds the lock by this annotation does not wait for it again. {@link CurrentLease} has the lease.
+ * the method runs in its caller's transaction, the lock is held until that one ends, which {@code
+ * REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid. After a loss of the lease, these transactions
+ * roll back, and so does each that begins in the method. A thread that holds the lock by this
+ * annotation does not wait for it again. {@link CurrentLease} has the lease.
  *
  * <p>A call throws the exceptions of {@link io.github.fencelock.Lock#acquire}, and a {@link
  * io.github.fencelock.LockLostException} at its end if the lease was lost. An interrupt ends the

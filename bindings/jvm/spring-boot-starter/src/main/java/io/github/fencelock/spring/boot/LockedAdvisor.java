@@ -36,8 +36,7 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
   /** Looked up at the first call, as an advisor is made before the ordinary beans. */
   private volatile Client client;
   private final Map<Class<?>, Map<Method, LockedMethod>> methods = new ConcurrentHashMap<>();
-  /** The leases that each thread holds, by name. A thread without any has no map. */
-  private final ThreadLocal<Map<String, Lease>> held = new ThreadLocal<>();
+  private final HeldLocks held = new HeldLocks();
 
   LockedAdvisor(ConfigurableBeanFactory beans) {
     this.beans = beans;
@@ -74,31 +73,20 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     Object target = call.getThis();
     LockedMethod method = find(call.getMethod(), target.getClass());
     String name = method.name(target, call.getArguments());
-    Lease outer = held.get() == null ? null : held.get().get(name);
-    if (outer != null) {
-      outer.check();
-      return proceed(call, method, outer);
-    }
-    Lease lease = method.acquire(client(), name);
-    if (held.get() == null) {
-      held.set(new ConcurrentHashMap<>());
-    }
-    Map<String, Lease> leases = held.get();
-    leases.put(name, lease);
-    // A JTA transaction that times out ends on another thread, which then runs the release.
-    Release release = () -> {
-      leases.remove(name);
-      if (leases.isEmpty() && held.get() == leases) {
-        held.remove();
+    try (HeldLocks.Hold hold = held.enter(name, () -> method.acquire(client(), name, isInTransaction()))) {
+      try {
+        return proceed(call, method, hold.lease);
+      } finally {
+        // A method that throws may have written too, and its caller may still commit.
+        if (isInTransaction()) {
+          JoinedTransactions.keep(hold, call, this);
+        }
       }
-      lease.close();
-    };
-    if (HAS_TRANSACTIONS && OpenTransaction.holdUntilEnd(lease, release::close)) {
-      return proceed(call, method, lease);
     }
-    try (release) {
-      return proceed(call, method, lease);
-    }
+  }
+
+  private static boolean isInTransaction() {
+    return HAS_TRANSACTIONS && OpenTransaction.exists();
   }
 
   /** Holds no mutex during the lookup: a thread that makes a bean has Spring's, and may call a locked method. */
@@ -118,11 +106,6 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     } finally {
       CurrentLease.leave();
     }
-  }
-
-  private interface Release extends AutoCloseable {
-    @Override
-    void close();
   }
 
   /** Registers the creator of proxies, without which the annotation would do nothing. */

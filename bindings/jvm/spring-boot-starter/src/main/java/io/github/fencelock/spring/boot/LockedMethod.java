@@ -3,6 +3,7 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Lock;
+import io.github.fencelock.LongWaitsKt;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Arrays;
@@ -34,6 +35,8 @@ final class LockedMethod {
   private static final Pattern POSITION = Pattern.compile("[ap]\\d{1,3}");
   /** The start of a field of a format string, such as Python's. */
   private static final Pattern FIELD = Pattern.compile("\\{(\\p{javaJavaIdentifierPart}+)[.\\[}]");
+  private static final String DEADLOCK_ADVICE = "it is inside a transaction, which keeps its locks and rows until it "
+      + "ends, so this may be a deadlock; call @Locked methods in the same order everywhere, and give them a timeout";
 
   private final Method method;
   private final boolean returnsAsyncFuture;
@@ -132,11 +135,14 @@ final class LockedMethod {
     }
   }
 
-  Lease acquire(Client client, String name) {
+  Lease acquire(Client client, String name, boolean isInTransaction) {
     Lock lock = client.lock(name);
     lock = ttl == null ? lock : lock.ttl(ttl);
     lock = group.isEmpty() ? lock : lock.group(group);
     try {
+      if (isInTransaction) {
+        return LongWaitsKt.acquireWithAdvice(lock, timeout, DEADLOCK_ADVICE);
+      }
       return timeout == null ? lock.acquire() : lock.acquire(timeout);
     } catch (InterruptedException interrupted) {
       // The method may not declare this exception.

@@ -1,0 +1,357 @@
+package io.github.fencelock.libraries;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import io.github.fencelock.Client;
+import io.github.fencelock.Lease;
+import io.github.fencelock.LockLostException;
+import io.github.fencelock.spring.boot.CurrentLease;
+import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
+import io.github.fencelock.spring.boot.Locked;
+import jakarta.transaction.Transactional.TxType;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.FutureTask;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Primary;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** Which of its caller's transactions keep the lock of a {@code @Locked} method, and until when. */
+class KeptLockTest {
+  static class Managers {
+    @Bean
+    @Primary
+    PlatformTransactionManager shop() {
+      return newManager();
+    }
+
+    @Bean
+    PlatformTransactionManager audit() {
+      return newManager();
+    }
+
+    @TransactionalEventListener
+    public void afterCommit(Runnable event) {
+      event.run();
+    }
+  }
+
+  @EnableTransactionManagement
+  static class InsideTheLock {}
+
+  @EnableTransactionManagement(order = 0)
+  static class OutsideTheLock {}
+
+  static class Methods {
+    @Locked(value = "#{#name}", ttl = "5m")
+    public Lease plain(String name) {
+      return CurrentLease.get();
+    }
+
+    @Locked("required")
+    @Transactional
+    public void required() {}
+
+    @Locked("supports")
+    @Transactional(propagation = Propagation.SUPPORTS)
+    public void supports() {}
+
+    @Locked("mandatory")
+    @Transactional(propagation = Propagation.MANDATORY)
+    public void mandatory() {}
+
+    @Locked("nested")
+    @Transactional(propagation = Propagation.NESTED, noRollbackFor = ArithmeticException.class)
+    public void nested(Runnable work) {
+      work.run();
+    }
+
+    @Locked("new")
+    @Transactional(propagation = Propagation.REQUIRES_NEW)
+    public void requiresNew(Runnable work) {
+      work.run();
+    }
+
+    @Locked("notSupported")
+    @Transactional(propagation = Propagation.NOT_SUPPORTED)
+    public void notSupported() {}
+
+    @Locked("never")
+    @Transactional(propagation = Propagation.NEVER)
+    public void never() {}
+
+    @Locked("jakarta")
+    @jakarta.transaction.Transactional(TxType.REQUIRES_NEW)
+    public void jakarta() {}
+
+    @Locked("audit")
+    @Transactional(transactionManager = "audit", propagation = Propagation.REQUIRES_NEW)
+    public void audit() {}
+  }
+
+  @Transactional(propagation = Propagation.REQUIRES_NEW)
+  static class Separate {
+    @Locked("inherits")
+    public void inherits() {}
+
+    @Locked("overrides")
+    @jakarta.transaction.Transactional
+    public void overrides() {}
+  }
+
+  private AnnotationConfigApplicationContext context;
+  private Client client;
+  private Methods methods;
+
+  private static PlatformTransactionManager newManager() {
+    return new DataSourceTransactionManager(new DriverManagerDataSource("jdbc:h2:mem:"));
+  }
+
+  @BeforeEach
+  void start() {
+    startWith(InsideTheLock.class);
+  }
+
+  private void startWith(Class<?> transactions) {
+    context = new AnnotationConfigApplicationContext();
+    context.getEnvironment().getPropertySources()
+        .addFirst(new MapPropertySource("test", Map.of("fencelock.url", "memory:", "fencelock.shutdown-grace", "0s")));
+    context.register(transactions, Managers.class, Methods.class, Separate.class, FencelockAutoConfiguration.class);
+    context.refresh();
+    client = context.getBean(Client.class);
+    methods = context.getBean(Methods.class);
+  }
+
+  @AfterEach
+  void stop() {
+    context.close();
+  }
+
+  private void in(String manager, Consumer<TransactionStatus> work) {
+    in(manager, Propagation.REQUIRED, work);
+  }
+
+  private void in(String manager, Propagation propagation, Consumer<TransactionStatus> work) {
+    var template = new TransactionTemplate(context.getBean(manager, PlatformTransactionManager.class));
+    template.setPropagationBehavior(propagation.value());
+    template.executeWithoutResult(work);
+  }
+
+  private List<String> taken() {
+    return Stream.of("a", "b", "required", "supports", "mandatory", "nested", "new", "notSupported", "never", "jakarta",
+        "audit", "inherits", "overrides").filter(name -> client.lock(name).reentrant().isLocked()).toList();
+  }
+
+  private void lose(Lease lease) {
+    client.lock(lease.getName()).reentrant().forceUnlock();
+    assertThatThrownBy(lease::renew).isInstanceOf(LockLostException.class);
+  }
+
+  @Test
+  void aMethodThatCanWriteInTheTransactionKeepsItsLock() {
+    in("shop", status -> {
+      methods.plain("a");
+      methods.required();
+      methods.supports();
+      methods.mandatory();
+      methods.nested(() -> {});
+      methods.audit();
+      context.getBean(Separate.class).overrides();
+      assertThat(taken()).containsExactly("a", "required", "supports", "mandatory", "nested", "audit", "overrides");
+    });
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aMethodThatDoesNotJoinFreesItsLockWhenItReturns() {
+    in("shop", status -> {
+      methods.requiresNew(methods::required);
+      methods.notSupported();
+      assertThatThrownBy(methods::never).isInstanceOf(IllegalTransactionStateException.class);
+      methods.jakarta();
+      context.getBean(Separate.class).inherits();
+      in("shop", Propagation.NOT_SUPPORTED, none -> methods.required());
+      assertThat(taken()).isEmpty();
+      methods.plain("new");
+      methods.requiresNew(() -> {});
+      assertThat(taken()).as("a lock that was kept before").containsExactly("new");
+    });
+  }
+
+  @Test
+  void aTransactionAroundAnotherManagersKeepsTheLocksOfItsOwnMethods() {
+    in("shop", outer -> {
+      in("audit", inner -> {
+        methods.required();
+        methods.audit();
+        methods.plain("a");
+        assertThat(taken()).containsExactly("a", "required");
+      });
+      assertThat(taken()).as("[broken promise] free before the commit").containsExactly("required");
+    });
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aTransactionThatBeginsOutsideTheLockKeepsItWithEveryPropagation() {
+    stop();
+    startWith(OutsideTheLock.class);
+    in("shop", status -> {
+      methods.requiresNew(() -> TransactionSynchronizationManager.registerSynchronization(
+          new TransactionSynchronization() {
+            @Override
+            public void beforeCommit(boolean readOnly) {
+              assertThat(taken()).as("[broken promise] free before the commit").containsExactly("new");
+            }
+          }));
+      assertThat(taken()).isEmpty();
+    });
+  }
+
+  @Test
+  void aManagerThatIsNoBeanKeepsAndChecksLocks() {
+    assertThatThrownBy(() -> new TransactionTemplate(newManager()).executeWithoutResult(status -> {
+      methods.plain("a");
+      lose(methods.plain("b"));
+      assertThat(taken()).containsExactly("a");
+    })).isInstanceOf(LockLostException.class);
+    methods.plain("b");
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aKeptLockIsFreeInHooksAndListeners() {
+    List<List<String>> seen = new ArrayList<>();
+    Runnable hook = () -> {
+      methods.required();
+      seen.add(taken());
+    };
+    in("shop", status -> {
+      context.publishEvent(hook);
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public int getOrder() {
+          return HIGHEST_PRECEDENCE;
+        }
+
+        @Override
+        public void afterCommit() {
+          hook.run();
+        }
+      });
+      methods.plain("a");
+    });
+    assertThat(seen).containsExactly(List.of(), List.of());
+  }
+
+  @Test
+  void workThatASavepointHasUndoneKeepsNoLock() {
+    in("shop", outer -> {
+      methods.plain("a");
+      in("shop", Propagation.NESTED, nested -> {
+        methods.plain("a");
+        methods.nested(methods::required);
+        lose(methods.plain("b"));
+        nested.setRollbackOnly();
+      });
+      assertThatThrownBy(() -> methods.nested(() -> {
+        throw new IllegalStateException();
+      })).isInstanceOf(IllegalStateException.class);
+      Object savepoint = outer.createSavepoint();
+      methods.supports();
+      outer.rollbackToSavepoint(savepoint);
+      assertThat(taken()).containsExactly("a");
+    });
+  }
+
+  @Test
+  void workThatARollbackHasLeftKeepsItsLock() {
+    in("shop", outer -> {
+      assertThatThrownBy(() -> methods.nested(() -> {
+        in("shop", Propagation.NESTED, TransactionStatus::setRollbackOnly);
+        throw new ArithmeticException();
+      })).isInstanceOf(ArithmeticException.class);
+      in("audit", inner -> {
+        in("shop", Propagation.NESTED, nested -> {
+          methods.plain("a");
+          nested.setRollbackOnly();
+        });
+        assertThat(taken()).containsExactly("a", "nested");
+      });
+    });
+  }
+
+  @Test
+  void aLossStopsOnlyTheTransactionThatKeepsTheLock() {
+    in("shop", status -> assertThatThrownBy(() -> methods.requiresNew(() -> lose(CurrentLease.get())))
+        .isInstanceOf(LockLostException.class));
+    List<String> committed = new ArrayList<>();
+    assertThatThrownBy(() -> in("shop", status -> {
+      lose(methods.plain("a"));
+      methods.requiresNew(() -> {});
+      methods.audit();
+      committed.add("the others");
+    })).isInstanceOf(LockLostException.class);
+    assertThat(committed).isNotEmpty();
+    in("shop", status -> methods.plain("a"));
+  }
+
+  @Test
+  void aTransactionEndsItsLocksEvenIfItsSynchronizationsWereCleared() {
+    in("shop", status -> {
+      methods.plain("a");
+      TransactionSynchronizationManager.clearSynchronization();
+      TransactionSynchronizationManager.initSynchronization();
+    });
+    methods.plain("b");
+    assertThat(taken()).isEmpty();
+  }
+
+  /** Spring sorts and calls all synchronizations at each savepoint and each {@code REQUIRES_NEW}. */
+  @Test
+  void manyLocksShareOneSynchronization() {
+    in("shop", status -> {
+      for (int row = 0; row < 100; row++) {
+        methods.plain("row-" + row);
+      }
+      assertThat(TransactionSynchronizationManager.getSynchronizations()).hasSize(1);
+    });
+  }
+
+  @Test
+  @ExtendWith(OutputCaptureExtension.class)
+  void aLongWaitWarnsOfADeadlockAndGoesOn(CapturedOutput log) throws Exception {
+    FutureTask<Void> request = new FutureTask<>(() -> in("shop", status -> methods.plain("a")), null);
+    try (Lease other = client.lock("a").ttl(Duration.ofMinutes(5)).acquire()) {
+      new Thread(request).start();
+      await().atMost(Redis.HANG_LIMIT).untilAsserted(() ->
+          assertThat(log).contains("the lock " + other.getName(), "may be a deadlock", "same order", "timeout"));
+    }
+    request.get();
+  }
+}
