@@ -261,7 +261,9 @@ def test_a_call_without_open_work_keeps_no_lock(
         assert client.inspect("b").holders
 
 
-@pytest.mark.parametrize("how", ["read", "old cursor", "driver", "nested", "async", "error"])
+@pytest.mark.parametrize(
+    "how", ["read", "old cursor", "callproc", "copy", "driver", "nested", "async", "error"]
+)
 def test_any_work_keeps_the_lock(
     client: fencelock.Client, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
@@ -273,6 +275,9 @@ def test_any_work_keeps_the_lock(
             "old cursor": lambda: cursor.execute(INSERT),
             # Like `callproc` and `copy`, this bypasses `execute_wrapper`.
             "driver": lambda: connection.cursor().cursor.execute(INSERT),
+            # SQLite lacks these two, but the attempt counts.
+            "callproc": lambda: pytest.raises(AttributeError, cursor.callproc, "pay"),
+            "copy": lambda: hasattr(cursor, "copy"),
             "nested": client.locked("b")(pay),
             "async": async_to_sync(sync_to_async(pay)),
             "error": lambda: pay() / 0,
@@ -282,6 +287,15 @@ def test_any_work_keeps_the_lock(
         client.locked("a")(lambda: None)()
         assert is_taken(client)
     assert not is_taken(client)
+
+
+def test_an_execute_wrapper_may_outlast_the_call(client: fencelock.Client) -> None:
+    def wrapper(execute: Any, *arguments: object) -> object:
+        return execute(*arguments)
+
+    with transaction.atomic(), contextlib.ExitStack() as stack:
+        client.locked("a")(lambda: stack.enter_context(connection.execute_wrapper(wrapper)))()
+        assert connection.execute_wrappers == [wrapper]
 
 
 def test_a_savepoint_frees_only_the_locks_of_its_own_work(client: fencelock.Client) -> None:

@@ -20,6 +20,7 @@ import django
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
 
 from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import before_commit, check_not_lost, note_transaction
@@ -206,7 +207,9 @@ class Transaction:
         hold = next((one for one in self._find(lease._lock) if one.lease is lease), _Hold(lease))
         with ExitStack() as stack:
             for connection, journal in zip(self._connections, self._journals, strict=True):
-                stack.enter_context(connection.execute_wrapper(_execute))
+                # `execute_wrapper` would remove the last wrapper, which the block may have added.
+                connection.execute_wrappers.insert(0, _execute)
+                stack.callback(connection.execute_wrappers.remove, _execute)
                 journal.running.append(hold)
                 stack.callback(journal.running.remove, hold)
             hold.call_count, hold.has_outlasted_calls = hold.call_count + 1, False
@@ -239,17 +242,24 @@ def _execute(execute: Callable[..., Any], sql: str, params: Any, many: bool, con
     return execute(sql, params, many, context)
 
 
-def _wrap(name: str, hook: Callable[..., Any]) -> None:
-    """Replaces a method of all connections by `hook`, which gets the original first."""
-    method = getattr(BaseDatabaseWrapper, name)
+def _wrap(name: str, hook: Callable[..., Any], owner: type = BaseDatabaseWrapper) -> None:
+    """Replaces a method of all connections or cursors by `hook`, which gets the original first."""
+    method = getattr(owner, name)
     wrapper = functools.wraps(method)(lambda *args, **kwargs: hook(method, *args, **kwargs))
-    setattr(BaseDatabaseWrapper, name, wrapper)
+    setattr(owner, name, wrapper)
 
 
 def _cursor(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
-    # A new cursor counts as work, as its `callproc` and `copy` bypass `execute_wrapper`.
+    # A new cursor counts as work, as it leads to the driver's, which `execute_wrapper` misses.
     _journal(connection).note_work(connection)
     return method(connection, *args, **kwargs)
+
+
+def _driver_call(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
+    # `callproc` and the driver's own methods, such as `copy`, bypass `execute_wrapper`.
+    if (connection := vars(cursor).get("db")) is not None:
+        _journal(connection).note_work(connection)
+    return method(cursor, *args, **kwargs)
 
 
 def _set_autocommit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
@@ -298,6 +308,8 @@ def _end(method: Any, connection: Any) -> None:
 
 
 _wrap("cursor", _cursor)
+_wrap("callproc", _driver_call, CursorWrapper)
+_wrap("__getattr__", _driver_call, CursorWrapper)
 _wrap("set_autocommit", _set_autocommit)
 _wrap("savepoint", _savepoint)
 _wrap("savepoint_commit", _savepoint)
