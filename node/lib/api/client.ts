@@ -267,7 +267,9 @@ export class Client implements AsyncDisposable {
      * @param locks 1 to 100 different locks, also of other clients.
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
      */
-    lockAll(locks: Iterable<Lock>): Locks {
+    lockAll(locks: Iterable<Lock>): Locks;
+    lockAll(locks: Iterable<Lock>, work?: unknown): Locks {
+        refuseWork(work, "lockAll()");
         return new Locks(locks);
     }
 

@@ -22,7 +22,7 @@ import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, vis
 import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { checkMs, checkName, checkOptions, checkText, checkUrl, unrunWorkError } from "./options.js";
+import { checkMs, checkName, checkOptions, checkText, checkUrl, refuseWork, unrunWorkError } from "./options.js";
 import { checkedClientOf, clientFor } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
@@ -131,8 +131,9 @@ export class DistributedLock {
      * @throws {InvalidArgumentError} The name or an option can't be used, or both `url` and `client` are given.
      */
     constructor(name: string, options?: DistributedLockOptions);
-    constructor(name: string, options: WithRedisClient = {}) {
+    constructor(name: string, options: WithRedisClient = {}, work?: unknown) {
         checkName(name);
+        refuseWork(work ?? options, "DistributedLock()");
         const lock = `lock ${quoted(name)}`;
         if (typeof options === "string" || options instanceof Client) {
             throw new InvalidArgumentError(`${lock}: give URL or client by name: { url }, or { client }`, {
@@ -168,8 +169,8 @@ export class DistributedLock {
      * @throws The errors of `Lock.acquire`.
      */
     acquire(): Promise<true>;
-    acquire(options?: unknown): Promise<true> {
-        if (typeof options === "function") {
+    acquire(options?: unknown, work?: unknown): Promise<true> {
+        if (typeof (work ?? options) === "function") {
             return Promise.reject(unrunWorkError("acquire()"));
         }
         if (options !== undefined) {
