@@ -175,6 +175,13 @@ _LANGUAGES = [
     ),
     jvm("jvm", "fencelock"),
     jvm("jvm-shedlock", "shedlock"),
+    script(
+        "jvm-spring",
+        "mvn --batch-mode --no-transfer-progress --file bindings/jvm/libraries -P boot4"
+        " -Dtest='KeptLockTest,StarterTest#theBeans*+theParameters*' test",
+        "setup-redis build-jvm",
+        Pool.TESTS,
+    ),
     script("jvm-api", "scripts/lint/api.sh jvm", "setup-pytest build-jvm"),
     ruby("ruby", "fencelock", "setup-postgres"),
     # These load libraries that would change the other tests.

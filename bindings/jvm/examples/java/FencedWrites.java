@@ -10,7 +10,7 @@ import redis.clients.jedis.JedisPooled;
 public class FencedWrites {
   public static void main(String[] arguments) throws InterruptedException {
     try (JedisPooled redis = new JedisPooled(System.getenv("REDIS_URL"));
-        Client client = Fencelock.connect(redis);
+        Client client = Fencelock.connect();
         Lease lease = client.lock("invoice-17").acquire()) {
       System.out.println("writing under fence " + lease.getFence());
       Fenced data = Fencelock.fenced(redis, lease);

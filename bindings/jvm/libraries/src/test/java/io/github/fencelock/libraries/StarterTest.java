@@ -39,6 +39,7 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.postgresql.ds.PGSimpleDataSource;
 import org.springframework.aop.framework.ProxyFactory;
@@ -46,6 +47,8 @@ import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
 import org.springframework.core.io.ClassPathResource;
@@ -95,6 +98,13 @@ class StarterTest {
       redis.close();
       assertThat(Version.health(context)).isEqualTo("DOWN");
     });
+  }
+
+  @Test
+  @ExtendWith(OutputCaptureExtension.class)
+  void theParametersThatSpringDataDropsAreReported(CapturedOutput log) {
+    service.withPropertyValues("spring.data.redis.url=redis://" + redis.address() + "/0?prefix=eu:&min_replicas=1")
+        .run(context -> assertThat(log).contains("[prefix, min_replicas]"));
   }
 
   @Test

@@ -6,6 +6,7 @@ import io.github.fencelock.Fencelock;
 import java.security.KeyStore;
 import java.time.Duration;
 import java.util.List;
+import java.util.regex.Pattern;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.ssl.SslBundle;
@@ -28,6 +29,9 @@ final class ManagedClient implements DisposableBean {
     this.grace = properties.shutdownGrace();
     Object server = serverOf(properties, beans, new DataSourceUrl(beans, environment));
     boolean hasUrl = server instanceof String;
+    if (!hasUrl) {
+      warnOfParameters(environment.getProperty("spring.data.redis.url", ""));
+    }
     String bundle = properties.tls().bundle();
     if (bundle == null && !hasUrl && environment.getProperty("spring.data.redis.ssl.enabled", Boolean.class, true)) {
       bundle = environment.getProperty("spring.data.redis.ssl.bundle");
@@ -65,6 +69,17 @@ final class ManagedClient implements DisposableBean {
     }
     throw new IllegalStateException("fencelock has no server; set fencelock.url or FENCELOCK_URL, "
         + "set spring.datasource.url to a PostgreSQL, or add spring-boot-starter-data-redis");
+  }
+
+  /** Names the parameters that Spring Boot drops from a URL. Their values are not shown, as one may be a password. */
+  private static void warnOfParameters(String url) {
+    String query = url.replaceFirst("^[^?]*", "");
+    List<String> names = Pattern.compile("[?&]([\\w-]+)=").matcher(query).results().map(one -> one.group(1)).toList();
+    if (!names.isEmpty()) {
+      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
+          "the parameters " + names + " of spring.data.redis.url have no effect on locks; if they are meant for "
+              + "fencelock, set fencelock.url");
+    }
   }
 
   private static ClientOptions optionsOf(FencelockProperties properties) {
