@@ -12,6 +12,10 @@ ActiveJob::Base.logger = Logger.new(nil)
 
 class Row < ActiveRecord::Base; end
 
+class OtherDatabase < ActiveRecord::Base
+  establish_connection(Servers.url("postgres"))
+end
+
 # A queue in the program's database, as those of GoodJob and Delayed Job are.
 class TableAdapter
   def enqueue(_job) = Row.transaction(requires_new: true) { Row.create! }
@@ -69,6 +73,26 @@ class TestJobTransactions < Minitest::Test
       @job.enqueue_after_transaction_commit = :always
       assert_lock_follows_the_transaction
       assert_equal 1, @job.queue_adapter.enqueued_jobs.size
+    end
+
+    def test_a_job_that_waits_for_two_databases
+      @job.enqueue_after_transaction_commit = :always
+      roll_back do
+        job = OtherDatabase.transaction { @job.perform_later }
+        assert job.send(:lock_lifecycle).send(:lock).lease&.held?, "the lock is no longer renewed"
+      end
+      assert_nil holder
+      Row.transaction { OtherDatabase.transaction { @job.perform_later } }
+      assert_queued
+    end
+
+    def test_a_commit_that_fails
+      @job.enqueue_after_transaction_commit = :always
+      sql = "CREATE TABLE twins (id int UNIQUE INITIALLY DEFERRED); INSERT INTO twins VALUES (1), (1)"
+      assert_raises(ActiveRecord::RecordNotUnique) do
+        Row.transaction { @job.perform_later && Row.connection.execute(sql) }
+      end
+      assert_nil holder
     end
 
     def test_a_job_that_never_reaches_its_queue_has_no_lasting_lock

@@ -31,6 +31,7 @@ end
 SidekiqUniqueJobs.config.lock_ttl = ActiveJob::Uniqueness.config.lock_ttl = 50 * 86_400
 CONFIG.client_middleware.prepend(Around, :client)
 CONFIG.server_middleware.prepend(Around, :server)
+CONFIG.server_middleware.add(Class.new(Around), :inner)
 
 class PlainJob
   include Sidekiq::Job
@@ -67,6 +68,8 @@ module Endings
   end
 
   def enqueue = job == PlainJob ? job.perform_async(@argument) : job.perform_later(@argument)
+
+  def use_strategy(lock) = job == UniqueJob ? job.unique(lock, on_conflict: :log) : job.sidekiq_options(lock:)
 
   def queue = Sidekiq::Queue.new
 
@@ -192,6 +195,33 @@ module Endings
     end
   end
 
+  def test_middleware_postpones_the_job_by_perform_in
+    later = ->(item) { Object.const_get(item["class"]).perform_in(500, *item["args"]) }
+    each_case(*%i[server inner].product([rescuing(&later), ->(_, item) { later.call(item) }])) do |place, step|
+      work(job: -> { raise IOError }, place => step)
+      assert_waiting
+      Sidekiq::ScheduledSet.new.first.add_to_queue
+      STEPS.clear && test_success
+    end
+  end
+
+  def test_a_shutdown_restores_a_lock_that_ended_at_the_start
+    each_case(:until_executing, :until_and_while_executing) do |strategy|
+      queue.clear && use_strategy(strategy) && enqueue
+      worker = processor
+      STEPS[:job] = lambda do
+        fetch = Sidekiq::BasicFetch.new(SIDEKIQ_6 ? {queues: ["default"]} : CONFIG.default_capsule)
+        on_other_thread { fetch.bulk_requeue([worker.job], *([{}] if SIDEKIQ_6)) }
+      end
+      worker.send(:process_one)
+      assert_waiting
+      work(job: nil)
+      assert_ended
+    end
+  ensure
+    use_strategy(:until_executed)
+  end
+
   def test_a_crash_before_or_after_the_job_would_leave_a_short_lock
     left = []
     note = -> { left.push(holder.remaining).size }
@@ -310,6 +340,13 @@ class TestPlainJobEndings < Minitest::Test
 
   def job = PlainJob
 
+  def test_a_job_that_enqueues_itself_gets_a_warning
+    warnings = []
+    Sidekiq.logger.stub(:warn, ->(text) { warnings << text }) { work(job: -> { enqueue }) }
+    assert_match(/#{@lock}.*until_and_while_executing/, warnings.join)
+    assert_ended
+  end
+
   def test_middleware_skips_an_inline_job
     queue.clear
     STEPS[:server] = proc {}
@@ -343,4 +380,25 @@ class TestUniqueJobEndings < Minitest::Test
   include Endings
 
   def job = UniqueJob
+
+  def test_perform_now_leaves_the_lock_of_the_queued_copy
+    queued = queue.clear && enqueue
+    2.times { queued.perform_now }
+    assert_waiting
+    test_success
+    queued.perform_now
+    assert_ended
+  end
+
+  def test_a_test_clears_the_fake_queues
+    require "sidekiq/testing"
+    queue.clear && Sidekiq::Testing.fake!
+    [-> { Sidekiq::Worker.clear_all }, -> { ActiveJob::QueueAdapters::SidekiqAdapter::JobWrapper.clear }].each do |way|
+      assert enqueue && holder
+      way.call
+      assert_ended
+    end
+  ensure
+    Sidekiq::Testing.disable!
+  end
 end

@@ -30,15 +30,29 @@ module Fencelock
       @locks = locks
       @jid = jid
       @returned = false
+      @replaceable = !jid.nil?
     end
 
     def of?(jid) = !jid.nil? && jid == @jid
 
     def find(client, name, id) = @locks.find { |lock| [lock.client, lock.name, lock.id] == [client, name, id] }
 
-    # Frees a failed job's lock for an equal job that the handler of its error enqueues, or both jobs would be lost.
+    # Frees the lock for an equal job that is enqueued in place of the run or after its failure, or both would be lost.
     def give_way_to(successor)
-      @locks.each { |lock| lock.finish(again: false) if lock.failed? && lock.name == successor.name } unless @returned
+      return if @returned
+
+      @locks.each { |lock| lock.finish(again: false) if (@replaceable || lock.failed?) && lock.name == successor.name }
+    end
+
+    # Runs the job's own code, which can't replace the job: one that enqueues itself by a model's callback would loop.
+    def performing
+      @replaceable = false
+      failed = true
+      result = yield
+      failed = false
+      result
+    ensure
+      @replaceable = failed
     end
 
     def run

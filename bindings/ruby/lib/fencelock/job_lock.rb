@@ -66,9 +66,11 @@ module Fencelock
       end
     end
 
-    attr_reader :client, :name, :id
+    attr_reader :client, :name, :id, :strategy
     # The {JobReservation} of the last {#enqueue} or {#requeue}, to confirm or withdraw; nil if that acquired no lock.
     attr_reader :reservation
+    # Whether a copy of the job may be in a queue. {#run} then leaves the lock to that copy.
+    attr_writer :copy_queued
 
     # `unavailable` is the error class to raise in place of {UnavailableError}.
     def initialize(client, name, id, strategy: :until_executed, ttl: DEFAULT_TTL, unavailable: UnavailableError)
@@ -156,13 +158,13 @@ module Fencelock
     def stop_holding = logging_failure { abandon_running }
 
     # Frees the lock of a job that has left the queue without a run. The lock of another job stays.
-    def dequeue(state = "queued") = logging_failure { release_holder(own_holder([state])) }
+    def dequeue(states = "queued") = logging_failure { release_holder(own_holder(Array(states))) }
 
     # Frees the lock as if the job had never been enqueued, also with :until_expired.
     def cancel
       @settled = false
       release_running
-      dequeue(queued_state)
+      dequeue([queued_state, "running"])
     end
 
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
@@ -265,12 +267,13 @@ module Fencelock
 
     # Returns whether the job may run.
     def begin_run(exclusive, timeout, foreign, options)
+      @settled = true if @copy_queued && own_holder
       if %i[while_executing until_and_while_executing].include?(@strategy)
         # This method is retried during an outage, which the lease of an earlier attempt may not have survived.
         release_exclusive
         @exclusive = exclude(exclusive, timeout, options) or return false
       end
-      take_over(foreign) if ends_with_job?
+      take_over(foreign) if ends_with_job? && !@settled
       true
     end
 

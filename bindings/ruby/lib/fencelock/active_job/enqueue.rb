@@ -111,7 +111,7 @@ module Fencelock
         free_on_rollback(connections)
       end
 
-      def free_on_rollback(connections) = connections.each { _1.add_transaction_record(TransactionWatch.new(@lock)) }
+      def free_on_rollback(connections) = TransactionWatch.new(@lock, connections)
 
       ActiveSupport::Notifications.subscribe("sql.active_record") do |_name, _start, _finish, _id, payload|
         current&.note_statement(payload[:connection], payload[:sql])

@@ -21,6 +21,7 @@ module Fencelock
 
       # Returns whether the job may enter the queue.
       def admit
+        @enqueued = true
         return true.tap { lock.requeue(delay) } if @dequeued || @job.executions.to_i.positive?
 
         lock.enqueue(delay) || conflict(:conflict, @name, option(:on_conflict))
@@ -45,6 +46,7 @@ module Fencelock
       def performing(&)
         exclusive = strategy == :until_and_while_executing ? @job.runtime_lock_key : lock.name
         limit = @job.lock_options[:runtime_lock_ttl]&.then { |ttl| {max_hold: JobLock.ttl(ttl)} }
+        lock.copy_queued = @enqueued
         return if lock.run(exclusive, fetched: @dequeued && !in_caller?, foreign: @foreign, **limit.to_h, &)
 
         conflict(:runtime_conflict, exclusive, @job.lock_options[:on_runtime_conflict] || option(:on_conflict))

@@ -9,9 +9,23 @@ module Fencelock
     # job that middleware puts back, or one that has waited for a commit.
     # @api private
     module SidekiqPush
+      # Frees the locks of the jobs that a test clears from the queues of `Sidekiq::Testing.fake!`.
+      module FakeQueues
+        def clear_all = free_locks(jobs_by_queue.values + jobs_by_worker.values).then { super }
+
+        def clear_for(queue, name) = free_locks(jobs_by_queue[queue.to_s] + jobs_by_worker[name]).then { super }
+
+        private
+
+        def free_locks(items) = items.flatten.uniq.each { |item| SidekiqPayloads.locks(item).each(&:dequeue) }
+      end
+
       def push(item)
         data = SidekiqPayloads.active_job(item) if item.is_a?(Hash)
         return super unless data&.key?(JobLock::NAME)
+
+        # A program can load Sidekiq's test modes after this file.
+        ::Sidekiq::Queues.singleton_class.prepend(FakeQueues) if defined?(::Sidekiq::Queues)
         return super.tap { Enqueue.current.pushed = true } if Enqueue.current&.of?(data["job_id"])
 
         # Sidekiq's client middleware looks after a lock of `sidekiq_options`.

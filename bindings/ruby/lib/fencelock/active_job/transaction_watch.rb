@@ -15,13 +15,15 @@ module Fencelock
         pools.filter_map(&:active_connection?).select { |connection| connection.current_transaction.joinable? }
       end
 
-      def initialize(lock)
+      def initialize(lock, connections)
         @lock = lock
+        @uncommitted = connections.size
+        connections.each { |connection| connection.add_transaction_record(self) }
       end
 
-      # A job that waits for the commit acquires its lock again when it is stored. If an error in another callback of
-      # the commit prevents that, the lock expires.
-      def before_committed!(*) = @lock.stop_holding
+      # A job that waits for the last commit acquires its lock again when it is stored. If an error in another callback
+      # of the commit prevents that, the lock expires.
+      def before_committed!(*) = (@lock.stop_holding if (@uncommitted -= 1).zero?)
 
       def committed!(**) = nil
 

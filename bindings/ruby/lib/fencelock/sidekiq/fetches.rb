@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require_relative "payloads"
+require "sidekiq/fetch"
 require "sidekiq/processor"
 
 module Fencelock
@@ -22,6 +23,22 @@ module Fencelock
         return super unless item.is_a?(Hash)
 
         JobFetch.new(SidekiqPayloads.locks(item), item["jid"]).run { super }
+      end
+
+      def execute_job(...) = JobFetch.current ? JobFetch.current.performing { super } : super
+    end
+
+    # Acquires the locks that jobs freed at their start, when a shutdown returns those jobs to their queues. It does so
+    # before the push, as another worker may finish a job right after it.
+    module Shutdown
+      # How many seconds the push waits for the locks. The jobs are lost if the process is killed before the push.
+      LOCK_WAIT = 2
+
+      def bulk_requeue(works, ...)
+        locks = works.flat_map { SidekiqPayloads.locks_in_json(_1.job) }.reject { _1.strategy == :until_executed }
+        Thread.new { locks.each { |lock| lock.requeue(0) } }.join(LOCK_WAIT)
+        reservations = locks.filter_map(&:reservation)
+        super.tap { reservations.all?(&:confirm) }
       end
     end
 
@@ -53,6 +70,7 @@ module Fencelock
     end
 
     ::Sidekiq::Processor.prepend(Processor)
+    ::Sidekiq::BasicFetch.prepend(Shutdown)
     ::Sidekiq::JobRetry.prepend(Retry)
   end
   private_constant :SidekiqFetches

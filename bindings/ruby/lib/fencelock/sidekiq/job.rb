@@ -29,7 +29,8 @@ module Fencelock
       def initialize(item, job_class)
         @item = item
         @active_job = SidekiqPayloads.active_job(item)
-        @class = find_class(item["wrapped"] || job_class)
+        @wrapped = item["wrapped"] || @active_job&.[]("job_class")
+        @class = find_class(@wrapped || job_class)
         @options = @class.respond_to?(:get_sidekiq_options) ? @class.get_sidekiq_options : default_options
       end
 
@@ -37,6 +38,8 @@ module Fencelock
 
       # Whether the job was enqueued before. sidekiq-unique-jobs left a digest in the jobs that it accepted.
       def accepted?
+        return true if @active_job && JobFetch.current&.locks&.any? { |lock| lock.id == Job.id(@item) }
+
         [NAME, "lock_digest", "retry_count"].any? { @item.key?(_1) } || @active_job&.fetch("executions", 0)&.positive?
       end
 
@@ -119,7 +122,7 @@ module Fencelock
         nil
       end
 
-      def class_name = (@item["wrapped"] || @item["class"]).to_s
+      def class_name = (@wrapped || @item["class"]).to_s
 
       def class_part = option("unique_across_workers") ? "" : "#{class_name}:"
 

@@ -49,13 +49,23 @@ module Fencelock
           if job.accepted?
             lock.requeue(job.delay, Pushes.seconds)
           elsif !admit(job, lock, pool)
-            action = job.on_conflict(:client)
-            return action == :reschedule ? reschedule(job, pool, POSTPONED => true) : drop(job, action)
+            return refuse(job, pool)
           end
           continue_push(job, lock, &)
         end
 
         private
+
+        def refuse(job, pool)
+          action = job.on_conflict(:client)
+          return reschedule(job, pool, POSTPONED => true) if action == :reschedule
+
+          if action != :raise && Fencelock.job_lease&.name == job.name
+            ::Sidekiq.logger.warn("skipping #{job}: the job that enqueues it still has its lock; " \
+                                  "to let a job enqueue itself, write `lock: :until_and_while_executing`")
+          end
+          drop(job, action)
+        end
 
         def admit(job, lock, pool)
           deadline = now + (job.timeout || Float::INFINITY)

@@ -6,6 +6,9 @@ module Fencelock
   # Finds the locks that a payload of Sidekiq names: that of `sidekiq_options`, and that of ActiveJob's `unique`.
   # @api private
   module SidekiqPayloads
+    # The classes that run an ActiveJob. A payload from their own `perform_in` lacks the field "wrapped".
+    WRAPPERS = %w[ActiveJob::QueueAdapters::SidekiqAdapter::JobWrapper Sidekiq::ActiveJob::Wrapper].freeze
+
     @readers = []
 
     class << self
@@ -31,7 +34,7 @@ module Fencelock
 
       # Returns the serialized ActiveJob in a payload; nil for another job.
       def active_job(item)
-        data = Array(item["args"]).first if item["wrapped"]
+        data = Array(item["args"]).first if item["wrapped"] || WRAPPERS.include?(item["class"].to_s)
         data if data.is_a?(Hash) && data.key?("job_id")
       end
 
