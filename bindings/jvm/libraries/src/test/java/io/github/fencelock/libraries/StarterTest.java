@@ -56,6 +56,7 @@ import org.springframework.integration.support.locks.DefaultLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+import org.springframework.jdbc.datasource.UserCredentialsDataSourceAdapter;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 
 /** The starter in a service with all of Boot's configurations, and alone. */
@@ -164,6 +165,8 @@ class StarterTest {
 
   @Test
   void aServiceNeedsAnAddressButNoServerToStart() {
+    alone.withBean(DataSource.class, () -> new DriverManagerDataSource())
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("from a primary DataSource"));
     alone.run(context -> assertThat(context).getFailure().hasMessageContaining("set fencelock.url"));
     redis.close();
     var down = alone.withPropertyValues("fencelock.url=redis://" + redis.address());
@@ -214,8 +217,12 @@ class StarterTest {
       simple.setUser("a+b");
       simple.setPassword(Redis.PASSWORD);
       var plain = new DriverManagerDataSource(url, "a+b", Redis.PASSWORD);
+      var adapter = new UserCredentialsDataSourceAdapter();
+      adapter.setTargetDataSource(new DriverManagerDataSource(url, "unused", "unused"));
+      adapter.setUsername("a+b");
+      adapter.setPassword(Redis.PASSWORD);
       var base = alone.withPropertyValues(unused);
-      for (DataSource source : List.of(pool, simple, plain, new LazyConnectionDataSourceProxy(pool),
+      for (DataSource source : List.of(pool, simple, plain, adapter, new LazyConnectionDataSourceProxy(pool),
           (DataSource) new ProxyFactory(plain).getProxy())) {
         assertLogsInToShop(base.withBean("other", DataSource.class, () -> new DriverManagerDataSource(server + "/b"))
             .withBean("main", DataSource.class, () -> source, bean -> bean.setPrimary(true)), database);

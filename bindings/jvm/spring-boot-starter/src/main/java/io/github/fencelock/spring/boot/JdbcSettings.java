@@ -12,10 +12,12 @@ import javax.sql.DataSource;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.InvalidPropertyException;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
 /** A JDBC URL, and the login and the driver's properties that a service gives beside it. */
@@ -55,19 +57,34 @@ final class JdbcSettings {
   /** Reads the getters of a {@code DataSource} or of {@code JdbcConnectionDetails}. It opens no connection. */
   static JdbcSettings ofBean(Object bean) {
     Object source = bean;
+    Map<String, String> login = Map.of();
     for (int depth = 0; depth < MAX_WRAPPERS; depth++) {
+      login = login.isEmpty() ? readAdapterLogin(source) : login;
       Object inner = unwrap(source);
       if (inner == null || inner == source) {
         break;
       }
       source = inner;
     }
-    return new JdbcSettings(
+    JdbcSettings settings = new JdbcSettings(
         readUrl(source),
         readGetter(source, String.class, "username", "user"),
         // Tomcat's pool returns a notice in place of its password.
         readGetter(source, String.class, "poolProperties.password", "password"),
         readGetter(source, Map.class, "dataSourceProperties", "connectionProperties", "dbProperties"));
+    settings.parameters.putAll(login);
+    return settings;
+  }
+
+  /** Reads the login of a {@code UserCredentialsDataSourceAdapter}, which has no getters for it. */
+  private static Map<String, String> readAdapterLogin(Object source) {
+    DirectFieldAccessor fields = new DirectFieldAccessor(source);
+    if (ClassUtils.hasMethod(source.getClass(), "removeCredentialsFromCurrentThread")
+        && fields.isReadableProperty("username") && fields.isReadableProperty("password")
+        && fields.getPropertyValue("username") instanceof String user && !user.isEmpty()) {
+      return Map.of("user", user, "password", fields.getPropertyValue("password") instanceof String text ? text : "");
+    }
+    return Map.of();
   }
 
   static boolean isPostgres(String url) {

@@ -7,6 +7,7 @@ import java.security.KeyStore;
 import java.time.Duration;
 import java.util.List;
 import java.util.regex.Pattern;
+import javax.sql.DataSource;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.ssl.SslBundle;
@@ -66,6 +67,10 @@ final class ManagedClient implements DisposableBean {
     String url = database.get();
     if (url != null) {
       return url;
+    }
+    if (beans.getBeanNamesForType(DataSource.class).length > 0) {
+      throw new IllegalStateException("fencelock has no server, as it can't read a PostgreSQL's URL from a primary "
+          + "DataSource; set fencelock.url or FENCELOCK_URL, or add spring-boot-starter-data-redis");
     }
     throw new IllegalStateException("fencelock has no server; set fencelock.url or FENCELOCK_URL, "
         + "set spring.datasource.url to a PostgreSQL, or add spring-boot-starter-data-redis");
