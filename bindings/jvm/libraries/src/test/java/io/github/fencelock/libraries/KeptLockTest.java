@@ -22,6 +22,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -52,7 +54,7 @@ class KeptLockTest {
 
     @Bean
     PlatformTransactionManager audit() {
-      return newManager();
+      return ProxyFactory.getProxy(PlatformTransactionManager.class, new SingletonTargetSource(newManager()));
     }
 
     @TransactionalEventListener
@@ -204,15 +206,15 @@ class KeptLockTest {
   }
 
   @Test
-  void aTransactionAroundAnotherManagersKeepsTheLocksOfItsOwnMethods() {
+  void aTransactionAroundAnotherManagersKeepsLocksToo() {
     in("shop", outer -> {
       in("audit", inner -> {
         methods.required();
         methods.audit();
         methods.plain("a");
-        assertThat(taken()).containsExactly("a", "required");
+        assertThat(taken()).containsExactly("a", "required", "audit");
       });
-      assertThat(taken()).as("[broken promise] free before the commit").containsExactly("required");
+      assertThat(taken()).as("[broken promise] free before the commit").containsExactly("a", "required", "audit");
     });
     assertThat(taken()).isEmpty();
   }
@@ -247,10 +249,7 @@ class KeptLockTest {
   @Test
   void aKeptLockIsFreeInHooksAndListeners() {
     List<List<String>> seen = new ArrayList<>();
-    Runnable hook = () -> {
-      methods.required();
-      seen.add(taken());
-    };
+    Runnable hook = () -> seen.add(taken());
     in("shop", status -> {
       context.publishEvent(hook);
       TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
@@ -267,6 +266,46 @@ class KeptLockTest {
       methods.plain("a");
     });
     assertThat(seen).containsExactly(List.of(), List.of());
+  }
+
+  @Test
+  @ExtendWith(OutputCaptureExtension.class)
+  void aMethodThatJoinsInAHookWarnsAndKeepsItsLockThroughAllHooks(CapturedOutput log) {
+    List<String> seen = new ArrayList<>();
+    in("shop", status -> {
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void afterCommit() {
+          methods.plain("a");
+        }
+      });
+      context.publishEvent((Runnable) () -> {
+        methods.requiresNew(methods::supports);
+        methods.notSupported();
+        methods.required();
+        methods.required();
+        seen.addAll(taken());
+      });
+    });
+    assertThat(seen).containsExactly("a", "required");
+    assertThat(taken()).isEmpty();
+    assertThat(log).containsOnlyOnce(".required ran in a hook").contains("REQUIRES_NEW").doesNotContain("requiresNew");
+  }
+
+  @Test
+  void aManagerWithoutSynchronizationKeepsLocks() {
+    context.getBean("shop", DataSourceTransactionManager.class)
+        .setTransactionSynchronization(DataSourceTransactionManager.SYNCHRONIZATION_NEVER);
+    aMethodThatCanWriteInTheTransactionKeepsItsLock();
+    aMethodThatDoesNotJoinFreesItsLockWhenItReturns();
+  }
+
+  @Test
+  void aManagerBehindAProxyKeepsNoLockOfANewTransaction() {
+    in("audit", status -> {
+      methods.audit();
+      assertThat(taken()).isEmpty();
+    });
   }
 
   @Test

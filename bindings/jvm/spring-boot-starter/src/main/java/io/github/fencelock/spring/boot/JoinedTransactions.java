@@ -33,25 +33,26 @@ final class JoinedTransactions {
   private JoinedTransactions() {}
 
   /** Hands the lock of a call that has just ended to each transaction that it has joined. */
-  static void keep(HeldLocks.Hold hold, MethodInvocation call, Advisor lockAdvisor) {
+  static void keep(HeldLocks.Hold hold, LockedMethod method, MethodInvocation call, Advisor lockAdvisor) {
     Set<OpenTransaction> joined = new HashSet<>();
-    // Statements run in the caller's transaction unless its own manager suspends it, also without an annotation.
-    OpenTransaction.current().ifPresent(joined::add);
+    // Statements run in each open transaction unless its own manager suspends it, also without an annotation.
+    OpenTransaction.bound().forEach(joined::add);
     Class<?> type = AopUtils.getTargetClass(call.getThis());
     advisorsInside(call, lockAdvisor).forEach(advisor -> {
       if (advisor.getAdvice() instanceof TransactionInterceptor interceptor && isAppliedTo(advisor, call, type)) {
         TransactionAttribute attribute =
             interceptor.getTransactionAttributeSource().getTransactionAttribute(call.getMethod(), type);
         managerOf(interceptor, attribute, type).flatMap(OpenTransaction::of).ifPresent(open -> {
-          if (leavesWorkIn(open, attribute)) {
-            joined.add(open);
-          } else {
+          if (!leavesWorkIn(open, attribute)) {
             joined.remove(open);
           }
         });
       }
     });
     joined.forEach(open -> open.kept.add(hold));
+    if (joined.stream().anyMatch(OpenTransaction::isOver)) {
+      method.warnOfCallInHook();
+    }
   }
 
   private static boolean leavesWorkIn(OpenTransaction open, TransactionAttribute attribute) {
@@ -90,7 +91,8 @@ final class JoinedTransactions {
     }
     return DETERMINE_MANAGER.map(method -> {
       Object[] arguments = Arrays.copyOf(new Object[] {attribute, type}, method.getParameterCount());
-      return (TransactionManager) ReflectionUtils.invokeMethod(method, interceptor, arguments);
+      return (TransactionManager)
+          TransactionWatcher.withoutProxy(ReflectionUtils.invokeMethod(method, interceptor, arguments));
     });
   }
 

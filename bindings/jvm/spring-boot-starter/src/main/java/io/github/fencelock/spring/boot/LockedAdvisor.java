@@ -79,7 +79,7 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
       } finally {
         // A method that throws may have written too, and its caller may still commit.
         if (isInTransaction()) {
-          JoinedTransactions.keep(hold, call, this);
+          JoinedTransactions.keep(hold, method, call, this);
         }
       }
     }

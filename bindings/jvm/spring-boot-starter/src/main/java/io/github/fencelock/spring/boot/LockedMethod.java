@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import org.springframework.boot.convert.DurationStyle;
@@ -45,6 +46,7 @@ final class LockedMethod {
   private final Duration timeout;
   private final Duration ttl;
   private final String group;
+  private final AtomicBoolean hasWarnedOfHook = new AtomicBoolean();
 
   /** {@code resolve} replaces the placeholders of properties. */
   LockedMethod(Method method, Class<?> beanType, Locked locked, UnaryOperator<String> resolve) {
@@ -163,6 +165,15 @@ final class LockedMethod {
       } catch (InterruptedException interrupted) {
         Thread.currentThread().interrupt();
       }
+    }
+  }
+
+  /** Warns once. A hook's write commits when Spring restores autocommit, and Spring calls nothing after that. */
+  void warnOfCallInHook() {
+    if (!hasWarnedOfHook.getAndSet(true)) {
+      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING, this + " ran in a hook or listener of "
+          + "a finished transaction, where a write commits after the lock's release, or never; give it "
+          + "@Transactional(propagation = REQUIRES_NEW), or NOT_SUPPORTED if it doesn't write in that database");
     }
   }
 

@@ -3,6 +3,7 @@ package io.github.fencelock.spring.boot;
 import java.util.Deque;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.stream.Stream;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.support.ResourceTransactionManager;
@@ -22,8 +23,8 @@ final class OpenTransaction implements TransactionSynchronization {
   /** The holder of the transaction's connection or session; null if there is none, as with JTA. */
   private final Object resource;
   /** Whether Spring's synchronizations are this transaction's. Another manager's transaction also replaces them. */
-  private boolean isCurrent = true;
-  private boolean isCommitted;
+  private boolean isCurrent;
+  private boolean isOver;
 
   private OpenTransaction(TransactionManager manager, TransactionExecution execution) {
     this.manager = manager;
@@ -31,22 +32,24 @@ final class OpenTransaction implements TransactionSynchronization {
     this.resource = boundResource(manager);
   }
 
-  /** Starts to follow Spring's current transaction, unless there is none, or it is followed already. */
+  /** Follows a transaction that a manager reports. Without a manager, follows Spring's current one, if it is new. */
   static void begin(TransactionManager manager, TransactionExecution execution) {
-    if (isSpringInTransaction() && STACKS.get().stream().noneMatch(open -> open.isCurrent)) {
-      OpenTransaction begun = new OpenTransaction(manager, execution);
+    // A transaction's end goes unreported if one of the program's listeners throws.
+    STACKS.get().stream().filter(open -> open.execution != null && open.execution.isCompleted())
+        .forEach(OpenTransaction::close);
+    OpenTransaction begun = new OpenTransaction(manager, execution);
+    begun.isCurrent = isSpringInTransaction() && begun.stack.stream().noneMatch(open -> open.isCurrent);
+    if (begun.isCurrent) {
       TransactionSynchronizationManager.registerSynchronization(begun);
+    }
+    if (begun.isCurrent || begun.resource != null) {
       begun.stack.push(begun);
     }
   }
 
-  /** Ends a transaction whose synchronizations the program has cleared. It would keep all later locks for ever. */
+  /** Ends a transaction at Spring's last report of it, which follows all hooks, and needs no synchronization. */
   static void end(TransactionExecution execution) {
-    for (OpenTransaction open : STACKS.get()) {
-      if (open.execution == execution) {
-        open.afterCompletion(STATUS_UNKNOWN);
-      }
-    }
+    STACKS.get().stream().filter(open -> open.execution == execution).forEach(OpenTransaction::close);
   }
 
   /** Whether this thread has a transaction, even a suspended one. */
@@ -54,10 +57,10 @@ final class OpenTransaction implements TransactionSynchronization {
     return !STACKS.get().isEmpty() || isSpringInTransaction();
   }
 
-  /** Returns Spring's current transaction, unless it has committed, and is running its hooks. */
-  static Optional<OpenTransaction> current() {
+  /** Returns the transactions on whose connections this thread's statements run. */
+  static Stream<OpenTransaction> bound() {
     begin(null, null);
-    return STACKS.get().stream().filter(open -> open.isCurrent && !open.isCommitted).findFirst();
+    return STACKS.get().stream().filter(open -> open.isCurrent && !open.isOver || open.isJoinedBy(open.manager));
   }
 
   /** Returns the transaction that this manager would join, which may be around another manager's. */
@@ -65,9 +68,14 @@ final class OpenTransaction implements TransactionSynchronization {
     return STACKS.get().stream().filter(open -> open.isJoinedBy(manager)).findFirst();
   }
 
+  /** Whether the transaction has committed or rolled back. Its hooks can still write on its connection. */
+  boolean isOver() {
+    return isOver;
+  }
+
   private boolean isJoinedBy(TransactionManager other) {
     // Two managers of one DataSource share their transactions, so the resource decides.
-    return !isCommitted && (resource == null ? isCurrent && other == manager : resource == boundResource(other));
+    return resource == null ? isCurrent && !isOver && other == manager : resource == boundResource(other);
   }
 
   private static boolean isSpringInTransaction() {
@@ -127,13 +135,24 @@ final class OpenTransaction implements TransactionSynchronization {
   public void afterCommit() {
     // In a container's JTA transaction, Spring calls this before the real commit.
     if (manager != null) {
-      isCommitted = true;
+      isOver = true;
       kept.releaseAll();
     }
   }
 
   @Override
   public void afterCompletion(int status) {
+    isCurrent = false;
+    // After a failed commit, the manager may report nothing more.
+    if (manager == null || status == STATUS_UNKNOWN) {
+      close();
+    } else if (!isOver) {
+      isOver = true;
+      kept.releaseAll();
+    }
+  }
+
+  private void close() {
     stack.remove(this);
     kept.releaseAll();
   }

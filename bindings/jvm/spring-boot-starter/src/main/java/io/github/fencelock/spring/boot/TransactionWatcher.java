@@ -2,6 +2,7 @@ package io.github.fencelock.spring.boot;
 
 import java.util.ArrayList;
 import java.util.List;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.transaction.ConfigurableTransactionManager;
@@ -19,13 +20,22 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
     // A reactive manager commits on any thread, whose leases say nothing about the transaction.
-    if (bean instanceof PlatformTransactionManager && bean instanceof ConfigurableTransactionManager manager) {
+    if (bean instanceof PlatformTransactionManager
+        && withoutProxy(bean) instanceof ConfigurableTransactionManager manager) {
       // The list is copied, as the program may have set an immutable one.
       List<TransactionExecutionListener> listeners = new ArrayList<>(manager.getTransactionExecutionListeners());
+      // A manager and its proxy may both be beans.
+      listeners.remove(new Listener(manager));
       listeners.add(new Listener(manager));
       manager.setTransactionExecutionListeners(listeners);
     }
     return bean;
+  }
+
+  /** Returns the manager behind Spring's proxies, which may hide its listeners and its resource. */
+  static Object withoutProxy(Object manager) {
+    Object target = AopProxyUtils.getSingletonTarget(manager);
+    return target == null ? manager : withoutProxy(target);
   }
 
   /** The priority makes this processor exist before other processors, which may need a transaction manager. */
