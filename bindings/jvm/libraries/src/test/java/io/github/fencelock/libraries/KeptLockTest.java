@@ -269,7 +269,7 @@ class KeptLockTest {
   }
 
   @Test
-  @ExtendWith(OutputCaptureExtension.class)
+  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
   void aMethodThatJoinsInAHookWarnsAndKeepsItsLockThroughAllHooks(CapturedOutput log) {
     List<String> seen = new ArrayList<>();
     in("shop", status -> {
@@ -383,7 +383,7 @@ class KeptLockTest {
   }
 
   @Test
-  @ExtendWith(OutputCaptureExtension.class)
+  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
   void aLongWaitWarnsOfADeadlockAndGoesOn(CapturedOutput log) throws Exception {
     FutureTask<Void> request = new FutureTask<>(() -> in("shop", status -> methods.plain("a")), null);
     try (Lease other = client.lock("a").ttl(Duration.ofMinutes(5)).acquire()) {

@@ -102,7 +102,7 @@ class StarterTest {
   }
 
   @Test
-  @ExtendWith(OutputCaptureExtension.class)
+  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
   void theParametersThatSpringDataDropsAreReported(CapturedOutput log) {
     service.withPropertyValues("spring.data.redis.url=redis://" + redis.address() + "/0?prefix=eu:&min_replicas=1")
         .run(context -> assertThat(log).contains("[prefix, min_replicas]"));
