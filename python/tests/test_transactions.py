@@ -262,7 +262,8 @@ def test_a_call_without_open_work_keeps_no_lock(
 
 
 @pytest.mark.parametrize(
-    "how", ["read", "old cursor", "callproc", "copy", "driver", "nested", "async", "error"]
+    "how",
+    ["read", "old cursor", "callproc", "copy", "debug copy", "driver", "nested", "async", "error"],
 )
 def test_any_work_keeps_the_lock(
     client: fencelock.Client, monkeypatch: pytest.MonkeyPatch, how: str
@@ -276,13 +277,15 @@ def test_any_work_keeps_the_lock(
             # Like `callproc` and `copy`, this bypasses `execute_wrapper`.
             "driver": lambda: connection.cursor().cursor.execute(INSERT),
             # SQLite lacks these two, but the attempt counts.
-            "callproc": lambda: pytest.raises(AttributeError, cursor.callproc, "pay"),
+            "callproc": lambda: cursor.callproc("pay"),
             "copy": lambda: hasattr(cursor, "copy"),
+            # With DEBUG, PostgreSQL's cursor has a `copy` of its own, which only calls this.
+            "debug copy": lambda: connection.make_debug_cursor(cursor.cursor).debug_sql("COPY"),
             "nested": client.locked("b")(pay),
             "async": async_to_sync(sync_to_async(pay)),
             "error": lambda: pay() / 0,
         }
-        with contextlib.suppress(ZeroDivisionError):
+        with contextlib.suppress(ZeroDivisionError, AttributeError):
             client.locked("a")(lambda: works[how]())()
         client.locked("a")(lambda: None)()
         assert is_taken(client)

@@ -20,7 +20,7 @@ import django
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.utils import CursorWrapper
+from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
 from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import before_commit, check_not_lost, note_transaction
@@ -310,6 +310,7 @@ def _end(method: Any, connection: Any) -> None:
 _wrap("cursor", _cursor)
 _wrap("callproc", _driver_call, CursorWrapper)
 _wrap("__getattr__", _driver_call, CursorWrapper)
+_wrap("debug_sql", _driver_call, CursorDebugWrapper)
 _wrap("set_autocommit", _set_autocommit)
 _wrap("savepoint", _savepoint)
 _wrap("savepoint_commit", _savepoint)
