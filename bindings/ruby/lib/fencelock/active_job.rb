@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 require "active_job"
-require "digest"
+require "digest/md5"
 require_relative "job_lock"
 require_relative "active_job/job"
 
