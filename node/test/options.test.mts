@@ -206,10 +206,10 @@ test("a function that a call would never run is refused", async () => {
         assert.throws(() => (client as Any).lock("unrun", ...given), advice);
         assert.throws(() => new (DistributedLock as Any)("unrun", ...given), advice);
         await assert.rejects((new DistributedLock("unrun", { client }) as Any).acquire(...given), advice);
+        assert.throws(() => (client as Any).lockAll([lock], ...given), advice);
         for (const target of [lock, client.lockAll([lock])] as Any[]) {
             await assert.rejects(target.acquire(...given), advice);
             await assert.rejects(target.tryAcquire(...given), advice);
         }
     }
-    assert.throws(() => (client as Any).lockAll([lock], assert.fail), advice);
 });

@@ -268,8 +268,8 @@ export class Client implements AsyncDisposable {
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
      */
     lockAll(locks: Iterable<Lock>): Locks;
-    lockAll(locks: Iterable<Lock>, work?: unknown): Locks {
-        refuseWork(work, "lockAll()");
+    lockAll(locks: Iterable<Lock>, options?: unknown, work?: unknown): Locks {
+        refuseWork(work ?? options, "lockAll()");
         return new Locks(locks);
     }
 
