@@ -36,9 +36,15 @@ enum { HANG_LIMIT_MS = 60000 };
 
 #define OK(call) EXPECT(FENCELOCK_OK, call)
 
+// On a busy machine, a program with sanitizers can outlast the default timeouts of 5 s.
 static inline fencelock_client *connected(void) {
   fencelock_client *client = NULL;
-  OK(fencelock_connect(NULL, NULL, &client, &error));
+  fencelock_client_options *options = NULL;
+  OK(fencelock_client_options_new(&options, &error));
+  OK(fencelock_client_options_set_connect_timeout_ms(options, HANG_LIMIT_MS, &error));
+  OK(fencelock_client_options_set_response_timeout_ms(options, HANG_LIMIT_MS, &error));
+  OK(fencelock_connect(NULL, options, &client, &error));
+  CHECK(fencelock_client_options_free(options) == FENCELOCK_OK);
   CHECK(client != NULL);
   return client;
 }

@@ -156,6 +156,8 @@ static void many_threads_get_each_result_once(void) {
     OK(fencelock_wait_event(client, 10, &event, &error));
     if (event.kind == 0)
       continue;
+    if (event.error != NULL)
+      fprintf(stderr, "%s\n", fencelock_error_message(event.error));
     CHECK(event.status == FENCELOCK_OK);
     CHECK(fencelock_lease_free(event.lease) == FENCELOCK_OK);
     decided++;
