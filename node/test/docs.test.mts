@@ -3,14 +3,15 @@
 
 import assert from "node:assert/strict";
 import { execFile, spawnSync } from "node:child_process";
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
 import { HANG_LIMIT, PACKAGE, type Server, startServer } from "./server.mjs";
 
 const ROOT = join(PACKAGE, "..");
-const FOLDER = join(PACKAGE, "build/docs");
+/** Each run has its own folder, as several versions of Node may run this file at once. */
+const FOLDER = mkdtempSync(join(PACKAGE, "build/docs-"));
 
 let server: Server;
 
@@ -61,8 +62,6 @@ function writeApiExamples(): Example[] {
     return found;
 }
 
-rmSync(FOLDER, { recursive: true, force: true });
-mkdirSync(FOLDER, { recursive: true });
 const manualExamples = writeManualExamples();
 const apiExamples = writeApiExamples();
 
@@ -79,7 +78,10 @@ before(async () => {
     assert.equal(compiled.status, 0, `${relative(ROOT, FOLDER)}: ${compiled.stdout}`);
 });
 
-after(() => server.stop());
+after(async () => {
+    await server.stop();
+    rmSync(FOLDER, { recursive: true });
+});
 
 test("the manual has examples", () => assert.ok(manualExamples.length > 5));
 
