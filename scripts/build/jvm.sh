@@ -14,7 +14,7 @@ is_stale() {
 
 maven() {
     local log="$CARGO_TARGET_DIR/maven.log"
-    limited 900 mvn --batch-mode "$@" >"$log" 2>&1 || {
+    mvn --batch-mode "$@" >"$log" 2>&1 || {
         grep -E 'ERROR|FAIL|Tests run' "$log" | head -60 >&2
         fail "mvn $* (full log: $log)"
     }
