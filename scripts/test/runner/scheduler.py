@@ -20,8 +20,8 @@ _CAPACITY = {
     Pool.CARGO: 1,
     Pool.BUILD: _CORES + 1,
     Pool.COMPUTE: _CORES,
-    # Most tests wait far more than they compute.
-    Pool.TESTS: max(4, _CORES),
+    # Each suite runs several tests at once. More suites would starve clients past their timeouts.
+    Pool.TESTS: max(2, _CORES),
     Pool.ALONE: 1,
 }
 _POLL_S = 0.1
