@@ -7,7 +7,7 @@ use fencelock::blocking::Client;
 use fencelock::{Error, ErrorKind};
 use fencelock_testserver::{Authority, TestPostgres};
 
-use super::Stage;
+use super::{Stage, connect};
 
 const PASSWORD: &str = "canary:ü@/";
 const ESCAPED: &str = "canary%3A%C3%BC%40%2F";
@@ -39,7 +39,7 @@ impl Stage {
 
     /// Acquires a lock through `url`, and returns whether the connection is encrypted.
     fn lock_by(&self, url: &str) -> Result<bool, Error> {
-        let client = Client::connect(url)?;
+        let client = connect(url)?;
         let _held = client.lock("a").acquire()?;
         Ok(self.session().truth(
             "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)

@@ -68,3 +68,9 @@ fn repeat(session: &mut Session, range: Range<u32>, call: &str) {
 fn await_waiters(client: &Client, lock: &str, count: u64) {
     eventually("waiters in the queue", || client.inspect(lock).unwrap().waiters == count);
 }
+
+/// Connects with timeouts that a login and the schema's installation meet on a busy machine.
+fn connect(url: &str) -> fencelock::Result<Client> {
+    let options = ClientOptions::new().connect_timeout(HANG_LIMIT).response_timeout(HANG_LIMIT);
+    Client::connect_with(url, options)
+}

@@ -11,7 +11,7 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 use fencelock_testserver::{Session, TestBouncer};
 
-use super::{Stage, await_waiters, eventually};
+use super::{Stage, await_waiters, connect, eventually};
 use crate::common::{FAILING_WAIT, HANG_LIMIT};
 
 /// The application's defaults. Each differs from what fencelock needs for its calls.
@@ -67,11 +67,11 @@ fn waiting_clients(bouncer: &TestBouncer) -> usize {
 
 /// Queues callers of separate clients one by one, and asserts that they get the lock in that order.
 fn assert_served_in_order(url: &str) {
-    let (first, order) = (Client::connect(url).unwrap(), Mutex::new(Vec::new()));
+    let (first, order) = (connect(url).unwrap(), Mutex::new(Vec::new()));
     let held = first.lock("a").acquire().unwrap();
     thread::scope(|scope| {
         for number in 1..=4 {
-            let (client, order) = (Client::connect(url).unwrap(), &order);
+            let (client, order) = (connect(url).unwrap(), &order);
             scope.spawn(move || {
                 let lease = client.lock("a").acquire_timeout(HANG_LIMIT).unwrap();
                 lease.renew().unwrap();
@@ -98,7 +98,7 @@ fn every_mode_installs_the_schema_serves_waiters_and_leaves_the_session_unchange
             TestBouncer::start_with(&stage.server, mode, &["default_pool_size=1", setting]);
         let application = Application::new(&bouncer);
         assert_served_in_order(&bouncer.url());
-        assert!(!is_notified(&Client::connect(&bouncer.url()).unwrap()));
+        assert!(!is_notified(&connect(&bouncer.url()).unwrap()));
         application.assert_unchanged(&mut bouncer.session("postgres"));
     }
 }
@@ -122,7 +122,7 @@ fn clients_that_connect_at_once_never_change_a_session_of_the_application() {
         let workers = [(); 8].map(|()| {
             scope.spawn(|| {
                 for number in 0..8 {
-                    let client = Client::connect(&bouncer.url()).unwrap();
+                    let client = connect(&bouncer.url()).unwrap();
                     let lease =
                         client.lock(format!("n{number}")).acquire_timeout(HANG_LIMIT).unwrap();
                     lease.renew().unwrap();
@@ -143,7 +143,7 @@ fn the_application_keeps_the_encoding_of_its_database() {
     let stage = Stage::new();
     stage.session().run("CREATE DATABASE latin TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'");
     let bouncer = TestBouncer::start_with(&stage.server, "transaction", &["default_pool_size=1"]);
-    let client = Client::connect(&bouncer.url_of("latin")).unwrap();
+    let client = connect(&bouncer.url_of("latin")).unwrap();
     let _held = client.lock("ü").acquire().unwrap();
     assert_eq!(bouncer.session("latin").text("SHOW client_encoding"), "LATIN1");
     assert_eq!(client.list("*", 1).unwrap()[0].name, "ü");
@@ -173,7 +173,7 @@ fn a_pooler_that_reports_the_real_process_id_is_not_mistaken_for_the_server() {
         greeting[key..key + 4].copy_from_slice(&process.to_be_bytes());
         client.write_all(&greeting[..length]).and_then(|()| copy(&mut pooler, &mut client))
     });
-    let _held = Client::connect(&url).unwrap().lock("a").acquire().unwrap();
+    let _held = connect(&url).unwrap().lock("a").acquire().unwrap();
     application.assert_unchanged(&mut session);
 }
 
@@ -199,7 +199,7 @@ fn in_transaction_mode_a_new_lock_has_one_holder_whatever_the_isolation() {
     let stage = Stage::with(&["default_transaction_isolation=serializable"]);
     let bouncer = TestBouncer::start(&stage.server, "transaction");
     let take_all = || {
-        let client = Client::connect(&bouncer.url()).unwrap();
+        let client = connect(&bouncer.url()).unwrap();
         let take = |number| client.lock(format!("n{number}")).try_acquire().unwrap();
         (0..100).filter_map(take).collect::<Vec<_>>()
     };
@@ -217,7 +217,7 @@ fn connections_add_no_entries_to_pg_stat_statements() {
     session.run("CREATE EXTENSION pg_stat_statements");
     let mut entries_after = |connections| {
         for url in [stage.server.url(), bouncer.url()].iter().cycle().take(connections) {
-            Client::connect(url).unwrap().lock("a").acquire().unwrap().release().unwrap();
+            connect(url).unwrap().lock("a").acquire().unwrap().release().unwrap();
         }
         session
             .number("SELECT count(*) FROM pg_stat_statements WHERE query !~ 'pg_stat_statements'")
@@ -234,7 +234,7 @@ fn a_role_that_may_not_use_plpgsql_is_still_notified() {
         "CREATE ROLE app LOGIN; REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC;
          GRANT USAGE ON SCHEMA fencelock TO app; GRANT ALL ON ALL TABLES IN SCHEMA fencelock TO app",
     );
-    let client = Client::connect(&stage.url_for("app")).unwrap();
+    let client = connect(&stage.url_for("app")).unwrap();
     let lock = client.lock("a").ttl(Duration::from_secs(3600));
     let held = lock.acquire().unwrap();
     assert!(session.truth("SELECT fencelock.force_release('a')"));

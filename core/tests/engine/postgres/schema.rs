@@ -5,7 +5,7 @@ use std::thread;
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, postgres_schema};
 
-use super::Stage;
+use super::{Stage, connect};
 use crate::common::HANG_LIMIT;
 
 impl Stage {
@@ -33,7 +33,7 @@ fn concurrent_clients_install_the_schema_once_whatever_the_roles_settings() {
     thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
-                let client = Client::connect(&stage.url_for("app")).unwrap();
+                let client = connect(&stage.url_for("app")).unwrap();
                 client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
             });
         }
@@ -46,7 +46,7 @@ fn the_error_for_missing_permissions_says_what_to_run() {
     let stage = Stage::new();
     let mut owner = stage.session();
     owner.run("CREATE ROLE app LOGIN");
-    let take = || Client::connect(&stage.url_for("app"))?.lock("a").acquire_timeout(HANG_LIMIT);
+    let take = || connect(&stage.url_for("app"))?.lock("a").acquire_timeout(HANG_LIMIT);
     let missing = take().unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::Denied);
     assert!(missing.to_string().contains("fencelock postgres-schema"), "{missing}");
@@ -63,7 +63,7 @@ fn the_error_for_missing_permissions_says_what_to_run() {
 fn a_role_installs_into_an_empty_schema_that_it_was_given() {
     let stage = Stage::new();
     stage.session().run("CREATE ROLE app LOGIN; CREATE SCHEMA fencelock AUTHORIZATION app");
-    Client::connect(&stage.url_for("app")).unwrap().lock("a").acquire().unwrap().release().unwrap();
+    connect(&stage.url_for("app")).unwrap().lock("a").acquire().unwrap().release().unwrap();
 }
 
 #[test]
