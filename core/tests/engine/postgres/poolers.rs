@@ -106,11 +106,12 @@ fn every_mode_installs_the_schema_serves_waiters_and_leaves_the_session_unchange
 #[test]
 fn in_session_mode_without_a_reset_the_next_user_finds_the_session_unchanged() {
     let stage = Stage::with(&DEFAULTS);
-    let settings = ["default_pool_size=5", "server_reset_query="];
+    // While responses are slow, each of the five clients opens up to three more connections.
+    let settings = ["default_pool_size=20", "server_reset_query="];
     let bouncer = TestBouncer::start_with(&stage.server, "session", &settings);
     let application = Application::new(&bouncer);
     assert_served_in_order(&bouncer.url());
-    application.assert_pool_unchanged(5);
+    application.assert_pool_unchanged(20);
 }
 
 #[test]
