@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use super::unconfirmed::{Undo, Undos, has_cancelled_acquire};
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::ids::{CallId, LeaseId, LingerId, ListenerId};
+use crate::base::ids::{CallId, LingerId, ListenerId};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
+use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Answer, Claim, ENGINE};
 
 /// The party on whose behalf a lock is acquired.
@@ -44,9 +46,10 @@ pub(super) struct Attempt {
     /// Whether the request is a retry with the same token. The first request may still be in
     /// flight.
     is_retry: bool,
-    /// For a single attempt, this client's leases on the lock whose release was unconfirmed at the
-    /// start.
-    unconfirmed_releases: Vec<LeaseId>,
+    /// For a single attempt, this client's releases and cancels that it may have overtaken.
+    overtaken: Undos,
+    /// Whether the attempt was held back for such requests before.
+    was_held_back: bool,
 }
 
 impl Machine {
@@ -82,11 +85,8 @@ impl Machine {
         };
         let waiter =
             wait_limit.waits().then(|| self.add_waiter(&claim, caller, wait_limit.until(since)));
-        let unconfirmed_releases = if wait_limit.waits() {
-            Vec::new()
-        } else {
-            self.unconfirmed.leases_of(&lock.name).to_vec()
-        };
+        let overtaken =
+            if wait_limit.waits() { Undos::new() } else { self.unconfirmed.of(&lock.name) };
         let attempt = Attempt {
             lock: lock.clone(),
             wait_limit,
@@ -97,7 +97,8 @@ impl Machine {
             sent: Unhashed(self.now),
             listener: ENGINE,
             is_retry: false,
-            unconfirmed_releases,
+            overtaken,
+            was_held_back: false,
         };
         self.send_attempt(caller, attempt);
     }
@@ -163,13 +164,7 @@ impl Machine {
                 if withdraw {
                     self.withdraw(claim.clone(), true, self.now);
                 }
-                let deadline = self.attempt_deadline(&attempt);
-                if attempt.unconfirmed_releases.is_empty() || deadline <= self.now {
-                    return self.handle_lock_outcome(caller, Ok(None));
-                }
-                let unconfirmed_releases = std::mem::take(&mut attempt.unconfirmed_releases);
-                self.attempts.insert(caller, attempt);
-                self.hold_back(caller, &claim.name, unconfirmed_releases, deadline);
+                self.handle_busy(caller, attempt);
             }
             Decision::Wait(response) => self.start_waiting(caller, attempt, &response),
             Decision::Retry(_) if self.now < self.attempt_deadline(&attempt) => {
@@ -192,9 +187,26 @@ impl Machine {
         }
     }
 
+    /// Handles a single attempt that has found its lock taken, possibly by this client itself.
+    fn handle_busy(&mut self, caller: Caller, mut attempt: Attempt) {
+        let deadline = self.attempt_deadline(&attempt);
+        let (name, overtaken) =
+            (attempt.claim.name.clone(), std::mem::take(&mut attempt.overtaken));
+        if !overtaken.is_empty() && !attempt.was_held_back && self.now < deadline {
+            self.attempts.insert(caller, attempt);
+            self.hold_back(caller, &name, overtaken, deadline);
+        } else if has_cancelled_acquire(&overtaken) {
+            // "Taken" could make the caller skip work that nobody does.
+            let what = "the server did not confirm in time that an earlier acquire is cancelled";
+            self.handle_lock_outcome(caller, Err(Error::unavailable(what).at(&name)));
+        } else {
+            self.handle_lock_outcome(caller, Ok(None));
+        }
+    }
+
     /// Retries a single attempt that was held back. The retry is never held back again.
     pub(super) fn retry_attempt(&mut self, caller: Caller) {
-        self.stop_holding_back(caller);
+        let unconfirmed = self.stop_holding_back(caller);
         let Some(Attempt { lock, claim, wait_limit, since, .. }) = self.attempts.remove(&caller)
         else {
             return;
@@ -202,7 +214,7 @@ impl Machine {
         let claim = self.next_token(caller).map(|token| claim.with_token(token, claim.ticket));
         self.begin_claim(caller, &lock, claim, wait_limit, since);
         if let Some(attempt) = self.attempts.get_mut(&caller) {
-            attempt.unconfirmed_releases.clear();
+            (attempt.overtaken, attempt.was_held_back) = (unconfirmed, true);
         }
     }
 
@@ -234,6 +246,22 @@ impl Machine {
         self.handle_lock_outcome(caller, Err(error));
     }
 
+    /// Handles the response to the cancel behind an attempt, or the attempt's own response if that
+    /// came first.
+    pub(super) fn handle_attempt_cancelled(
+        &mut self,
+        claim: Arc<Claim>,
+        request_id: u64,
+        response: &Result<Response>,
+    ) {
+        let undo = Undo::Cancel(request_id);
+        if matches!(response, Ok(Response::Done | Response::Attempt(Answer::Busy { .. }))) {
+            return self.handle_undone(undo, &claim.name);
+        }
+        let withdrawal = Withdrawal::new(claim.ttl(), true, self.now);
+        self.continue_withdrawal(claim, withdrawal, undo);
+    }
+
     /// Cancels a caller's attempt and its wait. Returns false if there was none.
     pub(super) fn give_up_attempt(&mut self, caller: Caller) -> bool {
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
@@ -242,7 +270,8 @@ impl Machine {
         if planted_bug::is_active(PlantedBug::CancelElsewhere) && request_id.is_some() {
             self.withdraw(claim, false, self.now);
         } else if let Some(request_id) = request_id {
-            let reply_to = ReplyTo::Cancel { claim: claim.clone() };
+            self.unconfirmed.add(&claim.name, Undo::Cancel(request_id));
+            let reply_to = ReplyTo::Cancel { claim: claim.clone(), request_id };
             self.actions.push_back(Action::Cancel { request_id, reply_to });
             if is_retry {
                 // The first request may reach the server after the cancel.

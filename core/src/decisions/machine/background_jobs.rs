@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::attempts::Caller;
 use super::numbered::Numbered;
+use super::unconfirmed::Undo;
 use super::{Machine, ReplyTo, Request, Response, Servers, earliest, release_outcome};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
@@ -25,6 +26,8 @@ pub(super) enum BackgroundJob {
         withdrawal: Withdrawal,
         /// Whether the server has confirmed a withdrawal. Further ones only undo late requests.
         is_confirmed: bool,
+        /// The entry that single attempts wait for until the first confirmation.
+        undo: Undo,
     },
     /// Releases a lease in the background, with retries.
     Release {
@@ -65,6 +68,12 @@ impl BackgroundJobs {
         self.all.insert(self.last_id, job);
         self.schedule(self.last_id, at);
         self.last_id
+    }
+
+    /// The id that the next job gets.
+    pub(super) fn next_id(&self) -> JobId {
+        let mut id = self.last_id;
+        id.advance()
     }
 
     fn schedule(&mut self, id: JobId, at: Moment) {
@@ -167,9 +176,24 @@ impl Machine {
     }
 
     pub(super) fn schedule_withdrawal(&mut self, claim: Arc<Claim>, withdrawal: Withdrawal) {
+        let undo = Undo::Withdrawal(self.background_jobs.next_id());
+        // A cancel that is due later only guards against a delayed request.
+        if withdrawal.next().is_some_and(|at| at <= self.now) {
+            self.unconfirmed.add(&claim.name, undo);
+        }
+        self.continue_withdrawal(claim, withdrawal, undo);
+    }
+
+    /// Schedules a withdrawal that takes over from the cancel `undo`.
+    pub(super) fn continue_withdrawal(
+        &mut self,
+        claim: Arc<Claim>,
+        withdrawal: Withdrawal,
+        undo: Undo,
+    ) {
         if let Some(at) = withdrawal.next() {
-            self.background_jobs
-                .add(BackgroundJob::Withdraw { claim, withdrawal, is_confirmed: false }, at);
+            let job = BackgroundJob::Withdraw { claim, withdrawal, is_confirmed: false, undo };
+            self.background_jobs.add(job, at);
         }
     }
 
@@ -248,16 +272,21 @@ impl Machine {
             Some(BackgroundJob::CancelOnTimeout(_)) => {
                 self.handle_cancel_response(id, response.is_ok());
             }
-            Some(BackgroundJob::Withdraw { claim, withdrawal, is_confirmed }) => {
+            Some(BackgroundJob::Withdraw { claim, withdrawal, is_confirmed, undo }) => {
                 *is_confirmed |= response.is_ok();
                 let response = response.map(drop);
                 let left = withdrawal.answered(&response, now);
                 let log_record = response.err().map(|error| failure(claim, &error, left));
+                let is_over = *is_confirmed || left || withdrawal.next().is_none();
+                let (undo, name) = (*undo, claim.name.clone());
                 match withdrawal.next() {
                     Some(at) => self.background_jobs.schedule(id, at),
                     None => drop(self.background_jobs.remove(id)),
                 }
                 self.log_records.extend(log_record);
+                if is_over {
+                    self.handle_undone(undo, &name);
+                }
             }
             Some(BackgroundJob::Release { lease, backoff, until, .. }) => {
                 let (lease, response) = (*lease, release_outcome(response));

@@ -236,7 +236,7 @@ impl Machine {
     /// Ends an acquire without a lease, and releases the one that waited for the marker.
     fn end_marker_stage(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
         if let Some(lease) = self.pending_acquires.get(&caller).and_then(PendingAcquire::lease) {
-            self.drop_unreturned(lease);
+            self.release_unreturned(lease);
         }
         self.finish_acquire(caller, outcome);
     }

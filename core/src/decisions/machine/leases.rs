@@ -16,6 +16,7 @@ pub(crate) use self::lapsing::Lapse;
 use self::resumption::ResumeState;
 use super::meter::{HoldTimes, Meter};
 use super::numbered::Numbered;
+use super::unconfirmed::Undo;
 use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
@@ -615,7 +616,7 @@ impl Machine {
             return self.let_lapse(lease, None, Lapse::AtExpiry);
         }
         if let Some(found) = found.filter(|found| found.is_held() && found.sublease.is_none()) {
-            self.unconfirmed.add(&found.claim.name, lease);
+            self.unconfirmed.add(&found.claim.name, Undo::Release(lease));
         }
         self.release_and_forget(lease);
     }
@@ -628,31 +629,17 @@ impl Machine {
         }
     }
 
-    /// Releases a lease that its acquire will not return, even if it was lost meanwhile.
-    pub(super) fn release_unreturned(&mut self, lease: LeaseId) {
-        if self.leases.all.get(&lease).is_some_and(|lease| lease.sublease.is_none()) {
-            self.release_if_lost(lease);
+    /// Undoes a grant that its caller will not get. Even a lost lease is released, as the server may
+    /// still have it. Single attempts of this client wait for the release.
+    pub(super) fn release_unreturned(&mut self, id: LeaseId) {
+        let Some(lease) = self.leases.all.get(&id) else { return };
+        if lease.sublease.is_none()
+            && matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Lost(_))
+        {
+            self.unconfirmed.add(&lease.claim.name, Undo::Unreturned(id));
+            self.release_if_lost(id);
         }
-        self.release_and_forget(lease);
-    }
-
-    /// As [`release_unreturned`](Self::release_unreturned), for an acquire that starts again. Its
-    /// next attempt may reach the server first, and must not take this lease for another holder.
-    pub(super) fn release_before_retry(&mut self, id: LeaseId) {
-        if let Some(lease) = self.leases.all.get(&id).filter(|lease| lease.sublease.is_none()) {
-            self.unconfirmed.add(&lease.claim.name, id);
-        }
-        self.release_unreturned(id);
-    }
-
-    /// As [`release_unreturned`](Self::release_unreturned), and later single attempts of this client
-    /// wait for the release.
-    pub(super) fn drop_unreturned(&mut self, lease: LeaseId) {
-        let is_own = |lease: &Lease| lease.sublease.is_none() && !lease.is_unsafe_to_undo();
-        if self.leases.all.get(&lease).is_some_and(is_own) {
-            self.release_if_lost(lease);
-        }
-        self.drop_lease(lease, self.now);
+        self.release_and_forget(id);
     }
 
     /// Drops the handle to a lease, and releases the lease in the background if it is held.

@@ -441,7 +441,7 @@ impl Machine {
     ) {
         let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
             if let Ok(Some(lease)) = outcome {
-                self.release_and_forget(lease);
+                self.release_unreturned(lease);
             }
             return;
         };

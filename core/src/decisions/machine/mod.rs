@@ -262,14 +262,8 @@ impl Machine {
             ReplyTo::Attempt { caller, claim } => {
                 self.handle_attempt_response(caller, &claim, response);
             }
-            ReplyTo::Cancel { claim } => {
-                // The attempt's own response may have come before the cancel.
-                if !matches!(
-                    response,
-                    Ok(Response::Done | Response::Attempt(crate::protocol::Answer::Busy { .. }))
-                ) {
-                    self.withdraw(claim, true, self.now);
-                }
+            ReplyTo::Cancel { claim, request_id } => {
+                self.handle_attempt_cancelled(claim, request_id, &response)
             }
             ReplyTo::Wait { name, task } => self.handle_wait_response(&name, task, response),
             ReplyTo::Replicate { caller, lease } => {

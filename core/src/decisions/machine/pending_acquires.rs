@@ -203,7 +203,7 @@ impl Machine {
                 (acquire.wait_limit, acquire.since) =
                     limit_after_restart(acquire.wait_limit, acquire.since, self.now);
                 for lease in std::mem::take(&mut acquire.taken) {
-                    self.release_before_retry(lease);
+                    self.release_unreturned(lease);
                 }
                 self.acquire_next(caller);
             }
@@ -222,7 +222,7 @@ impl Machine {
         let is_offer = self.is_lease_an_offer(caller);
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
             if let Ok(Some(lease)) = outcome {
-                self.release_and_forget(lease);
+                self.release_unreturned(lease);
             }
             return;
         };
@@ -361,7 +361,7 @@ impl Machine {
         let acquire = self.pending_acquires.get(&caller).filter(|acquire| acquire.phases.is_none());
         let taken = acquire.map(|acquire| acquire.taken.clone()).unwrap_or_default();
         for &lease in &taken {
-            self.drop_unreturned(lease);
+            self.release_unreturned(lease);
         }
         !taken.is_empty()
     }
@@ -371,9 +371,7 @@ impl Machine {
         let Some(mut acquire) = self.pending_acquires.remove(&caller) else { return };
         self.release_offers(&mut acquire);
         if !matches!(outcome, Ok(Some(_))) {
-            // Track these releases, so that the caller's next single attempt is not blocked by
-            // them.
-            acquire.taken.iter().for_each(|&lease| self.drop_unreturned(lease));
+            acquire.taken.iter().for_each(|&lease| self.release_unreturned(lease));
         }
         self.report_outcome(caller, &acquire, outcome);
     }

@@ -107,7 +107,7 @@ impl PendingAcquire {
 impl Machine {
     /// Releases the offers that an acquire has not claimed.
     pub(super) fn release_offers(&mut self, acquire: &mut PendingAcquire) {
-        acquire.take_offers().into_iter().for_each(|offer| self.release_and_forget(offer));
+        acquire.take_offers().into_iter().for_each(|offer| self.release_unreturned(offer));
     }
 
     /// Whether a wait for this lock ends with an offer. A session's lease can't be prolonged later.
@@ -258,7 +258,7 @@ impl Machine {
             phases.phase = phase;
         }
         for lease in offers.into_iter().chain(taken) {
-            self.release_and_forget(lease);
+            self.release_unreturned(lease);
         }
         if at > self.now {
             self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::numbered::{Names, Numbered};
+use super::unconfirmed::Undo;
 use super::{Machine, ReplyTo, Request, Response, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
@@ -127,7 +128,7 @@ impl Machine {
                     if planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased)
                         && let Some(request_id) = attempt.request_id
                     {
-                        let reply_to = ReplyTo::Cancel { claim: claim.clone() };
+                        let reply_to = ReplyTo::Cancel { claim: claim.clone(), request_id };
                         self.actions.push_back(super::Action::Cancel { request_id, reply_to });
                     }
                     let lease = self.create_lease(
@@ -240,6 +241,7 @@ impl Machine {
     /// Cancels the claim of a waiter that timed out. The caller is notified after the response.
     fn cancel_on_timeout(&mut self, waiter: Waiter<Caller>) {
         let has_releases = self.release_earlier_locks(waiter.caller);
+        self.unconfirmed.add(&waiter.claim.name, Undo::Withdrawal(self.background_jobs.next_id()));
         let job = BackgroundJob::CancelOnTimeout(Box::new(waiter));
         if has_releases {
             // Jobs run in order, so the releases reach the server ahead of the cancel.
@@ -277,7 +279,10 @@ impl Machine {
         };
         let (error, withdrawal) = waiter.expired(is_confirmed, self.now);
         if let Some(withdrawal) = withdrawal {
-            self.schedule_withdrawal(waiter.claim.clone(), withdrawal);
+            self.continue_withdrawal(waiter.claim.clone(), withdrawal, Undo::Withdrawal(job));
+        }
+        if is_confirmed {
+            self.handle_undone(Undo::Withdrawal(job), &waiter.claim.name);
         }
         if self.attempts.remove(&waiter.caller).is_some() {
             self.handle_lock_outcome(waiter.caller, Err(error));

@@ -24,6 +24,7 @@ pub(crate) use self::join::join_all;
 pub(crate) use self::stream::{Stream, connect};
 pub(crate) use self::time::{Sleep, sleep, sleep_until, timeout, timeout_at, yield_now};
 pub(crate) use self::withdraw::withdraw;
+use super::withdrawal::Withdrawal;
 use super::{Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, Response};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
@@ -121,12 +122,19 @@ impl<S: Service> Protocol for Tasks<S> {
     }
 
     fn cancel(&mut self, id: RequestId, now: Moment) {
-        if let Some(&(task, _)) = self.requests.get(&id)
-            && self.executor.abort(task, now)
-        {
-            self.executor.respond(id, Ok(Response::Done));
-            self.run(now);
+        let Some((task, request)) = self.requests.get(&id).cloned() else { return };
+        if !self.executor.abort(task, now) {
+            return;
         }
+        if let Request::Attempt { claim, .. } = request {
+            // The dropped attempt withdraws its claim in the background, and reports nothing. The response
+            // to this request shows when the claim is gone.
+            let deadline = Withdrawal::new(claim.ttl(), false, now).deadline(now);
+            self.submit(id, Request::Withdraw { claim }, deadline, now);
+        } else {
+            self.executor.respond(id, Ok(Response::Done));
+        }
+        self.run(now);
     }
 
     fn handle(&mut self, input: Input<'_>, now: Moment) {

@@ -478,7 +478,7 @@ impl Machine {
             }
             // Release the leases of the same acquire that the host never took.
             let others = self.leases.all.remove(&id).map(|lease| lease.others);
-            others.into_iter().flatten().for_each(|other| self.release_and_forget(other));
+            others.into_iter().flatten().for_each(|other| self.release_unreturned(other));
         }
     }
 }

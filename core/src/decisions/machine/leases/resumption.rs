@@ -155,23 +155,12 @@ impl Machine {
     /// released.
     fn take_back(&mut self, id: LeaseId) -> ResumedLock {
         let is_held = self.is_held(id, self.now);
-        let Some(lease) = self.leases.all.get_mut(&id) else { return ResumedLock::default() };
+        let Some(lease) = self.leases.all.get(&id) else { return ResumedLock::default() };
         let ticket = lease.ticket;
         if is_held && lease.is_offer {
             return ResumedLock { offer: Some(id), ticket };
         }
-        lease.has_handle = false;
-        if lease.sublease.is_none() {
-            // Track the release as unconfirmed, as the next attempt may reach the server first and
-            // find the lock still taken.
-            self.unconfirmed.add(&lease.claim.name, id);
-            if !is_held {
-                // Release even an expired lease: the server keeps it a little longer than the
-                // client counts on.
-                self.release_unawaited(id);
-            }
-        }
-        self.release_and_forget(id);
+        self.release_unreturned(id);
         ResumedLock { offer: None, ticket }
     }
 
