@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::token_calls::TokenCall;
 use super::{Action, Machine};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
@@ -41,7 +42,7 @@ pub(super) struct Closing {
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 enum CloseStage {
-    /// Holders may release their leases themselves.
+    /// Holders may release their leases themselves, and failed releases are retried.
     Grace {
         until: Moment,
     },
@@ -111,13 +112,22 @@ impl Machine {
         self.apply_wait_effects(effects);
     }
 
+    /// Whether a lease is held, or the server has yet to confirm a release.
+    fn has_unreleased_locks(&self) -> bool {
+        self.leases.any_unreleased()
+            || self.background_jobs.unreleased().next().is_some()
+            || self.token_calls.values().any(TokenCall::is_release)
+    }
+
     /// Advances to the next stage of closing. Returns false if no step is due.
     pub(super) fn advance_closing(&mut self, has_requests_in_flight: bool) -> bool {
         let now = self.now;
         let has_requests_in_flight = has_requests_in_flight || !self.actions.is_empty();
+        let is_drained = self.closing.as_ref().is_some_and(Closing::is_in_grace_period)
+            && !self.has_unreleased_locks();
         let Some(closing) = &mut self.closing else { return false };
         match closing.stage {
-            CloseStage::Grace { until } if now >= until || !self.leases.any_held() => {
+            CloseStage::Grace { until } if now >= until || is_drained => {
                 let (until, limit) = (now + CLOSE_TIMEOUT, now + MAX_RELEASE_TIME);
                 closing.stage = CloseStage::Releasing { until, limit };
                 for lease in self.leases.held() {

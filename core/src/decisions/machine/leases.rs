@@ -229,8 +229,10 @@ impl Leases {
         self.all.values().any(|lease| &*lease.claim.name == name && lease.is_held())
     }
 
-    pub(super) fn any_held(&self) -> bool {
-        self.all.values().any(Lease::is_held)
+    pub(super) fn any_unreleased(&self) -> bool {
+        self.all
+            .values()
+            .any(|lease| matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Releasing))
     }
 
     /// Creates the sub-lease of a call that gets a lingering lock.

@@ -113,6 +113,10 @@ fn remaining(seen: &Inspection, token: Token) -> Option<Duration> {
 }
 
 impl TokenCall {
+    pub(super) fn is_release(&self) -> bool {
+        self.action == TokenAction::Release
+    }
+
     /// Whether the request may be retried although the server may have executed it.
     fn may_be_retried(&self) -> bool {
         match &self.request {
