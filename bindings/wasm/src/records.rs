@@ -115,6 +115,9 @@ impl Records {
                 return self.add(Record::new(kind::START_TLS, connection), tls_as_json(tls, &host));
             }
             Event::Close(connection) => Record::new(kind::CLOSE, connection),
+            Event::Reset(connection) => {
+                Record { detail: 1, ..Record::new(kind::CLOSE, connection) }
+            }
             Event::CredentialsWanted { call } => Record::new(kind::CREDENTIALS, call),
             Event::Acquired { call, lease, fence, slot } => {
                 #[expect(clippy::cast_precision_loss, reason = "fences are below 2^53")]

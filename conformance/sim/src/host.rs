@@ -450,7 +450,7 @@ impl Host {
                     cx.io.note(|| format!("client {number} asks for credentials: {answer:?}"));
                     process.answers.extend(answer);
                 }
-                Event::Close(connection) => {
+                Event::Close(connection) | Event::Reset(connection) => {
                     if let Some(socket) = process.sockets.remove(&connection) {
                         cx.io.note_on(socket, || "the client closes the connection".to_owned());
                         cx.io.network.send(socket, Direction::ToNode, Payload::Close, cx.io.now);

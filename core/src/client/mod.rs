@@ -233,7 +233,10 @@ impl Client {
                 Event::Connect(id, dial) => return Some(ConnectionEvent::Connect(id, dial)),
                 Event::StartTls(id, host) => return Some(ConnectionEvent::StartTls(id, host)),
                 Event::IdentifyPeer(id) => return Some(ConnectionEvent::IdentifyPeer(id)),
-                Event::Close(id) => return Some(ConnectionEvent::Close(id)),
+                Event::Reset(id) if !self.machine.keeps_unsent_bytes() => {
+                    return Some(ConnectionEvent::Reset(id));
+                }
+                Event::Close(id) | Event::Reset(id) => return Some(ConnectionEvent::Close(id)),
                 Event::Response { id, response, is_last: true } => self.respond(id, response),
                 Event::Response { id, response, .. } => self.respond_in_part(id, response),
                 Event::Signal(signal) => self.signal(signal),

@@ -63,6 +63,7 @@ pub(crate) enum ConnectionEvent {
     StartTls(ConnectionId, String),
     IdentifyPeer(ConnectionId),
     Close(ConnectionId),
+    Reset(ConnectionId),
 }
 
 impl Client {

@@ -199,6 +199,13 @@ impl Connection {
         })
     }
 
+    /// Closes the connection, and discards the bytes that the server has not received.
+    pub(super) fn reset(self) {
+        if let State::Open(stream) = self.state {
+            stream.reset();
+        }
+    }
+
     /// Writes as much of the output as the socket accepts.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let State::Open(stream) = &mut self.state else { return Poll::Pending };

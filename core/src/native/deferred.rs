@@ -47,6 +47,7 @@ pub(super) enum Work {
     /// Performs the duties of a borrowed lane, none of which blocks.
     Serve(Box<ThreadLane>),
     CloseThreadLane(Box<ThreadLane>),
+    ResetThreadLane(Box<ThreadLane>),
     Loop(Arc<LoopLane>, fn(&LoopLane)),
     Execute {
         execution: Execution,
@@ -121,6 +122,7 @@ impl Work {
             }
             Self::Serve(lane) => lane.finish(session),
             Self::CloseThreadLane(lane) => drop(lane),
+            Self::ResetThreadLane(lane) => lane.reset(),
             Self::Loop(lane, act) => act(&lane),
             Self::Execute { execution, begins_here } => execution.spawn(session, begins_here),
             Self::Flush => task::flush(session),

@@ -88,6 +88,14 @@ impl LoopLane {
         self.serve(Ready { readable: true, writable: true, ended: true }, true);
     }
 
+    /// Closes the socket, and discards the bytes that the server has not received.
+    pub(super) fn reset(&self) {
+        if let Some(io) = &*self.io.lock() {
+            io.socket.reset_on_close();
+        }
+        self.close();
+    }
+
     pub(super) fn close(&self) {
         if let Some(io) = self.io.lock().take() {
             self.event_loop.forget(self.descriptor, self.token);

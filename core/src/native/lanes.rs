@@ -57,6 +57,12 @@ impl State {
                 let lane = self.sockets.loops.remove(&connection);
                 return deferred.extend(lane.map(|lane| Work::Loop(lane, LoopLane::close)));
             }
+            LaneOutput::Reset => {
+                deferred
+                    .extend(self.sockets.threads.remove(&connection).map(Work::ResetThreadLane));
+                let lane = self.sockets.loops.remove(&connection);
+                return deferred.extend(lane.map(|lane| Work::Loop(lane, LoopLane::reset)));
+            }
             LaneOutput::Write => LoopLane::write,
             LaneOutput::WriteLater => LoopLane::write_later,
             LaneOutput::Read => LoopLane::check,

@@ -176,6 +176,11 @@ impl Turn<'_> {
                 let user = self.connections.get(&id).and_then(Connection::peer_user);
                 Self::report(self.session, self.deferred, Input::PeerUser(id, user));
             }
+            ConnectionEvent::Reset(id) => {
+                if let Some(connection) = self.connections.remove(&id) {
+                    connection.reset();
+                }
+            }
             ConnectionEvent::Close(id) => {
                 // The connection closes whether or not the socket takes its last bytes.
                 drop(self.connections.remove(&id).map(|mut closed| closed.poll_write(cx)));

@@ -62,6 +62,11 @@ impl ThreadLane {
         None
     }
 
+    /// Closes the socket, and discards the bytes that the server has not received.
+    pub(super) fn reset(self) {
+        self.socket.reset_on_close();
+    }
+
     pub(super) fn is_listening(&self) -> bool {
         self.duty == Duty::Listen
     }

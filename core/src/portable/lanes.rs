@@ -145,6 +145,10 @@ impl Client {
                 self.read_blocked(lane, self.now);
                 self.inner.check_lane(lane, self.now);
             }
+            LaneOutput::Reset => {
+                self.callers.loops.retain(|(known, _)| *known != lane);
+                self.handle_connection_event(ConnectionEvent::Reset(lane));
+            }
             LaneOutput::Close => {
                 self.callers.loops.retain(|(known, _)| *known != lane);
                 self.handle_connection_event(ConnectionEvent::Close(lane));
@@ -175,7 +179,7 @@ impl Client {
                 self.with_client(now, |client| client.lane_broken(lane, failure, now));
                 // The host has closed the connection.
                 self.events
-                    .retain(|event| !matches!(event, Event::Close(closed) if *closed == lane.0));
+                    .retain(|event| !matches!(event, Event::Close(closed) | Event::Reset(closed) if *closed == lane.0));
             }
             input => return Some(input),
         }

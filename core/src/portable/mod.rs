@@ -85,6 +85,9 @@ pub enum Event {
     /// Close this connection. Write its [pending bytes](Client::to_write) before taking this event.
     /// The client ignores further reports about the connection.
     Close(u32),
+    /// As `Close`, but discard the bytes that the server has not received, as by `SO_LINGER` 0.
+    /// The client has given up a request on this connection, which must not arrive later.
+    Reset(u32),
     /// Call the program's credentials function without blocking, then call
     /// [`Client::credentials`]. A host that can't call it now reports a failure.
     CredentialsWanted {
@@ -450,7 +453,7 @@ impl Client {
     pub fn next_event(&mut self) -> Option<Event> {
         self.take_outputs();
         let event = self.events.pop_front();
-        if let Some(Event::Close(connection)) = event {
+        if let Some(Event::Close(connection) | Event::Reset(connection)) = event {
             self.forget_connection(ConnectionId(connection));
         }
         event
@@ -539,6 +542,7 @@ impl Client {
                 self.inner.handle(Input::PeerUser(connection, None), self.now);
             }
             ConnectionEvent::Close(connection) if self.logins.forget(connection) => {}
+            ConnectionEvent::Reset(connection) => self.events.push_back(Event::Reset(connection.0)),
             ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection.0)),
         }
     }

@@ -87,6 +87,11 @@ pub(crate) trait Lane: Any + std::fmt::Debug + Send {
     /// Whether the server still owes a reply, even one that nobody waits for.
     fn is_busy(&self) -> bool;
 
+    /// Whether a request has no reply, even if the lane has ended since.
+    fn has_unanswered(&self) -> bool {
+        self.is_busy()
+    }
+
     /// Whether the lane may take a new request.
     fn is_usable(&self) -> bool;
 

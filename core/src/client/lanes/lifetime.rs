@@ -183,6 +183,9 @@ impl Client {
         let retires = open.stage == Stage::Closing { retires: true }
             && open.subscription == Subscription::Requested
             && !open.lane.has_ended();
+        if open.lane.has_unanswered() {
+            self.lanes.unanswered.insert(connection, ());
+        }
         if retires {
             self.lanes.retired.insert(connection, self.now + MAX_RETIRED_TIME);
             self.lanes.check_by(self.now + MAX_RETIRED_TIME);
@@ -219,6 +222,8 @@ impl Client {
         self.lanes.retired.remove(&connection);
         self.lanes.finish_opening(connection, self.now);
         self.lanes.budgets.remove(connection);
-        self.lane_output(connection, LaneOutput::Close);
+        let resets = self.lanes.unanswered.remove(&connection).is_some()
+            && !self.machine.keeps_unsent_bytes();
+        self.lane_output(connection, if resets { LaneOutput::Reset } else { LaneOutput::Close });
     }
 }

@@ -59,6 +59,8 @@ pub(crate) enum LaneOutput {
     /// Read this lane in its loop's place, without blocking, and call [`Client::check_lane`].
     Read,
     Close,
+    /// Close the socket, and discard the bytes that the server has not received.
+    Reset,
 }
 
 /// The numbers in the rules for lanes. Only the model checker and the simulator change them.
@@ -112,6 +114,8 @@ pub(super) struct Lanes {
     open: Numbered<ConnectionId, Open>,
     /// When to close each subscribed socket that has outlived its lane.
     retired: Numbered<ConnectionId, Moment>,
+    /// The sockets whose lanes have ended with a request unanswered.
+    unanswered: Numbered<ConnectionId, ()>,
     /// The lanes that can take a request now, with the most recently used one last.
     ready: Vec<(LaneGroup, LaneUser, ConnectionId)>,
     budgets: Budgets,
@@ -186,6 +190,7 @@ impl Default for Lanes {
             connecting: Numbered::default(),
             open: Numbered::default(),
             retired: Numbered::default(),
+            unanswered: Numbered::default(),
             ready: Vec::new(),
             budgets: Budgets::default(),
             next_check: Unhashed(Moment::NEVER),

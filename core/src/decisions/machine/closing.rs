@@ -53,7 +53,9 @@ enum CloseStage {
         limit: Moment,
     },
     /// The host closes the connections.
-    Disconnecting,
+    Disconnecting {
+        keeps_unsent_bytes: bool,
+    },
     Closed,
 }
 
@@ -65,7 +67,7 @@ impl Closing {
     pub(super) fn next_deadline(&self) -> Moment {
         match self.stage {
             CloseStage::Grace { until } | CloseStage::Releasing { until, .. } => until,
-            CloseStage::Disconnecting | CloseStage::Closed => Moment::NEVER,
+            CloseStage::Disconnecting { .. } | CloseStage::Closed => Moment::NEVER,
         }
     }
 }
@@ -92,6 +94,16 @@ impl Machine {
     pub(crate) fn handle_shutdown(&mut self) {
         if let Some(closing) = &mut self.closing {
             closing.stage = CloseStage::Closed;
+        }
+    }
+
+    /// Whether a connection that is given up closes normally. A closing client can't retry its
+    /// releases for long, so the kernel may still deliver them, unless it could deliver an acquire.
+    pub(crate) fn keeps_unsent_bytes(&self) -> bool {
+        match self.closing.as_ref().map(|closing| closing.stage) {
+            Some(CloseStage::Releasing { .. }) => !self.background_jobs.has_stray_attempt(),
+            Some(CloseStage::Disconnecting { keeps_unsent_bytes }) => keeps_unsent_bytes,
+            _ => false,
         }
     }
 
@@ -138,7 +150,8 @@ impl Machine {
             CloseStage::Releasing { until, .. }
                 if now >= until || !(self.background_jobs.is_busy() || has_requests_in_flight) =>
             {
-                closing.stage = CloseStage::Disconnecting;
+                let keeps_unsent_bytes = !self.background_jobs.has_stray_attempt();
+                closing.stage = CloseStage::Disconnecting { keeps_unsent_bytes };
                 self.log_records.extend(unreleased_warnings(self.background_jobs.unreleased()));
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));

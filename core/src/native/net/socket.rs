@@ -60,6 +60,13 @@ impl Socket {
         self.bytes.get().map(AsFd::as_fd).ok_or_else(forked)
     }
 
+    /// Makes the close discard the bytes that the server has not received.
+    pub(crate) fn reset_on_close(&self) {
+        if let Ok(socket) = self.descriptor() {
+            super::reset_on_close(socket);
+        }
+    }
+
     pub(crate) fn raw_descriptor(&self) -> io::Result<RawFd> {
         Ok(self.descriptor()?.as_raw_fd())
     }

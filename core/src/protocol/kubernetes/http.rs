@@ -144,6 +144,7 @@ impl Connection {
         self.stream.write(request);
         loop {
             if let Some(head) = self.parser.head()? {
+                self.stream.note_answered();
                 return Ok(head);
             }
             self.fill().await?;

@@ -109,6 +109,12 @@ impl Connection {
 
     /// Ends the session, without waiting for the server.
     pub(super) fn close(mut self) {
+        self.terminate();
+        self.stream.note_answered();
+    }
+
+    /// As [`close`](Self::close), for a connection on which calls have no reply.
+    pub(super) fn terminate(&mut self) {
         self.output.terminate();
         self.stream.write(&self.output.0);
     }

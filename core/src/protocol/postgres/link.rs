@@ -168,7 +168,8 @@ impl Task {
         // Reset the backoff only if the connection lasted, or reconnects could spin.
         self.last_failure.take_if(|_| now().since(opened) > RECONNECT_PAUSES.1);
         match served {
-            Ok(()) => connection.close(),
+            Ok(()) if self.queue.sent.is_empty() => connection.close(),
+            Ok(()) => connection.terminate(),
             Err(error) => {
                 drop(connection);
                 log!(debug, "a connection has ended: {error}");

@@ -61,6 +61,8 @@ pub struct ConnectionState<T> {
     /// The error that the login's HELLO or INFO returned. The server may hang up after it.
     hello_error: Option<Error>,
     is_server_full: bool,
+    /// Whether replies were outstanding when the connection ended.
+    has_ended_busy: bool,
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
     expected_server: ExpectedServer,
@@ -166,6 +168,7 @@ impl<T> ConnectionState<T> {
             login_error: None,
             hello_error: None,
             is_server_full: false,
+            has_ended_busy: false,
             password_may_change: false,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
@@ -662,6 +665,7 @@ impl<T> ConnectionState<T> {
     /// first, or they are lost.
     pub fn end(&mut self, why: Error) {
         self.unsent.clear();
+        self.has_ended_busy |= self.is_busy();
         self.ended.get_or_insert(why);
     }
 
@@ -730,6 +734,11 @@ impl<T> ConnectionState<T> {
     pub fn next_deadline(&self) -> Moment {
         let awaited = self.outstanding.iter().filter(|request| request.kind.is_awaited());
         awaited.map(|request| request.times.deadline).fold(self.silence_limit(), Moment::min)
+    }
+
+    /// Whether a request has no reply, even if the connection has ended since.
+    pub(crate) fn has_unanswered(&self) -> bool {
+        self.has_ended_busy || self.is_busy()
     }
 
     /// Whether replies are outstanding, awaited or not.

@@ -37,6 +37,8 @@ struct Buffers {
     failure: Option<Failure>,
     /// Whether the task has dropped its [`Stream`].
     is_dropped: bool,
+    /// Whether the task has written since it last called [`Stream::note_answered`].
+    has_unanswered: bool,
     reader: Option<Waker>,
 }
 
@@ -95,8 +97,8 @@ impl Streams {
         }
         let is_over = |buffers: &Buffers| buffers.is_dropped && buffers.output.is_empty();
         let (&id, _) = self.buffers.iter().find(|(_, buffers)| is_over(buffers))?;
-        self.buffers.remove(&id);
-        Some(Event::Close(id))
+        let resets = self.buffers.remove(&id)?.has_unanswered;
+        Some(if resets { Event::Reset(id) } else { Event::Close(id) })
     }
 
     pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
@@ -110,7 +112,7 @@ fn plain_text() -> Failure {
     Failure::Broken("the server sent plain text in place of TLS".to_owned())
 }
 
-/// An open connection. Dropping it closes the connection, after a last try to write.
+/// An open connection. Dropping it closes the connection, or resets it if a request is unanswered.
 pub(crate) struct Stream {
     shared: Arc<Shared>,
     id: ConnectionId,
@@ -212,6 +214,14 @@ impl Stream {
         let mut streams = self.shared.streams.lock();
         if let Some(buffers) = streams.buffers.get_mut(&self.id).filter(|of| of.failure.is_none()) {
             buffers.output.extend_from_slice(bytes);
+            buffers.has_unanswered = true;
+        }
+    }
+
+    /// Notes that the server owes no response, so that the connection may close normally.
+    pub(crate) fn note_answered(&self) {
+        if let Some(buffers) = self.shared.streams.lock().buffers.get_mut(&self.id) {
+            buffers.has_unanswered = false;
         }
     }
 }

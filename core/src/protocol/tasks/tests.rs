@@ -103,7 +103,7 @@ impl TestDriver {
 fn describe(event: Event) -> String {
     match event {
         Event::Connect(id, _) => format!("connect {}", id.0),
-        Event::Close(id) => format!("close {}", id.0),
+        Event::Close(id) | Event::Reset(id) => format!("close {}", id.0),
         Event::Response { id, response: Ok(Response::Done), .. } => format!("{id} cancelled"),
         Event::Response { id, response: Ok(_), .. } => format!("{id} ok"),
         Event::Response { id, response: Err(error), .. } => format!("{id} {:?}", error.kind()),

@@ -42,7 +42,7 @@ impl Host {
                     self.socket = Some((connection, socket));
                     self.client.connected(connection, self.now);
                 }
-                Some(Event::Close(closed)) => {
+                Some(Event::Close(closed) | Event::Reset(closed)) => {
                     drop(self.socket.take_if(|(open, _)| *open == closed));
                 }
                 Some(other) => unreachable!("{other:?}"),

@@ -75,7 +75,7 @@ impl Host {
                     self.connect(connection, place, is_private);
                 }
                 Event::CredentialsWanted { .. } => unreachable!("the client has no such function"),
-                Event::Close(connection) => {
+                Event::Close(connection) | Event::Reset(connection) => {
                     drop(sockets.remove(&connection).map(|socket| socket.shutdown(Shutdown::Both)));
                 }
                 Event::Acquired { call, .. }

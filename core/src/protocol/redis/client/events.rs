@@ -124,6 +124,7 @@ impl RedisProtocol {
         match event {
             ServerEvent::Connect(id, dial) => self.events.push_back(Event::Connect(id, dial)),
             ServerEvent::Close(id) => self.events.push_back(Event::Close(id)),
+            ServerEvent::Reset(id) => self.events.push_back(Event::Reset(id)),
             ServerEvent::EndLanes(group, end) => self.events.push_back(Event::EndLanes(group, end)),
             ServerEvent::Opened { server, is_reconnect } => {
                 self.send_waiting(now);

@@ -251,6 +251,10 @@ impl Lane for RedisLane {
         self.connection.is_busy()
     }
 
+    fn has_unanswered(&self) -> bool {
+        self.connection.has_unanswered()
+    }
+
     fn is_usable(&self) -> bool {
         self.connection.is_usable()
     }

@@ -48,6 +48,7 @@ pub(super) enum ServerEvent {
     /// Open a connection.
     Connect(ConnectionId, Dial),
     Close(ConnectionId),
+    Reset(ConnectionId),
     EndLanes(LaneGroup, LaneEnd),
     /// The server is ready for requests. `is_reconnect` is true after a reconnect: the server may
     /// have lost its data, or been replaced.
@@ -553,7 +554,7 @@ impl Servers {
         self.close_connection(number, error, now);
         // The driver has already closed the socket.
         self.events
-            .retain(|event| !matches!(event, ServerEvent::Close(closed) if *closed == number));
+            .retain(|event| !matches!(event, ServerEvent::Close(closed) | ServerEvent::Reset(closed) if *closed == number));
     }
 
     /// Closes a connection, and fails its outstanding requests with `why`.
@@ -640,9 +641,14 @@ impl Servers {
             connection.state.as_ref().is_none_or(|state| !state.is_awaited())
         };
         if self.connections.get(&number).is_some_and(is_over) {
-            self.connections.remove(&number);
+            let state = self.connections.remove(&number).and_then(|connection| connection.state);
             if !self.is_retired(number) {
-                self.events.push_back(ServerEvent::Close(number));
+                let resets = state.is_some_and(|state| state.has_unanswered());
+                self.events.push_back(if resets {
+                    ServerEvent::Reset(number)
+                } else {
+                    ServerEvent::Close(number)
+                });
             }
         }
         self.handle_replication_break(number, &why, now);

@@ -76,7 +76,9 @@ impl TestDriver {
                     self.open.push(connection);
                     self.client.handle(Input::Connected { connection, local: None }, self.now);
                 }
-                Some(Event::Close(connection)) => self.open.retain(|open| *open != connection),
+                Some(Event::Close(connection) | Event::Reset(connection)) => {
+                    self.open.retain(|open| *open != connection)
+                }
                 Some(event) => self.events.push(event),
                 None => match self.client.poll_transmit(&mut bytes) {
                     Some(connection) => self.serve(connection, &bytes),

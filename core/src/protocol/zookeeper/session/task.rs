@@ -73,7 +73,11 @@ impl Session {
             }
             let begun = tasks::now();
             self.connection_changed.notify_waiters();
-            self.serve(stream, &notify).await;
+            self.serve(&stream, &notify).await;
+            if self.state().connection.as_ref().is_some_and(|of| of.waits_since().is_none()) {
+                stream.note_answered();
+            }
+            drop(stream);
             self.close_connection();
             notify(SessionEvent::ConnectionLost);
             // Back off if the server closed the connection without any reply.
@@ -109,7 +113,7 @@ impl Session {
     }
 
     /// Writes requests and reads replies until the connection ends.
-    async fn serve(&self, stream: Stream, notify: &impl Fn(SessionEvent)) {
+    async fn serve(&self, stream: &Stream, notify: &impl Fn(SessionEvent)) {
         let timeout = self.state().timeout;
         let mut silence = Silence::starting_now();
         let mut next_heartbeat = tasks::now() + timeout / HEARTBEATS;
@@ -126,7 +130,7 @@ impl Session {
                 )
             };
             if !output.is_empty() {
-                if silence.before_write(&stream) > timeout / SILENCE_DIVISOR {
+                if silence.before_write(stream) > timeout / SILENCE_DIVISOR {
                     log!(debug, "the process stood still, so the session is confirmed again");
                     return;
                 }
