@@ -11,7 +11,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::client::{AcquireParams, Command};
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::waiter::timed_out;
+use crate::decisions::timeouts::timed_out;
 use crate::native::{Call, Caller, Outcome};
 use crate::process::engine;
 use crate::process::interrupt::{Interrupt, interrupted};
@@ -26,7 +26,12 @@ pub(crate) fn busy_error() -> Error {
 
 /// The parameters of an acquire that starts now.
 pub(crate) fn params(wait_limit: WaitLimit) -> AcquireParams {
-    AcquireParams::new(wait_limit, !wait_limit.waits(), Moment::now())
+    AcquireParams::new(wait_limit, false, Moment::now())
+}
+
+/// The parameters of a `try_acquire` that starts now.
+pub(crate) fn try_params(wait_limit: WaitLimit) -> AcquireParams {
+    AcquireParams::new(wait_limit, true, Moment::now())
 }
 
 pub(crate) fn into_lease(outcome: Result<Outcome>) -> Acquired {
@@ -57,11 +62,11 @@ impl LockDescription {
 }
 
 /// Acquires a lock in a task. The caller still has to accept the lease.
-pub(crate) async fn acquire(description: Arc<LockDescription>, wait_limit: WaitLimit) -> Acquired {
+pub(crate) async fn acquire(description: Arc<LockDescription>, params: AcquireParams) -> Acquired {
     let outcome = if description.others.is_empty() {
-        description.acquire_alone(params(wait_limit)).await
+        description.acquire_alone(params).await
     } else {
-        Box::pin(group::acquire(&description, wait_limit)).await
+        Box::pin(group::acquire(&description, params)).await
     };
     outcome.map_err(|error| error.at(&description.lock.name))
 }
@@ -69,9 +74,9 @@ pub(crate) async fn acquire(description: Arc<LockDescription>, wait_limit: WaitL
 /// As [`acquire`], and resumes the acquire until the task can accept its lease.
 pub(super) async fn acquire_accepted(
     description: Arc<LockDescription>,
-    wait_limit: WaitLimit,
+    params: AcquireParams,
 ) -> Acquired {
-    let mut outcome = acquire(description, wait_limit).await?;
+    let mut outcome = acquire(description, params).await?;
     // The task may run long after the grant.
     while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
         let resumed = resume(&lease)?;
@@ -99,15 +104,15 @@ pub(crate) fn resume(lease: &Lease) -> Result<Boxed<'static, Acquired>> {
 /// Acquires on the calling thread.
 pub(crate) fn acquire_blocking(
     description: &Arc<LockDescription>,
-    wait_limit: WaitLimit,
+    params: AcquireParams,
     mut interrupt: Option<Interrupt<'_>>,
 ) -> Acquired {
     let mut outcome = if !description.others.is_empty() {
-        engine::block_on_with(acquire(description.clone(), wait_limit), reborrow(&mut interrupt))?
+        engine::block_on_with(acquire(description.clone(), params), reborrow(&mut interrupt))?
     } else if let Some(lease) = description.take_lingering() {
         return Ok(Some(lease));
     } else {
-        let call = description.start(params(wait_limit), Caller::Thread { stays: true });
+        let call = description.start(params, Caller::Thread { stays: true });
         let outcome = into_lease(call.and_then(|call| call.block(reborrow(&mut interrupt))));
         outcome.map_err(|error| match description.sole_name() {
             // An interrupt does not know for which of several locks the caller waited.

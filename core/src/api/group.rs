@@ -7,8 +7,7 @@ use super::description::LockDescription;
 use super::lease::Lease;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::client::group_order;
-use crate::decisions::attempt::WaitLimit;
+use crate::client::{AcquireParams, group_order};
 use crate::decisions::group::{GroupAcquire, Step};
 
 /// An acquire of locks of different clients. It restarts if a lease ends before the caller resumes.
@@ -92,8 +91,8 @@ pub(crate) fn join(first: &LockDescription) -> Result<LockDescription> {
 /// Acquires the locks one by one. If one fails, the earlier ones are released.
 pub(crate) async fn acquire(
     first: &Arc<LockDescription>,
-    wait_limit: WaitLimit,
+    params: AcquireParams,
 ) -> Result<Option<Lease>> {
-    let steps = GroupAcquire::new(order(first)?, wait_limit, Moment::now());
+    let steps = GroupAcquire::new(order(first)?, params);
     Group { first: first.clone(), steps }.run().await
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::acquire::{acquire_accepted, busy_error};
+use super::acquire::{acquire_accepted, busy_error, params, try_params};
 use super::description::LockDescription;
 use super::group;
 use super::lease::Lease;
@@ -15,7 +15,7 @@ use super::span::AcquireSpan;
 use crate::base::Boxed;
 use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
-use crate::client::{self, ONCE, wait_limit};
+use crate::client::{self, AcquireParams, ONCE, wait_limit};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::order;
 use crate::native::Shared;
@@ -349,10 +349,14 @@ impl AcquireState {
         }
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Lease>>> {
+    fn poll(
+        &mut self,
+        params: fn(WaitLimit) -> AcquireParams,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Lease>>> {
         let future = self.future.get_or_insert_with(|| {
             self.span = AcquireSpan::begin(&self.description);
-            Box::pin(acquire_accepted(self.description.clone(), self.wait_limit))
+            Box::pin(acquire_accepted(self.description.clone(), params(self.wait_limit)))
         });
         let polled = future.as_mut().poll(context);
         if let Poll::Ready(outcome) = &polled {
@@ -386,7 +390,7 @@ impl Future for TryAcquire {
     type Output = Result<Option<Lease>>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.poll(context)
+        self.0.poll(try_params, context)
     }
 }
 
@@ -442,7 +446,7 @@ impl Future for Acquire {
     type Output = Result<Lease>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let lease = self.0.poll(context);
+        let lease = self.0.poll(params, context);
         lease.map(|lease| lease?.ok_or_else(|| busy_error().at(&self.0.description.lock.name)))
     }
 }

@@ -2,8 +2,10 @@
 //! compares the two.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::base::host::Host;
+use crate::base::inspection::{Holder, Inspection};
 
 /// The maximum length of an error's description, in bytes. Only quoted user input can exceed it.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -206,6 +208,7 @@ struct Inner {
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
     elsewhere: Option<Redirect>,
+    inspection: Option<Arc<Inspection>>,
 }
 
 /// The response of a cluster node that can't serve the requested lock, at least for now.
@@ -238,6 +241,7 @@ impl Error {
             loss: None,
             detail: None,
             elsewhere: None,
+            inspection: None,
         }))
     }
 
@@ -350,6 +354,13 @@ impl Error {
         self
     }
 
+    /// Attaches the state of the lock at a timeout.
+    #[must_use]
+    pub(crate) fn with_inspection(mut self, inspection: Arc<Inspection>) -> Self {
+        self.0.inspection = Some(inspection);
+        self
+    }
+
     /// Replaces the advice.
     #[must_use]
     pub(crate) fn advise(mut self, advice: &'static str) -> Self {
@@ -377,6 +388,19 @@ impl Error {
     /// The name of the lock that the error concerns, if any.
     pub fn lock(&self) -> Option<&str> {
         self.0.lock.as_deref()
+    }
+
+    /// Who held the lock when an acquire timed out; the first holder if there were several.
+    ///
+    /// `None` unless the kind is [`ErrorKind::AcquireTimeout`]. Also `None` if the lock had just become
+    /// free, or the server did not name the holder within 200 ms.
+    pub fn holder(&self) -> Option<&Holder> {
+        self.inspection()?.holder.as_ref()
+    }
+
+    /// All holders, and the number of waiters, if the error has a [`holder`](Self::holder).
+    pub fn inspection(&self) -> Option<&Inspection> {
+        self.0.inspection.as_deref()
     }
 
     /// Whether the same call may succeed later.

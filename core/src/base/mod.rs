@@ -7,6 +7,7 @@ pub(crate) mod error;
 pub(crate) mod expiry;
 pub(crate) mod host;
 pub(crate) mod ids;
+pub(crate) mod inspection;
 pub mod json;
 pub(crate) mod label;
 pub(crate) mod log;

@@ -62,8 +62,9 @@ pub(crate) fn limit_after_restart(
 }
 
 impl GroupAcquire {
-    pub(crate) fn new(order: Vec<usize>, wait_limit: WaitLimit, since: Moment) -> Self {
-        Self { order, requested: 0, wait_limit, is_try: !wait_limit.waits(), since }
+    pub(crate) fn new(order: Vec<usize>, params: AcquireParams) -> Self {
+        let AcquireParams { wait_limit, is_try, since } = params;
+        Self { order, requested: 0, wait_limit, is_try, since }
     }
 
     /// Returns the next step. `are_held` says whether all leases taken so far are still held.
@@ -106,7 +107,8 @@ mod tests {
     #[test]
     fn a_lost_lease_restarts_the_acquire_until_its_time_limit() {
         let start = Moment::from_nanos(1);
-        let mut group = GroupAcquire::new(vec![1, 0], WaitLimit::For(SECOND), start);
+        let mut group =
+            GroupAcquire::new(vec![1, 0], AcquireParams::new(WaitLimit::For(SECOND), false, start));
         let mut round = |are_held, now| [true, true, are_held].map(|held| group.step(held, now));
         assert_eq!(round(false, start), [Step::Take(1), Step::Take(0), Step::Release]);
         assert_eq!(round(true, start), [Step::Take(1), Step::Take(0), Step::Done]);

@@ -14,6 +14,7 @@ pub(crate) mod outages;
 pub(crate) mod periodic;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
+pub(crate) mod timeouts;
 pub(crate) mod urgency;
 pub(crate) mod wait_table;
 pub(crate) mod waiter;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::timeouts::{obstacle_error, timed_out};
 use super::urgency::Urgency;
 use crate::base::clock::{Moment, valid_until};
-use crate::base::error::{Error, ErrorDetail, ErrorKind, Result};
+use crate::base::error::{Error, Result};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::withdrawal::Withdrawal;
@@ -17,7 +18,7 @@ pub(crate) const LONG_WAIT: Duration = Duration::from_secs(10);
 pub(crate) const MAX_OUTAGE: Duration = Duration::from_secs(30);
 /// How long a timed-out waiter waits for the server to confirm its cancel, before the caller gets
 /// the timeout error.
-const CANCEL_TIMEOUT: Duration = Duration::from_millis(200);
+pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Whether a failed request counts towards [`MAX_OUTAGE`]. A lock that moves to another server comes
 /// back by itself, however long that takes.
@@ -308,7 +309,7 @@ impl<C> Waiter<C> {
         is_confirmed: bool,
         now: Moment,
     ) -> (Error, Option<Withdrawal>) {
-        let waited = now.since(self.since);
+        let waited = now.min(self.until).since(self.since);
         let error = self.last_error.take().unwrap_or_else(|| match self.stage {
             // No response has ever reported the lock as taken.
             WaitStage::Attempting if !is_confirmed => {
@@ -352,49 +353,3 @@ impl<C> Waiter<C> {
         }
     }
 }
-
-/// Formats a time in seconds. Formatting a float would add 15 KB to the WebAssembly module.
-fn seconds(time: Duration) -> String {
-    let time = time + Duration::from_micros(500);
-    format!("{}.{:03}", time.as_secs(), time.subsec_millis())
-}
-
-pub(crate) fn timed_out(waited: Duration) -> Error {
-    Error::new(
-        ErrorKind::AcquireTimeout,
-        format!("not acquired in {} s, as it is still held", seconds(waited)),
-        "wait longer (timeout), hold the lock for less time, or look at its holder with inspect: \
-         it may be this process",
-    )
-}
-
-fn obstacle_error(obstacle: Obstacle, waited: Duration) -> Error {
-    let (kind, why, advice) = match obstacle {
-        Obstacle::Lease => return timed_out(waited),
-        Obstacle::Endless => (
-            ErrorKind::AcquireTimeout,
-            ENDLESS,
-            "look at it with inspect; if no client uses it, free it with force_release",
-        ),
-        Obstacle::Transaction => (
-            ErrorKind::AcquireTimeout,
-            "its last holder's transaction is still open, or another waiter is first",
-            "wait longer, or end the transaction that has called fencelock.check",
-        ),
-        Obstacle::Pause => (
-            ErrorKind::Unavailable,
-            "the server grants no lock yet, as it has recovered from a crash or a fail-over",
-            "try again in 30 s at the latest: holders claim their leases back meanwhile",
-        ),
-    };
-    let error =
-        Error::new(kind, format!("not acquired in {} s, and {why}", seconds(waited)), advice);
-    match obstacle {
-        Obstacle::Transaction => error.with_detail(ErrorDetail::OpenTransaction),
-        _ => error,
-    }
-}
-
-/// The explanation in errors and warnings about a lock without an expiry.
-pub(crate) const ENDLESS: &str =
-    "its key has no expiry: its holder set no time limit, or the key is not a lock";

@@ -14,12 +14,11 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use crate::api::acquire::{Acquired, acquire, busy_error, into_lease, params, resume};
+use crate::api::acquire::{Acquired, acquire, busy_error, into_lease, params, resume, try_params};
 use crate::api::lock::single_attempt;
 use crate::base::error::{Error, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
-use crate::client::{self, wait_limit};
-use crate::decisions::attempt::WaitLimit;
+use crate::client::{self, AcquireParams, wait_limit};
 use crate::native::{Call, Caller, Watch};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
@@ -115,14 +114,14 @@ fn begin<T: Send + 'static>(
 fn begin_acquire(
     event_loop: &EventLoop,
     target: &Lock,
-    wait_limit: WaitLimit,
+    params: AcquireParams,
     done: impl FnOnce(Acquired) + Send + 'static,
 ) -> Result<Operation> {
     let description = &target.0.description;
     if !description.others.is_empty() {
-        return begin(acquire(description.clone(), wait_limit), done);
+        return begin(acquire(description.clone(), params), done);
     }
-    let call = description.start(params(wait_limit), Caller::Loop(event_loop));
+    let call = description.start(params, Caller::Loop(event_loop));
     let call = call.map_err(|error| error.at(target.name()))?;
     Ok(call.on_end(|outcome| done(into_lease(outcome))).into())
 }
@@ -216,7 +215,7 @@ impl Lock {
     ) -> Result<Operation> {
         let name = self.0.description.lock.name.clone();
         let done = move |outcome| done(lease_or_timeout(outcome, &name));
-        begin_acquire(event_loop, self, wait_limit(timeout), done)
+        begin_acquire(event_loop, self, params(wait_limit(timeout)), done)
     }
 
     /// As [`begin_acquire`](Self::begin_acquire), for a caller that may block briefly. Its thread
@@ -286,7 +285,7 @@ impl Lock {
         within: Option<Duration>,
         done: impl FnOnce(Result<Option<Lease>>) + Send + 'static,
     ) -> Result<Operation> {
-        begin_acquire(event_loop, self, single_attempt(within), |outcome| {
+        begin_acquire(event_loop, self, try_params(single_attempt(within)), |outcome| {
             done(try_outcome(outcome));
         })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Client, Lock};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::client::wait_limit;
+use crate::client::{AcquireParams, wait_limit};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::group::{GroupAcquire, Step};
 use crate::decisions::order::{Member, SortKey, check_count, order};
@@ -45,7 +45,7 @@ impl Group {
         let members = members.ok_or_else(Error::closed)?;
         check_count(members.iter().map(|(_, member)| *member))?;
         let order = order(members.into_iter())?;
-        Ok(Self(GroupAcquire::new(order, wait_limit(wait), now)))
+        Ok(Self(GroupAcquire::new(order, AcquireParams::new(wait_limit(wait), false, now))))
     }
 
     /// Returns the next step. `are_held` says whether all leases taken so far are still held.

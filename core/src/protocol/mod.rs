@@ -38,9 +38,7 @@ pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
     Capabilities, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
 };
-pub use self::types::{
-    Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
-};
+pub use self::types::{Answer, Claim, Granted, Obstacle, Released, Scope, Signal};
 pub(crate) use self::types::{
     Change, ENGINE, ExpiryRequest, FenceRefresh, Fixed, Limit, Replicated, SignalSink,
     mode_conflict, queue_full, unparsable_reply,
@@ -48,4 +46,5 @@ pub(crate) use self::types::{
 pub(crate) use self::waiter::WAITERS_SHOWN;
 pub use self::waiter::Waiter;
 pub(crate) use crate::base::ids::ConnectionId;
+pub use crate::base::inspection::{Holder, Inspection};
 pub use crate::base::mode::Mode;

@@ -4,13 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Lease;
-use crate::api::acquire::{acquire_blocking, busy_error};
+use crate::api::acquire::{acquire_blocking, busy_error, params, try_params};
 use crate::api::lock::single_attempt;
 use crate::api::span::AcquireSpan;
 use crate::base::error::Result;
 use crate::base::options::LockSettings;
-use crate::client::wait_limit;
-use crate::decisions::attempt::WaitLimit;
+use crate::client::{AcquireParams, wait_limit};
 use crate::process::interrupt::Interrupt;
 
 /// A named lock with its options: the blocking form of [`crate::Lock`].
@@ -148,19 +147,19 @@ impl Lock {
         timeout: Option<Duration>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Lease> {
-        self.acquire_in_span(wait_limit(timeout), interrupt)?
+        self.acquire_in_span(params(wait_limit(timeout)), interrupt)?
             .ok_or_else(|| busy_error().at(self.name()))
     }
 
     #[inline]
     fn acquire_in_span(
         &self,
-        wait_limit: WaitLimit,
+        params: AcquireParams,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Option<Lease>> {
         let mut span = AcquireSpan::begin(&self.0.description);
-        let outcome = acquire_blocking(&self.0.description, wait_limit, interrupt);
-        span.end(&outcome, wait_limit);
+        let outcome = acquire_blocking(&self.0.description, params, interrupt);
+        span.end(&outcome, params.wait_limit);
         Ok(outcome?.map(Lease))
     }
 
@@ -185,7 +184,7 @@ impl Lock {
         within: Option<Duration>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Option<Lease>> {
-        self.acquire_in_span(single_attempt(within), interrupt)
+        self.acquire_in_span(try_params(single_attempt(within)), interrupt)
     }
 
     /// Combines this lock with others, for bindings that treat [`Locks`] as one lock.

@@ -65,6 +65,8 @@ pub(crate) enum ReplyTo {
     },
     /// An inspection for a call that waits for another holder.
     Watch { call: CallId },
+    /// An inspection for the acquires of this lock that have timed out.
+    HolderLookup { name: Arc<str> },
     /// The release of the holder that an acquire replaces.
     Replace { caller: Caller },
     /// A request of a call that identifies its lock by an owner token, without a lease.

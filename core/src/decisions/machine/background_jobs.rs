@@ -51,6 +51,8 @@ pub(super) enum BackgroundJob {
     RetryTokenCall(CallId),
     /// Inspects the lock of this watch again.
     PollWatch(CallId),
+    /// Fails an acquire that has waited long enough for the name of its lock's holder.
+    EndHolderLookup(Caller),
 }
 
 #[derive(Debug, Default)]
@@ -121,6 +123,7 @@ impl BackgroundJobs {
             BackgroundJob::ContinueAcquire(_)
             | BackgroundJob::RetryAttempt(_)
             | BackgroundJob::RetryTokenCall(_)
+            | BackgroundJob::EndHolderLookup(_)
             | BackgroundJob::PollWatch(_) => None,
         })
     }
@@ -260,6 +263,10 @@ impl Machine {
                 self.background_jobs.remove(id);
                 return self.send_watch_request(call);
             }
+            Some(&mut BackgroundJob::EndHolderLookup(caller)) => {
+                self.background_jobs.remove(id);
+                return self.end_holder_lookup(caller);
+            }
             Some(BackgroundJob::CancelOnTimeout(_)) => return self.send_timeout_cancel(id),
             None => return,
         };
@@ -328,6 +335,7 @@ impl Machine {
                 BackgroundJob::ContinueAcquire(_)
                 | BackgroundJob::RetryAttempt(_)
                 | BackgroundJob::RetryTokenCall(_)
+                | BackgroundJob::EndHolderLookup(_)
                 | BackgroundJob::PollWatch(_),
             )
             | None => {}

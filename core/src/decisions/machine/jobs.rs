@@ -100,7 +100,7 @@ impl Machine {
     pub(super) fn finish_without_lock(&mut self, caller: Caller, timeout: Option<Error>) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         if acquire.lock.options.once.is_none() || acquire.lock.count() > 1 {
-            return self.finish_acquire(caller, timeout.map_or(Ok(None), Err));
+            return self.finish_with_holder(caller, timeout);
         }
         acquire.error = timeout;
         self.begin_marker_stage(caller, MarkerStage::AfterBusy);
@@ -226,7 +226,7 @@ impl Machine {
             }
             (MarkerStage::AfterBusy, _) => {
                 let timeout = acquire.error.take();
-                return self.finish_acquire(caller, timeout.map_or(Ok(None), Err));
+                return self.finish_with_holder(caller, timeout);
             }
         };
         self.leases.set_job(lease, job);

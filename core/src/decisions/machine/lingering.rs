@@ -17,7 +17,7 @@ use crate::base::ids::{CallId, Id, LeaseId, LingerId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::linger_table::{EnterOutcome, LingerEffect, LingerRequest, LingerTable};
-use crate::decisions::waiter::timed_out;
+use crate::decisions::timeouts::timed_out;
 
 /// If a lock changes hands faster than this, the next caller spins, since a wake-up would take as
 /// long.

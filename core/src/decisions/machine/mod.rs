@@ -16,6 +16,7 @@ mod attempts;
 mod availability;
 mod background_jobs;
 mod closing;
+mod holder_lookups;
 mod jobs;
 mod leases;
 mod lingering;
@@ -53,6 +54,7 @@ pub(crate) use self::tokens::Tokens;
 use self::attempts::Attempt;
 use self::background_jobs::BackgroundJobs;
 use self::closing::Closing;
+use self::holder_lookups::HolderLookups;
 use self::leases::Leases;
 use self::lingering::Lingering;
 use self::meter::Meter;
@@ -127,6 +129,7 @@ pub(crate) struct Machine {
     token_calls: Numbered<CallId, TokenCall>,
     watches: Numbered<CallId, Watch>,
     waits: Waits,
+    holder_lookups: HolderLookups,
     leases: Leases,
     unconfirmed: Unconfirmed,
     lingering: Lingering,
@@ -164,6 +167,7 @@ impl Machine {
             token_calls: Numbered::default(),
             watches: Numbered::default(),
             waits: Waits::default(),
+            holder_lookups: HolderLookups::new(),
             leases: Leases::default(),
             unconfirmed: Unconfirmed::default(),
             lingering: Lingering::new(lets_linger),
@@ -283,6 +287,7 @@ impl Machine {
                 let result = response.and_then(|_| failure.map_or(Ok(()), Err));
                 self.finish_lapse(call, release, result);
             }
+            ReplyTo::HolderLookup { name } => self.handle_holder_response(&name, response),
             ReplyTo::Watch { call } => self.handle_watch_response(call, response),
             ReplyTo::Release { lease } => {
                 self.handle_release_response(lease, release_outcome(response), servers);

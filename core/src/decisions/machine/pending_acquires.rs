@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
+use super::holder_lookups::HolderLookup;
 use super::jobs::MarkerStage;
 use super::meter::Wait;
 use super::phases::{Phase, Phases};
@@ -13,14 +14,14 @@ use super::{Event, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
-use crate::base::ids::{CallId, LeaseId, LingerId};
+use crate::base::ids::{CallId, JobId, LeaseId, LingerId};
 use crate::base::options::LockOptions;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::MarkerRetries;
 use crate::decisions::group::{Step, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
-use crate::decisions::waiter::timed_out;
+use crate::decisions::timeouts::timed_out;
 
 /// A single attempt, limited only by the client's response timeout.
 pub(crate) const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
@@ -58,8 +59,9 @@ pub(super) struct PendingAcquire {
     pub(super) stage: AcquireStage,
     /// The backoff for acquiring the current lock again after it reached too few replicas.
     replica_backoff: ReplicaBackoff,
-    /// Why the last request about the done marker failed, or the wait for a job's lock.
+    /// Why the last request about the done marker failed, or the wait for the lock.
     pub(super) error: Option<Error>,
+    pub(super) holder_lookup: HolderLookup,
     /// Set while the requests about the current lock's done marker fail.
     pub(super) marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
@@ -80,6 +82,8 @@ pub(super) enum AcquireStage {
     Delayed,
     /// A request about a job's done marker is in flight, or waits for its retry.
     Marker(MarkerStage),
+    /// The acquire has timed out, and waits for the holder's name until this job runs.
+    NamingHolder(JobId),
 }
 
 impl PendingAcquire {
@@ -96,6 +100,7 @@ impl PendingAcquire {
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
+            holder_lookup: HolderLookup::NotSent,
             marker_retries: None,
             wait: Unhashed(None),
         }
@@ -116,9 +121,10 @@ impl PendingAcquire {
         match self.stage {
             AcquireStage::Replicating(lease) => Some(lease),
             AcquireStage::Marker(stage) => stage.lease(),
-            AcquireStage::Acquiring | AcquireStage::WaitingLocally(..) | AcquireStage::Delayed => {
-                None
-            }
+            AcquireStage::Acquiring
+            | AcquireStage::WaitingLocally(..)
+            | AcquireStage::NamingHolder(_)
+            | AcquireStage::Delayed => None,
         }
     }
 }
@@ -403,13 +409,13 @@ impl Machine {
             Ok(None) if acquire.is_try => Event::Busy { call },
             Ok(None) => {
                 let waited = acquire.wait_limit.waits().then(|| self.now.since(acquire.since));
-                let error = timed_out(waited.unwrap_or_default()).at(&acquire.current_lock().name);
+                let error = acquire.describe(timed_out(waited.unwrap_or_default()));
                 Event::Failed { call, error }
             }
             Err(error) if acquire.is_try && error.kind() == ErrorKind::AcquireTimeout => {
                 Event::Busy { call }
             }
-            Err(error) => Event::Failed { call, error: error.at(&acquire.current_lock().name) },
+            Err(error) => Event::Failed { call, error: acquire.describe(error) },
         };
         self.events.push_back(event);
     }
@@ -420,6 +426,7 @@ impl Machine {
         match acquire.stage {
             AcquireStage::Acquiring => drop(self.give_up_attempt(caller)),
             AcquireStage::WaitingLocally(lock, waiter) => self.give_up_lingering(lock, waiter),
+            AcquireStage::NamingHolder(timer) => drop(self.background_jobs.remove(timer)),
             _ => {}
         }
         self.release_offers(&mut acquire);

@@ -278,7 +278,7 @@ impl Machine {
         };
         if phases.is_last_poll {
             self.give_up_attempt(caller);
-            self.finish_acquire(caller, Ok(None));
+            self.finish_with_holder(caller, None);
         } else if !std::mem::replace(&mut phases.has_replaced, true) {
             let request =
                 Request::ReleaseHolder { name: acquire.lock.name.clone(), holder: holder.clone() };

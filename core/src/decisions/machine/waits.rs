@@ -14,11 +14,12 @@ use crate::base::ids::{Id, JobId, ListenerId, WaitLoopId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::decisions::timeouts::ENDLESS;
 use crate::decisions::urgency::Urgency;
 use crate::decisions::wait_table::{WaitEffect, WaitTable, WaitTask};
 #[cfg(feature = "model")]
 use crate::decisions::waiter::WaitStage;
-use crate::decisions::waiter::{ENDLESS, LONG_WAIT, Waiter};
+use crate::decisions::waiter::{LONG_WAIT, Waiter};
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Answer, Claim, Granted};
 
@@ -257,7 +258,8 @@ impl Machine {
         let Some(BackgroundJob::CancelOnTimeout(waiter)) = self.background_jobs.get(job) else {
             return;
         };
-        let claim = waiter.claim.clone();
+        let (claim, caller) = (waiter.claim.clone(), waiter.caller);
+        let is_failing = waiter.last_error.is_some();
         match waiter.withdrawal_deadline(self.now) {
             Some(deadline) => {
                 self.send_request(
@@ -265,6 +267,9 @@ impl Machine {
                     Request::Withdraw { claim },
                     deadline,
                 );
+                if !is_failing {
+                    self.look_up_holder(caller);
+                }
             }
             None => self.handle_cancel_response(job, true),
         }

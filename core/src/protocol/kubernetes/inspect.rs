@@ -17,12 +17,14 @@ use super::turn::Times;
 use super::{Leases, turn};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
-use crate::protocol::tasks::now;
+use crate::protocol::tasks::{now, timeout_at};
 use crate::protocol::times::elapsed;
 use crate::protocol::{Holder, Inspection, WAITERS_SHOWN, Waiter};
 
 /// How many Leases one response lists at most.
 const PAGE_SIZE: usize = 100;
+/// How long an inspection waits for this client's earlier changes of the lock.
+const MAX_ORDER_WAIT: Duration = Duration::from_millis(100);
 /// The verbs of the documented Role.
 const VERBS: [&str; 6] = ["get", "create", "patch", "watch", "list", "delete"];
 
@@ -52,7 +54,10 @@ impl Leases {
     /// Shows a holder for as long as an attempt would find the lock taken. So a job whose done
     /// marker is not shown can write a new one.
     pub(super) async fn inspect(&self, name: &Arc<str>, deadline: Moment) -> Result<Inspection> {
-        let view = self.read(&self.locks.get(name), deadline).await?;
+        let lock = self.locks.get(name);
+        // Follow this client's changes, so that a waiter that has just left is not counted.
+        drop(timeout_at(deadline.min(now() + MAX_ORDER_WAIT), lock.order.lock()).await);
+        let view = self.read(&lock, deadline).await?;
         Ok(self.inspection(name, view))
     }
 

@@ -24,6 +24,8 @@ pub(super) async fn inspect(
             (node, session.send(Request::Read { path, watch: false }))
         };
         let sent: Vec<_> = queue.holders().take(MAX_HOLDERS_SHOWN).map(read).collect();
+        // The slots are read before any reply is awaited, which saves a round trip.
+        let slots = slots(session, lock, &queue).await;
         let mut holders = Vec::new();
         for (node, sent) in sent {
             match sent.reply().await {
@@ -35,7 +37,7 @@ pub(super) async fn inspect(
                 Err(failure) => return Err(failure),
             }
         }
-        for (slot, node) in slots(session, lock, &queue).await {
+        for (slot, node) in slots {
             let of_node = queue.holders().position(|holder| holder.as_bytes() == node);
             if let Some(holder) = of_node.and_then(|at| holders.get_mut(at)) {
                 holder.slot = slot;
