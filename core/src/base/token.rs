@@ -30,6 +30,11 @@ pub struct Token {
 }
 
 impl Token {
+    /// The short hash that observers see in place of the token, on Redis and in a ledger.
+    pub(crate) fn holder_id(&self) -> String {
+        sha1_smol::Sha1::from(self.as_bytes()).digest().to_string()[..8].to_owned()
+    }
+
     /// A token from 128 random bits, which no other token may have.
     pub(crate) fn from_bits(bits: u128) -> Self {
         Self::from_random_part(&base64(bits))

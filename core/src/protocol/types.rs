@@ -67,6 +67,11 @@ pub struct Claim {
     pub adopts: Option<Arc<Predecessor>>,
     /// Whether this renewal is the last one of a lease that another process is to adopt.
     pub is_detached: bool,
+    /// Whether the claim writes a job's done marker, which excludes nobody.
+    pub is_marker: bool,
+    /// The [id](super::Holder::id) of a done marker that this one replaces in one step, if the server
+    /// still has it.
+    pub supersedes: Option<Arc<str>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -168,6 +173,8 @@ impl Claim {
             follows_offer: false,
             adopts: None,
             is_detached: false,
+            is_marker: false,
+            supersedes: None,
         }
     }
 

@@ -61,7 +61,12 @@ impl Machine {
         wait_limit: WaitLimit,
         since: Moment,
     ) {
-        let claim = self.next_token(caller).map(|token| lock.claim(token, &self.default_label));
+        let mut claim = self.next_token(caller).map(|token| lock.claim(token, &self.default_label));
+        if let (Caller::DoneMarker(_), Ok(claim)) = (caller, &mut claim) {
+            claim.is_marker = true;
+            claim.supersedes =
+                self.pending_acquires.get(&caller).and_then(|of| of.supersedes.clone());
+        }
         self.begin_claim(caller, lock, claim, wait_limit, since);
     }
 

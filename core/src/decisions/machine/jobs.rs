@@ -27,8 +27,6 @@ pub(crate) enum MarkerStage {
     Removing(LeaseId),
     /// Asks whether a `once` job is done, as its lock was taken. Its holder may only be checking.
     AfterBusy,
-    /// Removes the marker of a periodic job's last run, before the new one is acquired.
-    Replacing,
 }
 
 impl MarkerStage {
@@ -36,7 +34,7 @@ impl MarkerStage {
     pub(super) fn lease(self) -> Option<LeaseId> {
         match self {
             Self::Checking(lease) | Self::Removing(lease) => Some(lease),
-            Self::BeforeAttempt | Self::AfterBusy | Self::Replacing => None,
+            Self::BeforeAttempt | Self::AfterBusy => None,
         }
     }
 }
@@ -50,7 +48,8 @@ impl Machine {
         match held.and_then(|()| self.leases.done_marker(lease, now)) {
             Ok(Some(marker)) => {
                 let params = AcquireParams::new(ONCE, true, now);
-                let acquire = PendingAcquire::new(Arc::new(marker), params, lease);
+                let mut acquire = PendingAcquire::new(Arc::new(marker), params, lease);
+                acquire.supersedes = self.leases.last_marker(lease);
                 self.start_acquire(Caller::DoneMarker(call), acquire);
             }
             Ok(None) => self.done(call),
@@ -87,13 +86,16 @@ impl Machine {
         }
     }
 
-    /// The request about a done marker that precedes this acquire's first attempt, if any.
-    pub(super) fn first_marker_stage(&self, acquire: &PendingAcquire) -> Option<MarkerStage> {
-        if acquire.job == LeaseId::NONE {
-            acquire.lock.options.every.map(|_| MarkerStage::BeforeAttempt)
-        } else {
-            self.leases.last_marker(acquire.job).map(|_| MarkerStage::Replacing)
+    /// Leaves a marker on the primary although too few replicas have it, as the last run's is gone.
+    /// The next attempt replaces it.
+    pub(super) fn keep_unreplicated_marker(&mut self, caller: Caller, marker: LeaseId) {
+        if let (Some(token), Some(acquire)) =
+            (self.token(marker), self.pending_acquires.get_mut(&caller))
+        {
+            acquire.supersedes = Some(token.holder_id().into());
         }
+        self.leases.unschedule_marker(marker);
+        self.let_lapse(marker, None, Lapse::AtExpiry);
     }
 
     /// Ends an acquire whose lock is taken; `timeout` is the error of its wait, if it has waited.
@@ -134,11 +136,7 @@ impl Machine {
         let lock = acquire.current_lock();
         let request = match stage {
             MarkerStage::Removing(_) => Request::ForceRelease { name: lock.marker_name() },
-            // The id keeps a late request from removing a newer marker.
-            MarkerStage::Replacing => {
-                let holder = self.leases.last_marker(acquire.job).unwrap_or_default();
-                Request::ReleaseHolder { name: lock.name.clone(), holder }
-            }
+
             _ => Request::Inspect { name: lock.marker_name() },
         };
         let deadline = match stage {
@@ -164,9 +162,7 @@ impl Machine {
             return;
         }
         let markers = match (stage, response) {
-            (MarkerStage::Removing(_) | MarkerStage::Replacing, response) => {
-                release_outcome(response).map(|_| Vec::new())
-            }
+            (MarkerStage::Removing(_), response) => release_outcome(response).map(|_| Vec::new()),
             (_, Ok(Response::Inspection(seen))) => Ok(seen.holders),
             (_, response) => Err(why(response)),
         };
@@ -197,11 +193,7 @@ impl Machine {
                 return self.finish_acquire(caller, Ok(None));
             }
             (MarkerStage::BeforeAttempt, _) => return self.acquire_next(caller),
-            (MarkerStage::Replacing, _) => {
-                // The marker's attempt gets a full response timeout.
-                acquire.since = now;
-                return self.acquire_next(caller);
-            }
+
             (MarkerStage::Checking(lease), Some(period)) => {
                 let fence = self.leases.grant(lease).map_or(0, |grant| grant.fence);
                 let Some(turn) = Turn::of(period, marker, fence) else {

@@ -256,9 +256,11 @@ impl Leases {
         Some(id)
     }
 
-    /// The leases that are held on the server, which excludes sub-leases.
+    /// The leases that are held on the server, which excludes sub-leases and done markers.
     pub(super) fn held(&self) -> Vec<LeaseId> {
-        let held = self.all.iter().filter(|(_, lease)| lease.is_held() && lease.sublease.is_none());
+        let held = self.all.iter().filter(|(_, lease)| {
+            lease.is_held() && lease.sublease.is_none() && !lease.claim.is_marker
+        });
         held.map(|(&id, _)| id).collect()
     }
 

@@ -52,6 +52,8 @@ pub(super) struct PendingAcquire {
     pub(super) is_try: bool,
     /// When acquiring a done marker, the lease of the finished job; otherwise `NONE`.
     pub(super) job: LeaseId,
+    /// When acquiring a done marker, the id of the one that it replaces.
+    pub(super) supersedes: Option<Arc<str>>,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
     /// Set if the acquire is more than one attempt or one wait for each lock.
@@ -96,6 +98,7 @@ impl PendingAcquire {
             since: params.since,
             is_try: params.is_try,
             job,
+            supersedes: None,
             taken: Vec::new(),
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
@@ -165,10 +168,10 @@ impl Machine {
         }
         let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
             .then(|| (acquire.lock.clone(), acquire.wait_limit));
-        let marker_stage = self.first_marker_stage(&acquire);
+        let is_periodic = acquire.lock.options.every.is_some();
         self.pending_acquires.insert(caller, acquire);
-        if let Some(stage) = marker_stage {
-            return self.begin_marker_stage(caller, stage);
+        if is_periodic {
+            return self.begin_marker_stage(caller, MarkerStage::BeforeAttempt);
         }
         match (caller, lingers) {
             (Caller::Call(call), Some((lock, wait_limit)))
@@ -310,7 +313,11 @@ impl Machine {
         let retry_at =
             acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
         acquire.stage = AcquireStage::Delayed;
-        self.release_unreturned(lease);
+        if let Caller::DoneMarker(_) = caller {
+            self.keep_unreplicated_marker(caller, lease);
+        } else {
+            self.release_unreturned(lease);
+        }
         match retry_at {
             Some(at) => drop(self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at)),
             None => self.handle_lock_failure(caller, error),

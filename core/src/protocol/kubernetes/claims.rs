@@ -8,7 +8,7 @@ use super::api::{Call, Verb};
 use super::errors::contended;
 use super::holding::Lease;
 use super::locks::{Lock, Outcome, View};
-use super::names::id_of;
+use super::names::{holder_id, id_of};
 use super::patches::Names;
 use super::record::{Place, Record, micros};
 use super::{Leases, patches, turn};
@@ -72,6 +72,11 @@ impl Leases {
             let is_there = record.is_held_by(&id_of(&old.token)) && record.fence == old.fence;
             let is_valid = is_there && turn::is_held(record, self.times(view));
             return if is_valid { Step::Take } else { Step::GiveUp };
+        }
+        if let (Some(old), Some(holder)) = (&claim.supersedes, record.holder())
+            && holder_id(holder) == **old
+        {
+            return Step::Take;
         }
         let rank = record.rank_of(&id);
         let ahead = &record.queue[..rank.unwrap_or(record.queue.len())];

@@ -291,7 +291,8 @@ struct WithdrawOnDrop<'a> {
 
 impl Drop for WithdrawOnDrop<'_> {
     fn drop(&mut self) {
-        let Some(claim) = self.claim.take() else { return };
+        // A done marker is true if the server has stored it, so it is never withdrawn.
+        let Some(claim) = self.claim.take().filter(|claim| !claim.is_marker) else { return };
         let (leases, guard) = (self.leases.clone(), self.leases.background.guard());
         spawn(async move {
             let (lock, failures) = (leases.locks.get(&claim.name), leases.api.lost_writes());

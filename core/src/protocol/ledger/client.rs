@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{
     AcquireRequest, ClaimStatus, Grant, HolderRecord, Ledger, QueuePosition, Requester,
-    TransactionError, id_of,
+    TransactionError,
 };
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind};
@@ -188,6 +188,9 @@ impl Client {
             if let Some(old) = &claim.adopts {
                 return ledger.adopt(request, old, process);
             }
+            if let Some(old) = &claim.supersedes {
+                return ledger.supersede(request, old);
+            }
             let requester = Requester { client: &self.id, process };
             ledger.acquire(request, queue, requester, window_ns(claim.ttl()))
         })?;
@@ -233,7 +236,7 @@ impl Client {
         let key = self.key(name);
         let (seen, waiters) = store.transact(|ledger, _| ledger.inspect(&key))?;
         let holders = seen.into_iter().map(|seen| Holder {
-            id: id_of(&seen.token),
+            id: seen.token.holder_id(),
             foreign: false,
             fence: Some(seen.granted.fence),
             ttl: Some(Duration::from_millis(seen.ttl_ms)),
@@ -275,7 +278,7 @@ fn force_release<S: Transactions>(
     id: Option<&str>,
 ) -> Result<Response, S::Error> {
     let (mut holders, _) = store.transact(|ledger, _| ledger.inspect(name))?;
-    holders.retain(|holder| id.is_none_or(|id| id == id_of(&holder.token)));
+    holders.retain(|holder| id.is_none_or(|id| id == holder.token.holder_id()));
     for holder in &holders {
         release(store, name, &holder.token)?;
         store.notify_ended(holder);

@@ -82,11 +82,6 @@ pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Returns the short hash that observers see in place of an owner token.
-fn id_of(token: &Token) -> String {
-    sha1_smol::Sha1::from(token.as_bytes()).digest().to_string()[..8].to_owned()
-}
-
 impl LeaseRow {
     fn granted(&self) -> Granted {
         Granted::new(unsigned(self.fence), self.slot)
@@ -152,6 +147,20 @@ impl<'a, E: TransactionError> Ledger<'a, E> {
             _ => return Ok(ClaimStatus::Busy { remaining: None }),
         };
         Ok(ClaimStatus::Held(granted))
+    }
+
+    /// Writes a done marker in place of the one with the id `old`. It belongs to no process, as it must
+    /// outlast a crash from here on.
+    fn supersede(&mut self, request: AcquireRequest<'_>, old: &str) -> Result<ClaimStatus, E> {
+        match self.capped_holder(request.name)? {
+            Some(marker) if marker.token == request.token => {
+                Ok(ClaimStatus::Held(marker.granted()))
+            }
+            Some(marker) if marker.token.holder_id() != old => {
+                Ok(ClaimStatus::Busy { remaining: None })
+            }
+            _ => self.grant(request, 0, "").map(ClaimStatus::Held),
+        }
     }
 
     /// Takes a lock without an exclusive holder, unless waiters are ahead or its sharers leave no

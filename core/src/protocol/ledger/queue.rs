@@ -7,7 +7,7 @@ use rustc_hash::FxHashSet;
 
 use super::{
     AcquireRequest, ClaimStatus, Ledger, QueuePosition, Requester, TransactionError, WaiterRow,
-    id_of, int, unsigned,
+    int, unsigned,
 };
 use crate::base::token::Token;
 use crate::protocol::times::{TIMED, elapsed};
@@ -125,7 +125,7 @@ impl<E: TransactionError> Ledger<'_, E> {
             }
         })?;
         let shown = living.into_iter().map(|waiter| Waiter {
-            id: id_of(&waiter.token),
+            id: waiter.token.holder_id(),
             waited: self.age_of(waiter.ticket).filter(|_| waiter.client.starts_with(TIMED)),
             label: waiter.label,
         });

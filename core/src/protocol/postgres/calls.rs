@@ -283,7 +283,10 @@ impl CancelOnDrop<'_> {
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        let Some(mut acquire) = self.acquire.take() else { return };
+        // A done marker is true if the server has stored it, so it is never withdrawn.
+        let Some(mut acquire) = self.acquire.take().filter(|_| !self.claim.is_marker) else {
+            return;
+        };
         let (service, claim) = (self.service.clone(), self.claim.clone());
         let guard = service.background.guard();
         let mut cancel =

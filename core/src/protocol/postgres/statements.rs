@@ -147,6 +147,13 @@ impl CommandBuilder {
                 [name, text(&claim.token), ttl, label, text(&old.token), old.fence.to_string()];
             return Call::unprepared("SELECT fencelock.adopt($1, $2, $3, $4, $5, $6)", values);
         }
+        if let Some(old) = &claim.supersedes {
+            let sql = "SELECT coalesce((SELECT fencelock.adopt($1, $2, $3, $4, k.token, k.fence) \
+                FROM (SELECT * FROM fencelock.lock WHERE name = $1 ORDER BY fence DESC LIMIT 1) k \
+                WHERE left(encode(sha256(convert_to(k.token, 'UTF8')), 'hex'), 8) = $5 \
+                AND k.until > fencelock.clock()), fencelock.acquire($1, $2, $3, $4, 0, NULL, NULL))";
+            return Call::unprepared(sql, [name, text(&claim.token), ttl, label, old.to_string()]);
+        }
         let mut call = Call::new(statement, [name, text(&claim.token), ttl, label, ticket]);
         if !queues {
             call.values.extend([None, None]);

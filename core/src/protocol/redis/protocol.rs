@@ -209,6 +209,11 @@ impl CommandBuilder {
             call.command.arg(old.token.as_bytes()).number(old.fence).arg(&*claim.label);
             return self.with_retention(call, 5);
         }
+        if let Some(old) = &claim.supersedes {
+            let mut call = self.granting_call(scripts::supersede(), &claim.name, EXCLUSIVE_KEYS);
+            call.add_owner_token(claim).number(claim.ttl_ms).arg(&**old).arg(&*claim.label);
+            return self.with_retention(call, 4);
+        }
         let mode = if claim.listener == ENGINE { mode } else { self.mode };
         let mut call = match claim.token.mode() {
             Mode::Exclusive => self.granting_call(scripts::acquire(), &claim.name, EXCLUSIVE_KEYS),

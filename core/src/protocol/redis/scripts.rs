@@ -115,6 +115,10 @@ script! {
     adopt, OWNER_ID
 }
 script! {
+    /// Writes a done marker in place of the last run's.
+    supersede, OWNER_ID
+}
+script! {
     /// Checks, changes or ends the expiry of a lock by its value.
     expire, NUMBER_ID
 }
