@@ -103,8 +103,10 @@ impl Outages {
         }
         // An error that is not ambiguous means that no connection could be opened.
         let is_certain = !error.is_ambiguous() || now.since(outage.since) >= MIN_DURATION;
-        (is_certain && !std::mem::replace(&mut outage.is_logged, true))
-            .then(|| LogRecord::warning(format!("{} is unavailable: {error}", self.url)))
+        (is_certain && !std::mem::replace(&mut outage.is_logged, true)).then(|| {
+            let cause = error.to_string().replacen(&*self.url, "the server", 1);
+            LogRecord::warning(format!("{} is unavailable: {cause}", self.url))
+        })
     }
 }
 

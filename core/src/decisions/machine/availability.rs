@@ -54,6 +54,9 @@ impl Machine {
             (_, Ok(Response::Extended(each))) => Some(each.first()?.0.name.clone()),
             (_, Ok(Response::Replicated(each))) => Some(each.first()?.0.name.clone()),
             (ReplyTo::Attempt { claim, .. }, _) => Some(claim.name.clone()),
+            (ReplyTo::DoneMarker { caller, .. }, _) => {
+                Some(self.pending_acquires.get(caller)?.current_lock().marker_name())
+            }
             (ReplyTo::Wait { name, .. }, _) => Some(name.clone()),
             (ReplyTo::Release { lease } | ReplyTo::FenceRefresh { lease, .. }, _) => {
                 self.leases.name(*lease)
