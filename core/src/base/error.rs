@@ -197,6 +197,7 @@ pub struct Error(Box<Inner>);
 
 #[derive(Clone)]
 #[cfg_attr(any(test, feature = "model"), derive(PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct Inner {
     kind: ErrorKind,
     lock: Option<String>,
@@ -205,6 +206,7 @@ struct Inner {
     retryable: bool,
     ambiguous: bool,
     is_refusal: bool,
+    is_pause: bool,
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
     elsewhere: Option<Redirect>,
@@ -238,6 +240,7 @@ impl Error {
             retryable: matches!(kind, ErrorKind::AcquireTimeout | ErrorKind::Unavailable),
             ambiguous: false,
             is_refusal: false,
+            is_pause: false,
             loss: None,
             detail: None,
             elsewhere: None,
@@ -307,6 +310,17 @@ impl Error {
     /// Whether the error is a [refusal](Self::refused), so that its request is no longer in flight.
     pub(crate) fn is_refusal(&self) -> bool {
         self.0.is_refusal
+    }
+
+    /// Marks the error as that of a recovery pause, in which the server is available.
+    #[must_use]
+    pub(crate) fn in_pause(mut self) -> Self {
+        self.0.is_pause = true;
+        self
+    }
+
+    pub(crate) fn is_pause(&self) -> bool {
+        self.0.is_pause
     }
 
     /// Clears the ambiguous flag, for a caller whose command was never sent.

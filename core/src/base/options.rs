@@ -321,6 +321,17 @@ impl LockOptions {
         self.expiry.map_or(Ok(()), |expiry| expiry.as_lease().map(drop))
     }
 
+    /// Rejects a lease that could outlast the recovery pause. The pause does not cover a fixed expiry.
+    pub(crate) fn check_recovery_pause(&self, pause: Option<Duration>) -> Result<()> {
+        match pause {
+            Some(pause) if self.ttl > pause && self.expiry.is_none() => Err(Error::invalid(
+                format!("the TTL is {:?}, but the URL's recovery_pause is {pause:?}", self.ttl),
+                "give a TTL of at most the pause, or raise recovery_pause for all clients",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     fn check_expiry(&self) -> Result<()> {
         self.expiry.map_or(Ok(()), Expiry::check)?;
         let is_special = self.is_job() || self.linger.is_some();

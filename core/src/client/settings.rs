@@ -30,6 +30,8 @@ pub(crate) struct Settings {
 pub(crate) struct LockDefaults {
     pub(crate) ttl: Duration,
     pub(crate) min_replicas: u32,
+    /// The length of the recovery pause, and so the longest TTL.
+    pub(crate) recovery_pause: Option<Duration>,
 }
 
 /// Validates a URL and the options for it. The options get the URL's prefix.
@@ -37,7 +39,11 @@ pub(crate) fn parse_url(url: &str, options: &mut ClientOptions) -> Result<(Url, 
     options.check()?;
     let url = url::parse(url)?;
     options.prefix = url.prefix_with(options.prefix.take())?;
-    let defaults = LockDefaults { ttl: url.default_ttl(), min_replicas: url.min_replicas() };
+    let defaults = LockDefaults {
+        ttl: url.default_ttl(),
+        min_replicas: url.min_replicas(),
+        recovery_pause: url.recovery_pause(),
+    };
     Ok((url, defaults))
 }
 
@@ -61,7 +67,7 @@ impl Settings {
 
     /// The options of a lock that sets none.
     pub(crate) fn lock_options(&self) -> LockOptions {
-        let LockDefaults { ttl, min_replicas } = self.defaults;
+        let LockDefaults { ttl, min_replicas, .. } = self.defaults;
         LockOptions { ttl, min_replicas, ..LockOptions::default() }
     }
 
@@ -86,6 +92,7 @@ impl Settings {
                 self.check_name(&periodic_marker_of(name))?;
             }
             options.check_support(self.backend.expiries)?;
+            options.check_recovery_pause(self.defaults.recovery_pause)?;
             (self.backend.check_options)(options)
         });
         checked.map_err(|error| error.at(name))

@@ -4,8 +4,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorDetail, ErrorKind};
-use crate::protocol::{Holder, Inspection, Obstacle};
+use crate::protocol::{Holder, Inspection, Obstacle, pause_error};
 
 /// How many characters of a label an error shows. Only another library's label can be longer.
 const MAX_LABEL_CHARS: usize = 128;
@@ -32,27 +33,27 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
     )
 }
 
-pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration) -> Error {
-    let (kind, why, advice) = match obstacle {
+pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration, now: Moment) -> Error {
+    let (why, advice) = match obstacle {
         Obstacle::Lease => return timed_out(waited),
-        Obstacle::Endless => (
-            ErrorKind::AcquireTimeout,
-            ENDLESS,
-            "look at it with inspect; if no client uses it, free it with force_release",
-        ),
+        Obstacle::Endless => {
+            (ENDLESS, "look at it with inspect; if no client uses it, free it with force_release")
+        }
         Obstacle::Transaction => (
-            ErrorKind::AcquireTimeout,
             "its last holder's transaction is still open, or another waiter is first",
             "wait longer, or end the transaction that has called fencelock.check",
         ),
-        Obstacle::Pause => (
-            ErrorKind::Unavailable,
-            "the server grants no lock yet, as it has recovered from a crash or a fail-over",
-            "try again in 30 s at the latest: holders claim their leases back meanwhile",
-        ),
+        Obstacle::Pause(ends) => {
+            let error = pause_error(ends.since(now));
+            let what = format!("not acquired in {} s, as {}", seconds(waited), error.what());
+            return error.with_message(what);
+        }
     };
-    let error =
-        Error::new(kind, format!("not acquired in {} s, and {why}", seconds(waited)), advice);
+    let error = Error::new(
+        ErrorKind::AcquireTimeout,
+        format!("not acquired in {} s, and {why}", seconds(waited)),
+        advice,
+    );
     match obstacle {
         Obstacle::Transaction => error.with_detail(ErrorDetail::OpenTransaction),
         _ => error,

@@ -16,7 +16,7 @@ use crate::base::options::LockOptions;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::batch_window;
-use crate::protocol::{Answer, Claim, Granted, unparsable_reply};
+use crate::protocol::{Answer, Claim, Granted, Obstacle, unparsable_reply};
 
 /// The maximum number of waiters in one poll (protocol, "Scripts").
 const MAX_POLL_SIZE: usize = 200;
@@ -184,6 +184,11 @@ impl<C> WaitTable<C> {
     /// The caller of the waiter with this id, if it still waits.
     pub(crate) fn caller(&self, id: u64) -> Option<&C> {
         self.waiters.get(&id).map(|waiter| &waiter.caller)
+    }
+
+    /// What blocks the waiter with this id, if it still waits.
+    pub(crate) fn obstacle(&self, id: u64) -> Option<Obstacle> {
+        self.waiters.get(&id).map(Waiter::obstacle)
     }
 
     /// How soon the waiters need their wait loops to run.

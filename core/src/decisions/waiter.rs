@@ -183,6 +183,14 @@ impl<C> Waiter<C> {
         }
     }
 
+    /// What blocks the lock, according to the last response.
+    pub(super) fn obstacle(&self) -> Obstacle {
+        match self.stage {
+            WaitStage::Queued { obstacle, .. } => obstacle,
+            _ => Obstacle::Lease,
+        }
+    }
+
     /// Whether the lock has no expiry, and so never becomes free by itself.
     pub(super) fn is_endless(&self) -> bool {
         matches!(self.stage, WaitStage::Queued { obstacle: Obstacle::Endless, .. })
@@ -315,7 +323,7 @@ impl<C> Waiter<C> {
             WaitStage::Attempting if !is_confirmed => {
                 Error::unavailable("the server did not answer in time")
             }
-            WaitStage::Queued { obstacle, .. } => obstacle_error(obstacle, waited),
+            WaitStage::Queued { obstacle, .. } => obstacle_error(obstacle, waited, now),
             _ => timed_out(waited),
         });
         let ttl = self.claim.ttl();

@@ -72,6 +72,8 @@ pub struct Claim {
     /// The [id](super::Holder::id) of a done marker that this one replaces in one step, if the server
     /// still has it.
     pub supersedes: Option<Arc<str>>,
+    /// The grant of the claim's lease, if the client may have to restore it in a recovery pause.
+    pub grant: Option<Arc<Granted>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -175,6 +177,7 @@ impl Claim {
             is_detached: false,
             is_marker: false,
             supersedes: None,
+            grant: None,
         }
     }
 
@@ -251,8 +254,9 @@ pub enum Obstacle {
     /// On PostgreSQL: the lock has no holder, but the last holder's transaction is still open, or
     /// a polling waiter is first in the queue.
     Transaction,
-    /// PostgreSQL grants nothing for a while, after a crash or a fail-over.
-    Pause,
+    /// No lock is granted in the recovery pause after a crash or a fail-over, which ends at this
+    /// moment at the latest.
+    Pause(Moment),
 }
 
 /// How a release ended.
@@ -320,6 +324,16 @@ pub enum Scope {
 
 /// A function that takes signals. It is called on any thread, and must not block.
 pub(crate) type SignalSink = Arc<dyn Fn(Signal) + Send + Sync>;
+
+/// The error of an acquire in a recovery pause with this time `left`. `Busy` would be wrong: every
+/// host would skip a job that none of them runs.
+pub(crate) fn pause_error(left: Duration) -> Error {
+    Error::unavailable(format!(
+        "the server has recovered from a crash or a fail-over, and grants no lock for another {} ms",
+        left.as_millis()
+    ))
+    .advise("try again then, or wait longer: in this recovery pause, holders claim their leases back").in_pause()
+}
 
 /// The error for a full queue. It is retryable, as waiters may leave.
 pub(crate) fn queue_full() -> Error {

@@ -453,7 +453,9 @@ impl Host {
             }
             Event::Connect { place, .. } => panic!("this host can't connect to {place:?}"),
             Event::StartTls { .. } => panic!("this host has no TLS"),
-            Event::Close(connection) | Event::Reset(connection) => drop(self.sockets.remove(&connection)),
+            Event::Close(connection) | Event::Reset(connection) => {
+                drop(self.sockets.remove(&connection))
+            }
             Event::Lost { .. } => {}
             Event::Acquired { call, .. }
             | Event::Done { call, .. }

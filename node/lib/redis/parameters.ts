@@ -15,6 +15,7 @@ const OTHERS = [
     "announced",
     "dangeracceptinvalidcerts",
     "fenceretention",
+    "recoverypause",
     "master",
     "minreplicas",
     "passwordfile",

@@ -197,7 +197,9 @@ impl World {
                 unreachable!("the model has no credentials function")
             }
             Event::StartTls { .. } => unreachable!("Redis starts no TLS on an open connection"),
-            Event::Close(connection) | Event::Reset(connection) => self.close(Conn::new(c, connection)),
+            Event::Close(connection) | Event::Reset(connection) => {
+                self.close(Conn::new(c, connection))
+            }
             Event::Acquired { call, lease, fence, .. } => {
                 self.handle_acquired(c, call, lease, fence, ctx);
             }

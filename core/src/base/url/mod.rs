@@ -154,6 +154,16 @@ impl Url {
         }
     }
 
+    /// The recovery pause that the client makes by itself.
+    pub(crate) fn recovery_pause(&self) -> Option<Duration> {
+        match self {
+            Self::Redis(RedisUrl { recovery_pause_ms: Some(ms), .. }) => {
+                Some(Duration::from_millis(*ms))
+            }
+            _ => None,
+        }
+    }
+
     /// How many replicas must have a lock, unless the lock's options override this.
     pub(crate) fn min_replicas(&self) -> u32 {
         match self {

@@ -16,6 +16,7 @@ const OWN_PARAMETERS: &[&str] = &[
     "password_file",
     "prefix",
     "protocol",
+    "recovery_pause",
     "sentinel_password",
     "sentinel_password_file",
     "sentinel_username",

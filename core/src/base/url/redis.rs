@@ -44,6 +44,8 @@ pub(crate) struct RedisUrl {
     pub(crate) min_replicas: u32,
     /// How long the server keeps the last fence of a free lock, in ms, if the user has chosen that.
     pub(crate) fence_retention_ms: Option<u64>,
+    /// How long no lock is granted after a restart or a fail-over, in ms, if the user has chosen that.
+    pub(crate) recovery_pause_ms: Option<u64>,
     /// Whether to speak only RESP2 (`protocol=2`).
     pub(crate) resp2: bool,
     pub(crate) tls: TlsOptions,
@@ -221,6 +223,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         prefix: None,
         min_replicas: 0,
         fence_retention_ms: None,
+        recovery_pause_ms: None,
         resp2: false,
         tls: TlsOptions::default(),
         is_unchecked: false,
@@ -361,15 +364,30 @@ fn parse_db(digits: &str) -> Result<u32> {
     })
 }
 
-/// Reads the value of `fence_retention`. It needs a unit, as other clients' times are in s or in ms.
-fn parse_retention_ms(text: &str) -> Result<u64> {
-    const DAY: u64 = 86_400;
+const DAY_SECONDS: u64 = 86_400;
+
+/// Reads a time within these bounds, and returns it in ms. It needs a unit, as other clients' times
+/// are in s or in ms.
+fn parse_time_ms(text: &str, min_seconds: u64, max_seconds: u64) -> Option<u64> {
     let in_unit = |(unit, seconds): (char, u64)| {
         text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
     };
-    let seconds = [('s', 1), ('m', 60), ('h', 3_600), ('d', DAY)].into_iter().find_map(in_unit);
-    let seconds = seconds.filter(|seconds| (120..=366 * DAY).contains(seconds));
-    seconds.map(|seconds| seconds * 1000).ok_or_else(|| {
+    let seconds =
+        [('s', 1), ('m', 60), ('h', 3_600), ('d', DAY_SECONDS)].into_iter().find_map(in_unit)?;
+    (min_seconds..=max_seconds).contains(&seconds).then(|| seconds * 1000)
+}
+
+fn parse_pause_ms(text: &str) -> Result<u64> {
+    parse_time_ms(text, 1, 3_600).ok_or_else(|| {
+        Error::invalid(
+            "the URL's recovery_pause is not a time from 1 second to 1 hour",
+            "write your longest TTL as a whole number with the unit s, m or h, such as 10s",
+        )
+    })
+}
+
+fn parse_retention_ms(text: &str) -> Result<u64> {
+    parse_time_ms(text, 120, 366 * DAY_SECONDS).ok_or_else(|| {
         Error::invalid(
             "the URL's fence_retention is not a time from 2 minutes to 366 days",
             "write a whole number and one of the units s, m, h and d, such as 10m or 7d",
@@ -469,6 +487,7 @@ fn parse_query(
                 })?;
             }
             "fence_retention" => parsed.fence_retention_ms = Some(parse_retention_ms(&value)?),
+            "recovery_pause" => parsed.recovery_pause_ms = Some(parse_pause_ms(&value)?),
             "protocol" => match value.as_str() {
                 "2" | "resp2" => parsed.resp2 = true,
                 "3" | "resp3" => parsed.resp2 = false,
@@ -504,9 +523,9 @@ fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
     };
     Error::invalid(
         which,
-        "known parameters are db, prefix, min_replicas, fence_retention, protocol, username, \
-         password, password_file, master, announced, sentinel_… and tls_…; docs/reference/urls.md \
-         has other clients' names",
+        "known parameters are db, prefix, min_replicas, fence_retention, recovery_pause, \
+         protocol, username, password, password_file, master, announced, sentinel_… and tls_…; \
+         docs/reference/urls.md has other clients' names",
     )
 }
 

@@ -12,7 +12,7 @@ use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Answer, Claim, ENGINE};
+use crate::protocol::{Answer, Claim, ENGINE, Obstacle};
 
 /// The party on whose behalf a lock is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,6 +123,12 @@ impl Machine {
         attempt.request_id =
             Some(self.send_request(ReplyTo::Attempt { caller, claim }, request, deadline));
         self.attempts.insert(caller, attempt);
+    }
+
+    /// What keeps this caller from its lock.
+    pub(super) fn obstacle_of(&self, caller: Caller) -> Obstacle {
+        let waiter = self.attempts.get(&caller).and_then(|attempt| attempt.waiter);
+        waiter.and_then(|id| self.waits.table.obstacle(id)).unwrap_or(Obstacle::Lease)
     }
 
     fn attempt_deadline(&self, attempt: &Attempt) -> Moment {

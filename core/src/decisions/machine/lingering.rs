@@ -17,7 +17,7 @@ use crate::base::ids::{CallId, Id, LeaseId, LingerId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::linger_table::{EnterOutcome, LingerEffect, LingerRequest, LingerTable};
-use crate::decisions::timeouts::timed_out;
+use crate::decisions::timeouts::obstacle_error;
 
 /// If a lock changes hands faster than this, the next caller spins, since a wake-up would take as
 /// long.
@@ -362,7 +362,8 @@ impl Machine {
                     let caller = Caller::Call(caller);
                     let Some(acquire) = self.pending_acquires.get(&caller) else { continue };
                     let error = if acquire.wait_limit.waits() {
-                        timed_out(self.now.since(acquire.since))
+                        let obstacle = self.obstacle_of(Caller::Outer(lock_id));
+                        obstacle_error(obstacle, self.now.since(acquire.since), self.now)
                     } else {
                         Error::unavailable("the server did not answer in time")
                     };

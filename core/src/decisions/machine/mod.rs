@@ -121,6 +121,8 @@ pub(crate) struct Machine {
     prefix: Arc<str>,
     /// The label of the locks that have none.
     default_label: Arc<str>,
+    /// Whether each lease's claim records its grant, for a recovery pause. That costs an allocation.
+    reclaims: bool,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
@@ -160,6 +162,7 @@ impl Machine {
             expiries,
             prefix: Arc::default(),
             default_label: Arc::default(),
+            reclaims: false,
             tokens,
             now,
             pending_acquires: Numbered::default(),
@@ -186,6 +189,10 @@ impl Machine {
 
     pub(crate) fn set_prefix(&mut self, prefix: &str) {
         self.prefix = prefix.into();
+    }
+
+    pub(crate) fn set_reclaims(&mut self, reclaims: bool) {
+        self.reclaims = reclaims;
     }
 
     pub(crate) fn set_default_label(&mut self, label: Arc<str>) {

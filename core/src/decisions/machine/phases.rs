@@ -20,7 +20,7 @@ use crate::base::options::{LockOptions, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
-use crate::protocol::{Answer, Claim, Fixed, Mode, Released};
+use crate::protocol::{Answer, Claim, Fixed, Mode, Obstacle, Released};
 
 /// The pause between two single attempts while the server is unreachable.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -271,6 +271,10 @@ impl Machine {
     /// hands the lock over, so no newcomer gets in between.
     pub(super) fn replace_if_queued(&mut self, caller: Caller, response: &Result<Answer>) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        // In a recovery pause, the lock would not be handed over.
+        if matches!(response, Ok(Answer::Queued { obstacle: Obstacle::Pause(_), .. })) {
+            return;
+        }
         let (Ok(Answer::Queued { .. }), Some(holder), Some(phases)) =
             (response, &acquire.lock.options.replaces, &mut acquire.phases)
         else {

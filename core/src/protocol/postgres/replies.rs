@@ -13,7 +13,7 @@ use crate::protocol::tasks::now;
 use crate::protocol::times::elapsed;
 use crate::protocol::{
     Answer, Claim, Granted, Holder, Inspection, Mode, Obstacle, Released, Scope, Signal, Waiter,
-    mode_conflict, queue_full,
+    mode_conflict, pause_error, queue_full,
 };
 
 /// The first waiter's poll interval while only a writer's transaction blocks it.
@@ -62,7 +62,7 @@ pub(super) fn read_claim_status(
     let answer = match text.split(' ').collect::<Vec<_>>()[..] {
         // Let the caller retry at once: its next request joins the queue.
         ["busy"] => Some(Answer::Busy { retry_at: now }),
-        ["paused", ms] => return Err(crash_pause_error(ms)),
+        ["paused", ms] => return Err(pause_error(pause_left(ms))),
         ["gone"] => Some(Answer::Gone),
         ["open"] => {
             let what = "a transaction of the process that detached the lease is still open";
@@ -72,7 +72,7 @@ pub(super) fn read_claim_status(
         ["kind", "r"] => return Err(mode_conflict(Mode::Shared)),
         ["kind", _] => return Err(mode_conflict(Mode::Slots(0))),
         ["queued", rank, remaining, ticket, "paused"] => {
-            queued(rank, remaining, ticket, Obstacle::Pause)
+            queued(rank, remaining, ticket, Obstacle::Pause(now + pause_left(remaining)))
         }
         ["queued", rank, "0", ticket] => queued(rank, "0", ticket, Obstacle::Transaction),
         ["queued", rank, remaining, ticket] => queued(rank, remaining, ticket, Obstacle::Lease),
@@ -84,13 +84,10 @@ pub(super) fn read_claim_status(
     answer.ok_or_else(|| unparsable_reply("acquire"))
 }
 
-/// The error for an attempt during the pause after a crash. `Busy` would be wrong: every host
-/// would skip a job that none of them runs.
-fn crash_pause_error(ms: &str) -> Error {
-    Error::unavailable(format!(
-        "the server has recovered from a crash or a fail-over, and grants no lock for another {ms} ms"
-    ))
-    .advise("try again then, or wait for the lock: holders claim their leases back meanwhile")
+/// Reads how long the recovery pause lasts at most. A waiter's reply may have a longer lease's time.
+fn pause_left(ms: &str) -> Duration {
+    const MAX_MS: u64 = 30_000;
+    Duration::from_millis(ms.parse().unwrap_or(MAX_MS).min(MAX_MS))
 }
 
 fn read_grant(fence: &str, slot: &str) -> Option<Granted> {

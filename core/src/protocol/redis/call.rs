@@ -53,6 +53,14 @@ impl Call {
         count.and_then(|count| count.parse().ok()).unwrap_or(0)
     }
 
+    /// Adds empty arguments until the script has `count`.
+    pub(super) fn pad_arguments(&mut self, count: usize) -> &mut Command {
+        for _ in self.command.args().skip(3 + self.key_count()).count()..count {
+            self.command.arg("");
+        }
+        &mut self.command
+    }
+
     /// Removes the watermark from the keys, if it is among them.
     pub(super) fn remove_watermark(&mut self) {
         if self.watermark != WatermarkKey::Present {

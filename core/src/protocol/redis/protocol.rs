@@ -56,6 +56,10 @@ pub struct CommandBuilder {
     pub watermark: WatermarkScope,
     /// The user's own time for which the record of a grant is kept, in ms.
     pub retention_ms: Option<u64>,
+    /// Whether the client has `recovery_pause`.
+    pub reclaims: bool,
+    /// During a recovery pause, its end by the server's clock, in ms since 1970.
+    pub pause_ends_ms: Option<u64>,
 }
 
 /// The channel on which a client is notified of grants.
@@ -111,6 +115,8 @@ impl CommandBuilder {
             mode: PushMode::Channel,
             watermark: WatermarkScope::None,
             retention_ms: None,
+            reclaims: false,
+            pause_ends_ms: None,
         }
     }
 
@@ -153,10 +159,7 @@ impl CommandBuilder {
         let Some(retention_ms) = self.retention_ms.or(is_brief.then_some(120_000)) else {
             return call;
         };
-        for _ in call.command.args().skip(3 + call.key_count()).count()..preceding {
-            call.command.arg("");
-        }
-        call.command.number(retention_ms);
+        call.pad_arguments(preceding).number(retention_ms);
         call
     }
 
@@ -296,8 +299,23 @@ impl CommandBuilder {
         self.with_retention(call, 2 + 2 * claims.len())
     }
 
+    /// During a recovery pause, returns the call that takes the place of the script `action`.
+    fn reclaim(&self, claim: &Claim, action: &str) -> Option<Call> {
+        let ends_ms = self.pause_ends_ms.filter(|_| claim.fixed.is_none())?;
+        let grant =
+            claim.grant.as_deref().copied().or((action == "release").then(|| Granted::alone(0)))?;
+        let mut call = self.granting_call(scripts::reclaim(), &claim.name, ALL_KEYS);
+        call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
+        call.command.number(grant.fence).number(grant.slot.into()).arg(&*claim.label);
+        call.command.number(ends_ms).arg(action);
+        Some(self.with_retention(call, 7))
+    }
+
     /// Releases the lock.
     pub fn release(&self, claim: &Claim) -> Call {
+        if let Some(call) = self.reclaim(claim, "release") {
+            return call;
+        }
         if claim.fixed.is_some() {
             // A later holder may have chosen the same value, so the attempt's token names the lock.
             let mut call = self.begin_cancel(claim);
@@ -321,12 +339,17 @@ impl CommandBuilder {
             // The script takes an empty id for none.
             call.command.arg(if holder.is_empty() { "-" } else { holder });
         }
-        Call { once: true, ..self.with_retention(call, 1) }
+        let mut call = self.with_retention(call, 1);
+        if self.reclaims {
+            call.pad_arguments(2).arg("record");
+        }
+        Call { once: true, ..call }
     }
 
     /// Withdraws a claim, whether it is queued or was granted.
     pub fn cancel(&self, claim: &Claim) -> Call {
-        self.with_retention(self.begin_cancel(claim), 3)
+        self.reclaim(claim, "release")
+            .unwrap_or_else(|| self.with_retention(self.begin_cancel(claim), 3))
     }
 
     fn begin_cancel(&self, claim: &Claim) -> Call {
@@ -353,6 +376,12 @@ impl CommandBuilder {
     /// Renews leases: several of exclusive locks, or a single one of any lock. A fixed expiry is
     /// only confirmed.
     pub fn extend(&self, claims: &[impl AsRef<Claim>]) -> Call {
+        // In a recovery pause, a lease that a batch does not find is renewed again alone.
+        if let [claim] = claims
+            && let Some(call) = self.reclaim(claim.as_ref(), "extend")
+        {
+            return call;
+        }
         if let [claim] = claims
             && let Claim { name, fixed: Some(fixed), .. } = claim.as_ref()
         {
@@ -393,6 +422,9 @@ impl CommandBuilder {
 
     /// Gets a new fence for a held lock, and whether another client waits for it.
     pub fn refresh_fence(&self, claim: &Claim) -> Call {
+        if let Some(call) = self.reclaim(claim, "turn") {
+            return call;
+        }
         let mut call = self.granting_call(scripts::turn(), &claim.name, "fq");
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         self.with_retention(call, 2)

@@ -8,6 +8,7 @@ use super::protocol::PushMode;
 use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
+use crate::base::log::log;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
@@ -272,6 +273,10 @@ pub fn read_extend(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<O
     match reply.int() {
         Some(0) => Ok(None),
         Some(1) => Ok(Some(exchange.valid_until(claim.ttl()))),
+        Some(2) if claim.grant.is_some() => {
+            log!(warn, "lock {:?}: the server had lost this lease, and has it back", claim.name);
+            Ok(Some(exchange.valid_until(claim.ttl())))
+        }
         _ => Err(unparsable_reply("extend")),
     }
 }

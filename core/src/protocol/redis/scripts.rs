@@ -159,6 +159,10 @@ script! {
     extend, NUMBER_ID
 }
 script! {
+    /// Renews, restores or releases a lease in a recovery pause.
+    reclaim, NUMBER_ID
+}
+script! {
     /// Renews a lease whose keys are just moving to another server.
     extend_key, NUMBER_ID
 }

@@ -18,6 +18,7 @@ _OTHERS: Final = {
     "dangeracceptinvalidcerts",
     "database",
     "fenceretention",
+    "recoverypause",
     "master",
     "minreplicas",
     "passwordfile",

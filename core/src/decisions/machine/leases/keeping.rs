@@ -15,13 +15,16 @@ impl Machine {
     pub(in crate::decisions::machine) fn create_lease(
         &mut self,
         lock: &Arc<Lock>,
-        claim: Arc<Claim>,
+        mut claim: Arc<Claim>,
         mut grant: Granted,
         until: Moment,
         maybe_in_flight: bool,
     ) -> LeaseId {
         if planted_bug::is_active(PlantedBug::FenceFromElsewhere) {
             grant.fence %= 1000;
+        }
+        if self.reclaims {
+            Arc::make_mut(&mut claim).grant = Some(Arc::new(grant));
         }
         let (since, leases) = (self.now, &mut self.leases);
         let options = &lock.options;

@@ -5,6 +5,7 @@
 //!   (`sentinels.rs`), or a cluster node (`slot_map.rs`). `discovery.rs` queries them.
 //! - `servers.rs` has the shared connections; `opening.rs` logs in and subscribes;
 //!   `replicating.rs` waits until replicas have a lease.
+//! - `pause.rs` grants no lock for a while after a restart or a fail-over, if the URL says so.
 //! - `lane.rs` has the connections of callers.
 
 mod calls;
@@ -16,6 +17,7 @@ mod listing;
 #[cfg(feature = "model")]
 mod observed;
 mod opening;
+mod pause;
 mod replicating;
 mod route;
 mod sentinels;
@@ -304,6 +306,9 @@ impl RedisProtocol {
             Ok(None) => return self.waiting.push_back(number),
             Err(error) => return self.handle_reply(number, ConnectionId::NONE, Err(error), now),
         };
+        if self.answer_in_pause(number, server, now) {
+            return;
+        }
         let Some(pending) = self.pending.get_mut(&number) else { return };
         let (times, route) = (pending.times, &pending.route);
         pending.on = match &pending.operation {
@@ -472,7 +477,10 @@ impl RedisProtocol {
                     self.extend(id, &unreliable, 1, true, Times { sent: now, ..pending.times });
                 }
                 let is_held = |(_, result): &(_, Result<_>)| matches!(result, Ok(Some(_)));
-                self.is_behind_proxy |= pending.is_recheck && reliable.iter().all(is_held);
+                // A recheck also succeeds where it restores a lease.
+                let reclaims = self.servers.config.url.recovery_pause_ms.is_some();
+                self.is_behind_proxy |=
+                    pending.is_recheck && !reclaims && reliable.iter().all(is_held);
                 Ok(Response::Extended(reliable))
             }
             Operation::Request(request) => match reply {

@@ -2,6 +2,7 @@
 //! that they arrive, and that all locks are on one server. If the server refuses RESP3, messages use
 //! a second connection.
 
+use super::pause::no_history_error;
 use super::servers::{
     Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers, is_same_server,
 };
@@ -103,6 +104,12 @@ impl Servers {
         if connection.replicates {
             return self.start_round(number, now);
         }
+        if self.opening(server_id).is_some_and(|opening| opening.requests == number)
+            && let Err(error) = self.request_history(server_id, now)
+        {
+            return self.close_connection(number, error, now);
+        }
+        let Some(connection) = self.connections.get_mut(&number) else { return };
         let times = Times { sent: now, deadline };
         let (Some(state), Some(server)) = (&mut connection.state, self.all.get_mut(&server_id))
         else {
@@ -111,16 +118,16 @@ impl Servers {
         (server.is_known, server.is_standalone) = (true, state.is_standalone());
         let Some(opening) = &mut server.opening else { return };
         if server.commands.mode == PushMode::None {
-            return self.opened(server_id, PushMode::None, now);
+            return self.finish_opening_if_ready(server_id, now);
         }
         let channels = server.commands.subscriptions(ENGINE);
-        opening.left += 1;
+        // The reply to the subscription counts from here on, also if a second connection gets it.
+        opening.left += usize::from(opening.requests == number);
         if opening.messages == Some(number) {
             state.subscribe_only(&channels, times);
         } else if opening.resp2 {
             let messages = self.connect(server_id, deadline, now);
             if let Some(opening) = self.opening(server_id) {
-                opening.left -= 1;
                 opening.messages = Some(messages);
             }
         } else {
@@ -144,6 +151,22 @@ impl Servers {
 
     fn opening(&mut self, server: ServerId) -> Option<&mut Opening> {
         self.all.get_mut(&server)?.opening.as_mut()
+    }
+
+    /// Sends a command on the connection that is being opened, which waits for the reply.
+    pub(super) fn send_check(
+        &mut self,
+        server: ServerId,
+        command: &Command,
+        sent: Sent,
+        now: Moment,
+    ) {
+        let Some(opening) = self.opening(server) else { return };
+        opening.left += 1;
+        let (number, times) = (opening.requests, Times { sent: now, deadline: opening.deadline });
+        if let Some(Connection { state: Some(state), .. }) = self.connections.get_mut(&number) {
+            state.command(command, times, sent);
+        }
     }
 
     /// Tests whether messages arrive, which they don't behind some proxies. A user who may not
@@ -243,6 +266,11 @@ impl Servers {
                 }
                 return self.close_connection(number, broken("it was only a probe"), now);
             }
+            Sent::Replication | Sent::History { .. } => {
+                if let Err(error) = self.handle_history(server, sent, result.clone(), now) {
+                    return self.close_connection(number, error, now);
+                }
+            }
             Sent::Tracking => {
                 self.all
                     .get_mut(&server)
@@ -257,7 +285,7 @@ impl Servers {
         opening.is_recognizable |=
             sent == Sent::Identity && result.as_ref().ok().and_then(is_same_server) == Some(true);
         opening.note(match sent {
-            Sent::OneServer | Sent::Identity | Sent::Tracking => Ok(true),
+            Sent::OneServer | Sent::Identity | Sent::History { .. } | Sent::Tracking => Ok(true),
             Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
             // An error of this test script does not mean that the other scripts fail.
             Sent::ByScript => Ok(!matches!(result, Ok(Reply::Int(0)))),
@@ -283,6 +311,11 @@ impl Servers {
                 return self.close_connection(number, error, now);
             }
             None if opening.messages_arrive => server.commands.mode,
+            None if url.recovery_pause_ms.is_some() && server_id == ServerId::ONLY => {
+                let error =
+                    no_history_error("the server delivers no messages, so it seems to be a proxy");
+                return self.close_connection(opening.requests, error, now);
+            }
             None => {
                 log!(
                     warn,

@@ -126,6 +126,12 @@ pub(super) enum Sent {
     Identity,
     /// Asks for a notification of each flush.
     Tracking,
+    /// Tests whether the server shows its history.
+    Replication,
+    /// Asks for the recovery pause.
+    History {
+        has_memo: bool,
+    },
     /// The operation with this number.
     Request(u64),
     /// A step in the wait for replicas.
@@ -180,6 +186,10 @@ pub(super) struct Server {
     /// The error that ended the last link.
     pub(super) why_unlinked: Option<Error>,
     pub(super) pacing: Pacing,
+    /// When the last recovery pause ends, by our clock.
+    pub(super) pause_ends: Moment,
+    /// The hash tag for the memo of `lua/history.lua`; `None` for a node without slots.
+    pub(super) memo_tag: Option<String>,
 }
 
 /// The open shared connections to one server.
@@ -237,7 +247,11 @@ impl Server {
             lanes: None,
             last_lanes: None,
             idle_checks: 0,
-            commands: CommandBuilder { retention_ms: config.url.fence_retention_ms, ..commands },
+            commands: CommandBuilder {
+                retention_ms: config.url.fence_retention_ms,
+                reclaims: config.url.recovery_pause_ms.is_some(),
+                ..commands
+            },
             link: None,
             opening: None,
             was_open: false,
@@ -256,6 +270,8 @@ impl Server {
             scripts: KnownScripts::default(),
             why_unlinked: None,
             pacing: Pacing::default(),
+            pause_ends: Moment::PAST,
+            memo_tag: Some("0".to_owned()),
         }
     }
 
@@ -291,6 +307,7 @@ impl Servers {
 
     /// Adds a node of a cluster, without connecting.
     pub(super) fn add(&mut self, number: ServerId, host: Host, tags: Tags) {
+        let memo_tag = tags.channel.clone();
         let (client, mode) = match tags.channel {
             Some(tag) => (format!("{}{{{tag}}}", self.config.client), PushMode::ShardChannel),
             None => (self.config.client.clone(), PushMode::None),
@@ -301,7 +318,7 @@ impl Servers {
         let name = format!("{}:{}", host.0, host.1);
         let server = Server::new(Address::Host(host), name, commands, &self.config);
         let test_tags = tags.far.into_iter().collect();
-        self.all.insert(number, Server { test_tags, ..server });
+        self.all.insert(number, Server { test_tags, memo_tag, ..server });
     }
 
     pub(super) fn remove(&mut self, number: ServerId) {

@@ -1,6 +1,6 @@
--- force_release | KEYS L f q w h i [m] | ARGV [hash of the only holder to release [retention]] | 0 nobody held it · 1 freed · 2 handed on
+-- force_release | KEYS L f q w h i [m] | ARGV [hash of the only holder to release [retention [record]]] | 0 nobody held it · 1 freed · 2 handed on
 local call = redis.call
-local WATERMARK, RETENTION = KEYS[7], ARGV[2]
+local WATERMARK, RETENTION = KEYS[7], ARGV[2] ~= '' and ARGV[2] or nil
 
 --@retention
 
@@ -34,4 +34,6 @@ local time = call('TIME')
 
 --@shared
 
+-- The record of a later grant keeps the lease from being restored in a recovery pause (reclaim.lua).
+if ARGV[3] then pcall(function() record_grant(next_fence(), 0, '-', '') end) end
 return try_admit_waiters() > 0 and 2 or 1

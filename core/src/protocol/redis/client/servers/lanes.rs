@@ -11,6 +11,10 @@ impl Servers {
     pub(crate) fn lane_group(&mut self, number: ServerId) -> Option<LaneGroup> {
         let server = self.all.get_mut(&number)?;
         server.idle_checks = 0;
+        // Only the shared connection knows the rules of the recovery pause.
+        if server.commands.pause_ends_ms.is_some() {
+            return None;
+        }
         if server.lanes.is_none() && server.link.is_some_and(|link| link.is_recognizable) {
             self.last_group.advance();
             server.lanes = Some(self.last_group);

@@ -1,0 +1,145 @@
+//! The recovery pause of `?recovery_pause=`. A server with a new replication id may have forgotten
+//! leases. Until these have ended, the client asks it for no lock, and holders restore their leases
+//! (`lua/reclaim.lua`).
+
+use std::time::Duration;
+
+use super::servers::{HelloHangUp, Sent, Servers};
+use super::{Operation, RedisProtocol, ReplyTo};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Redirect, Result};
+use crate::base::ids::ServerId;
+use crate::base::log::log;
+use crate::protocol::redis::command::Command;
+use crate::protocol::redis::resp::Reply;
+use crate::protocol::{Answer, Obstacle, Request, Response, pause_error};
+
+const HISTORY_SCRIPT: &str = include_str!("../lua/history.lua");
+
+/// The error for a server whose restarts and fail-overs the client could miss.
+pub(super) fn no_history_error(why: &str) -> Error {
+    Error::new(
+        ErrorKind::Unsupported,
+        format!("recovery_pause needs the server's history (INFO replication), but {why}"),
+        "connect to a Redis or Valkey without a proxy, or leave recovery_pause out",
+    )
+}
+
+/// Names the option in the error of a request for the history, unless that is an outage.
+fn explain(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Backend => no_history_error(error.what()),
+        ErrorKind::Denied if error.detail().is_some() => error.advise(
+            "recovery_pause needs +info, and the key that ends in history:fl:w; grant them by ACL \
+             SETUSER",
+        ),
+        _ => error,
+    }
+}
+
+impl Servers {
+    /// Asks a new shared connection for its server's history, if the client has the option.
+    pub(super) fn request_history(&mut self, server: ServerId, now: Moment) -> Result<()> {
+        if self.config.url.recovery_pause_ms.is_none() {
+            return Ok(());
+        }
+        if self.all.get(&server).is_some_and(|of| of.hello_hang_up == HelloHangUp::Confirmed) {
+            return Err(no_history_error("a proxy such as twemproxy hides it"));
+        }
+        // A proxy passes the script on, but may keep this connection through a fail-over. Most
+        // proxies answer a plain INFO by themselves.
+        self.send_check(server, Command::new("INFO").arg("replication"), Sent::Replication, now);
+        self.send_history_script(server, true, now);
+        Ok(())
+    }
+
+    fn send_history_script(&mut self, server: ServerId, has_memo: bool, now: Moment) {
+        let mut script = Command::new("EVAL");
+        script.arg(HISTORY_SCRIPT);
+        match self.all.get(&server).and_then(|of| of.memo_tag.as_deref()).filter(|_| has_memo) {
+            Some(tag) => {
+                script.arg("1").joined_arg(&[&self.config.prefix, "{", tag, "}history:fl:w"])
+            }
+            None => {
+                script.arg("0");
+            }
+        }
+        script.number(self.config.url.recovery_pause_ms.unwrap_or(0));
+        self.send_check(server, &script, Sent::History { has_memo }, now);
+    }
+
+    /// Handles a reply about the server's history. After an error, the connection must not be used.
+    pub(super) fn handle_history(
+        &mut self,
+        server: ServerId,
+        sent: Sent,
+        reply: Result<Reply>,
+        now: Moment,
+    ) -> Result<()> {
+        let redirect = reply.as_ref().err().and_then(Error::elsewhere);
+        if sent == (Sent::History { has_memo: true })
+            && redirect.is_some_and(|to| *to != Redirect::Nowhere)
+        {
+            // The memo's slot has left this node.
+            self.send_history_script(server, false, now);
+            return Ok(());
+        }
+        let reply = reply.map_err(explain)?;
+        let missing = || no_history_error("the server or a proxy shows no master_replid");
+        if sent == Sent::Replication {
+            return reply
+                .text()
+                .filter(|info| info.contains("master_replid:"))
+                .map(drop)
+                .ok_or_else(missing);
+        }
+        let number = |at: usize| reply.list()?.get(at)?.unsigned();
+        let (ends_ms, left_ms) = number(0).zip(number(1)).ok_or_else(missing)?;
+        let Some(server) = self.all.get_mut(&server) else { return Ok(()) };
+        if left_ms > 0 && server.commands.pause_ends_ms != Some(ends_ms) {
+            log!(
+                warn,
+                "{} has started or taken over recently, so a recovery pause begins: for {left_ms} \
+                 ms no lock is granted, and holders claim their leases back",
+                server.name
+            );
+        }
+        server.commands.pause_ends_ms = (left_ms > 0).then_some(ends_ms);
+        // The client's clock may be 1 % faster than the server's.
+        server.pause_ends = now + Duration::from_millis(left_ms + left_ms / 100 + 2);
+        Ok(())
+    }
+
+    /// When the server's recovery pause ends; `None` if there is none now.
+    pub(super) fn pause_end(&mut self, server: ServerId, now: Moment) -> Option<Moment> {
+        let server = self.all.get_mut(&server)?;
+        server.commands.pause_ends_ms.take_if(|_| server.pause_ends <= now);
+        server.commands.pause_ends_ms.map(|_| server.pause_ends)
+    }
+}
+
+impl RedisProtocol {
+    /// Answers an operation that could grant a lock in a recovery pause. Returns false if it is to
+    /// be sent.
+    pub(super) fn answer_in_pause(&mut self, number: u64, server: ServerId, now: Moment) -> bool {
+        let Some(ends) = self.servers.pause_end(server, now) else { return false };
+        let Some(pending) = self.pending.get(&number) else { return false };
+        // With no time left for a lease, a message about a grant only leads to another poll.
+        let obstacle = Obstacle::Pause(ends);
+        let queued = Answer::Queued { ticket: None, poll_at: ends, granted_until: now, obstacle };
+        let response = match &pending.operation {
+            Operation::Request(Request::Attempt { claim, queue }) if !claim.is_marker => queue
+                .then_some(Response::Attempt(queued))
+                .ok_or_else(|| pause_error(ends.since(now))),
+            Operation::Request(Request::Poll { claims }) => {
+                Ok(Response::Poll(vec![queued; claims.len()]))
+            }
+            Operation::Admit { .. } => Ok(Response::Done),
+            _ => return false,
+        };
+        if let Some(ReplyTo::Caller(id)) = self.pending.remove(&number).and_then(|of| of.reply_to) {
+            self.respond(id, response);
+        }
+        true
+    }
+}
