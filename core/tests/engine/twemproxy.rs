@@ -33,6 +33,8 @@ fn errors_name_features_that_the_proxy_lacks() {
     let proxy = Proxy::start();
     let error = Client::connect(&format!("{}?db=1", proxy.url())).unwrap_err();
     assert!(error.to_string().contains("use database 0"), "{error}");
+    let error = Client::connect(&format!("{}?recovery_pause=10s", proxy.url())).unwrap_err();
+    assert!(error.to_string().contains("recovery_pause needs"), "{error}");
 
     let client = connect(&proxy);
     let error = client.lock("a").min_replicas(1).acquire_timeout(HANG_LIMIT).unwrap_err();

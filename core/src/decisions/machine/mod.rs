@@ -28,6 +28,8 @@ mod pending_acquires;
 mod phases;
 #[cfg(test)]
 mod retry_tests;
+#[cfg(test)]
+mod timeout_tests;
 mod token_calls;
 mod tokens;
 mod unconfirmed;

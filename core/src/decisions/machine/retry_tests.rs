@@ -175,3 +175,26 @@ fn a_join_that_succeeds_after_its_withdrawal_is_withdrawn_again_at_once() {
     let next = machine.poll_action();
     assert!(matches!(next, Some(Action::Request { request: Request::Withdraw { .. }, .. })));
 }
+
+#[test]
+fn a_release_is_retried_until_the_grace_period_ends() {
+    let mut stage = Stage::new(|request| matches!(request, Request::Release { .. }));
+    let Event::Acquired { lease, .. } = stage.acquire("a", None) else { panic!("no lease") };
+    stage.machine.close(CallId(2), TTL / 2, stage.now);
+    stage.machine.drop_lease(lease, stage.now);
+    assert!(matches!(stage.run(), Event::Done { call: CallId(2) }));
+    assert_eq!(stage.now.since(START), TTL / 2 + Duration::from_secs(1));
+}
+
+#[test]
+fn a_periodic_job_logs_an_outage_and_its_end() {
+    let mut stage = Stage::new(|_| true);
+    let options = LockOptions { every: Some(TTL), ..LockOptions::default() };
+    let job = Arc::new(Lock::single("job".into(), options));
+    for line in ["is unavailable", "is available again"] {
+        stage.machine.acquire(CallId(1), &job, AcquireParams::new(super::ONCE, true, START), START);
+        stage.run();
+        assert!(format!("{:?}", stage.machine.poll_log_record()).contains(line));
+        stage.fails = |_| false;
+    }
+}

@@ -398,3 +398,22 @@ fn portable_client_needs_no_answer_to_release_at_its_close() {
     assert!(stage.is_clean("a"));
     assert!(!stage.query::<String>("INFO errorstats").contains("NOSCRIPT"));
 }
+
+/// After a normal close, the kernel would go on retransmitting the acquire.
+#[test]
+fn connection_of_a_failed_acquire_is_reset() {
+    for (kind, has_lane) in [(Kind::Blocking, false), (Kind::Blocking, true), (Kind::Tokio, true)] {
+        let stage = Stage::new();
+        let relay = Relay::start(stage.server.port());
+        let client = if has_lane {
+            kind.connect_warm(&stage, &relay.url())
+        } else {
+            kind.connect(&relay.url()).unwrap()
+        };
+        let open = usize::from(has_lane)..relay.accepted();
+        relay.hold_from(Some(0));
+        assert!(client.try_acquire("a", Duration::from_secs(2)).is_err());
+        drop(client);
+        eventually("the connection is reset", || relay.resets().iter().any(|of| open.contains(of)));
+    }
+}

@@ -1,6 +1,6 @@
 //! Passes bytes between clients and a server, and holds them back on demand.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex};
@@ -16,6 +16,8 @@ struct State {
     accepted: Vec<TcpStream>,
     /// The bytes of the connections from this one on are held back.
     held_from: Option<usize>,
+    /// The connections that have ended with a reset.
+    resets: Vec<usize>,
 }
 
 impl Relay {
@@ -51,6 +53,10 @@ impl Relay {
         self.shared.1.notify_all();
     }
 
+    pub(super) fn resets(&self) -> Vec<usize> {
+        self.shared.0.lock().unwrap().resets.clone()
+    }
+
     /// Closes the connections that are open.
     pub(super) fn cut(&self) {
         for socket in &self.shared.0.lock().unwrap().accepted {
@@ -63,10 +69,17 @@ fn pass_on(from: &TcpStream, to: &TcpStream, number: usize, shared: Arc<(Mutex<S
     to.set_nodelay(true).unwrap();
     let [mut from, mut to, other] = [from, to, to].map(|socket| socket.try_clone().unwrap());
     let (send, chunks) = channel();
+    let of_reader = shared.clone();
     std::thread::spawn(move || {
         let mut bytes = [0; 16_384];
-        while let Ok(count @ 1..) = from.read(&mut bytes) {
-            drop(send.send(bytes[..count].to_vec()));
+        let end = loop {
+            match from.read(&mut bytes) {
+                Ok(count @ 1..) => drop(send.send(bytes[..count].to_vec())),
+                end => break end,
+            }
+        };
+        if end.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset) {
+            of_reader.0.lock().unwrap().resets.push(number);
         }
         drop(other.shutdown(Shutdown::Both));
     });

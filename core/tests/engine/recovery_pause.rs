@@ -1,0 +1,213 @@
+//! `recovery_pause` on real servers. The pause outlasts each test, which ends it for new clients by
+//! the server's memo. The simulator checks its timing.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use fencelock::blocking::{Client, Lease, Lock};
+use fencelock::{Error, ErrorKind, LossReason};
+use fencelock_testserver::{TestCluster, TestGroup, TestServer};
+
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, patient};
+use crate::proxy::{self, Action};
+
+fn with_pause(url: &str) -> String {
+    format!("{url}{}recovery_pause=10m", if url.contains('?') { '&' } else { '?' })
+}
+
+fn connect(url: &str) -> Client {
+    Client::connect_with(&with_pause(url), patient()).unwrap()
+}
+
+/// Returns a client for which the pause of `server` is over. That server has the lock `a`.
+fn connect_after_pause(url: &str, server: &TestServer) -> Client {
+    connect(url).inspect("a").unwrap();
+    let mut connection = server.connection();
+    let memos: Vec<String> = redis::Cmd::keys("*history:fl:w").query(&mut connection).unwrap();
+    let memo: String = redis::Cmd::get(&memos[0]).query(&mut connection).unwrap();
+    let (id, _) = memo.split_once(' ').unwrap();
+    redis::Cmd::set(&memos[0], format!("{id} 0")).exec(&mut connection).unwrap();
+    connect(url)
+}
+
+fn take(lock: Lock) -> Lease {
+    lock.ttl(LONG_TTL).acquire_timeout(HANG_LIMIT).unwrap()
+}
+
+fn names_pause(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable
+        && error.is_retryable()
+        && error.to_string().contains("grants no lock for another")
+}
+
+/// Waits until the server has the lease again, without a call by its holder.
+fn await_restored(observer: &Client, lease: &Lease) {
+    eventually("the lease is restored", || {
+        let holders = observer.inspect(lease.name()).map(|seen| seen.holders).unwrap_or_default();
+        holders.iter().any(|of| (of.fence, of.slot) == (Some(lease.fence()), lease.slot()))
+    });
+    assert!(lease.is_held());
+}
+
+#[test]
+fn every_kind_of_lease_outlasts_an_empty_restart() {
+    for query in ["", "?protocol=2&prefix=app:&fence_retention=1h"] {
+        let stage = Stage::new();
+        let url = stage.url() + query;
+        let client = connect_after_pause(&url, &stage.server);
+        let (first_slot, pool) = (take(client.lock("pool").slots(3)), client.lock("pool").slots(3));
+        let reader = client.lock("book").shared(true);
+        let locks = [
+            client.lock("a"),
+            client.lock("b"),
+            client.lock("c").renew(false),
+            reader.clone(),
+            reader,
+            pool.clone(),
+            pool,
+        ];
+        let leases = locks.map(take);
+        first_slot.release().unwrap();
+        stage.server.restart_empty();
+
+        let rival = connect(&url);
+        assert!(names_pause(&rival.lock("a").try_acquire().unwrap_err()));
+        for lease in &leases {
+            await_restored(&rival, lease);
+        }
+        let later = connect_after_pause(&url, &stage.server);
+        assert!(later.lock("a").try_acquire().unwrap().is_none());
+        let slot = take(later.lock("pool").slots(3));
+        assert_eq!(slot.slot(), 0);
+        assert!(later.lock("pool").slots(3).try_acquire().unwrap().is_none());
+        for lease in &leases {
+            lease.release().unwrap();
+        }
+        assert!(take(later.lock("book")).fence() > slot.fence());
+    }
+}
+
+#[test]
+fn a_lease_displaces_the_holder_of_an_old_snapshot() {
+    let stage = Stage::new();
+    let client = connect_after_pause(&stage.url(), &stage.server);
+    let earlier = take(client.lock("a"));
+    stage.query::<()>("SAVE");
+    earlier.release().unwrap();
+    let lease = take(client.lock("a"));
+    stage.server.restart();
+    assert_eq!(stage.query::<u8>("EXISTS a"), 1);
+    await_restored(&client, &lease);
+}
+
+#[test]
+fn a_running_job_is_marked_as_done_in_the_pause() {
+    let stage = Stage::new();
+    let client = connect_after_pause(&stage.url(), &stage.server);
+    let job = take(client.lock("job").once_in(LONG_TTL));
+    stage.server.restart_empty();
+    await_restored(&client, &job);
+    job.mark_done_with(None).unwrap();
+    job.release().unwrap();
+    assert_eq!(stage.query::<u8>("EXISTS job:done"), 1);
+}
+
+#[test]
+fn a_forced_lease_is_not_restored() {
+    let stage = Stage::new();
+    stage.query::<()>("ACL SETUSER mute on >secret ~* &* +@all");
+    let forcer = connect_after_pause(
+        &format!("redis://mute:secret@127.0.0.1:{}", stage.server.port()),
+        &stage.server,
+    );
+    let client = connect(&stage.url());
+    let lease = take(client.lock("a"));
+    // Without the message about the force, only the server's record keeps the holder out.
+    stage.query::<()>("ACL SETUSER mute -publish");
+    assert!(forcer.force_release("a").unwrap());
+    stage.query::<()>("SAVE");
+    stage.server.restart();
+    eventually("the lease is lost", || lease.loss() == Some(LossReason::Refused));
+}
+
+#[test]
+fn a_wait_names_the_pause_or_outlasts_it() {
+    let stage = Stage::new();
+    let lock = connect(&stage.url()).lock("a");
+    for lock in [lock.clone(), lock.linger(Duration::from_millis(5))] {
+        eventually("the error names the pause", || {
+            names_pause(&lock.acquire_timeout(Duration::from_millis(100)).unwrap_err())
+        });
+    }
+    let brief = Client::connect(&format!("{}?recovery_pause=3s", stage.url())).unwrap();
+    brief.lock("a").ttl(Duration::from_secs(3)).acquire_timeout(HANG_LIMIT).unwrap();
+}
+
+#[test]
+fn what_would_void_the_promise_is_refused_by_name() {
+    let stage = Stage::new();
+    let port = stage.server.port();
+    stage.query::<()>("ACL SETUSER app on >secret ~* &* +@all -info");
+    let proxy = proxy::start(vec![port], |words| {
+        if words[0] == b"INFO" {
+            Action::Refuse("ERR unsupported command")
+        } else {
+            Action::Pass(0)
+        }
+    });
+    let refusal = |url: String| Client::connect_with(&url, patient()).unwrap_err();
+    let too_long = connect(&stage.url()).lock("a").ttl(Duration::from_secs(601));
+    for (error, kind) in [
+        (too_long.try_acquire().unwrap_err(), ErrorKind::InvalidArgument),
+        (refusal(stage.url() + "?recovery_pause=10"), ErrorKind::InvalidArgument),
+        (refusal(stage.url() + "?recovery_pause=0s"), ErrorKind::InvalidArgument),
+        (refusal(with_pause(&format!("redis://app:secret@127.0.0.1:{port}"))), ErrorKind::Denied),
+        (refusal(with_pause(&format!("redis://127.0.0.1:{proxy}"))), ErrorKind::Unsupported),
+    ] {
+        assert!(error.kind() == kind && error.to_string().contains("recovery_pause"), "{error:?}");
+    }
+}
+
+#[test]
+fn without_the_option_nothing_of_it_is_stored() {
+    let stage = Stage::new();
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let lease = take(client.lock("a"));
+    assert!(client.force_release("a").unwrap());
+    assert!(stage.query::<String>("GET {a}:fl:f").starts_with(&lease.fence().to_string()));
+    assert!(stage.query::<Vec<String>>("KEYS *history*").is_empty());
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_lease_outlasts_a_fail_over_to_a_replica_that_lacks_it() {
+        let group = TestGroup::start(1);
+        group.ignore_silence();
+        let client = connect_after_pause(&group.url(), group.primary());
+        group.cut_replicas_off();
+        let lease = take(client.lock("a"));
+        group.primary().kill();
+        group.resume_replicas();
+        group.notice_silence();
+        await_restored(&client, &lease);
+        eventually("the pause is named", || {
+            names_pause(&client.lock("b").try_acquire().unwrap_err())
+        });
+    }
+
+    #[test]
+    fn a_lease_outlasts_the_restart_of_its_cluster_node() {
+        let cluster = TestCluster::start(3, 0);
+        cluster.ignore_silence();
+        let owner = cluster.owner_of(cluster.slot_of("a"));
+        let client = connect_after_pause(&cluster.whole_url(), owner);
+        let lease = take(client.lock("a"));
+        owner.restart();
+        await_restored(&client, &lease);
+        eventually("the pause is named", || {
+            names_pause(&client.lock("{a}b").try_acquire().unwrap_err())
+        });
+    }
+}
