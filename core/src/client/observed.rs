@@ -29,7 +29,7 @@ impl Client {
     pub(crate) fn knows(&self, token: &Token) -> bool {
         let mut on_lanes = self.requests.all().filter(|request| request.lane.is_some());
         let is_on_lane = on_lanes.any(|request| match &request.receiver {
-            Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim }, _) => {
+            Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. }, _) => {
                 claim.token == *token
             }
             receiver => matches!(receiver, Receiver::Machine(ReplyTo::Token { .. }, _)),

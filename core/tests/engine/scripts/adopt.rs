@@ -1,4 +1,4 @@
-//! The `adopt` script, which takes a detached lease over.
+//! The scripts that take a lock over: `adopt` from a detached lease, and `supersede` from a marker.
 
 use super::lua;
 use super::stage::{Stage, TTL, non_waiting, polling, request};
@@ -37,4 +37,16 @@ fn without_memory_a_lease_is_adopted() {
     let old = stage.acquire(&non_waiting("a")).fence();
     stage.out_of_memory();
     assert!(adopt(&stage, "b", old).unwrap() > old);
+}
+
+#[test]
+fn a_late_marker_does_not_replace_a_newer_one() {
+    let stage = Stage::new();
+    stage.acquire(&non_waiting("old"));
+    let id = sha1_smol::Sha1::from(&request("old").token).digest().to_string();
+    for marker in ["new", "late"] {
+        let mut command = stage.command(lua::supersede(), 4);
+        stage.call(command.arg(&request(marker).token).arg(TTL).arg(&id[..8]).arg("")).unwrap();
+        assert_eq!(stage.holder(), Some(request("new").token));
+    }
 }

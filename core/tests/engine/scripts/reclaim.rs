@@ -1,0 +1,37 @@
+//! The `reclaim` script, which serves holders in a recovery pause.
+
+use super::lua;
+use super::stage::{DAY, Stage, TTL, non_waiting, request};
+
+/// Calls the script for the lease of `client`, in a pause with `left` ms.
+fn reclaim(stage: &Stage, client: &str, fence: i64, left: i64, action: &str) -> i64 {
+    let mut command = stage.command(lua::reclaim(), 6);
+    command.arg(&request(client).token).arg(DAY).arg(fence).arg(0).arg("");
+    command.arg(stage.now_ms() + left).arg(action);
+    redis::from_redis_value(stage.call(&command).unwrap()).unwrap()
+}
+
+#[test]
+fn a_lease_is_restored_only_in_the_pause_and_also_without_memory() {
+    let stage = Stage::new();
+    stage.out_of_memory();
+    let replies = [-TTL, DAY, -TTL].map(|left| reclaim(&stage, "a", 7, left, "extend"));
+    assert_eq!((replies, stage.holder()), ([0, 2, 1], Some(request("a").token)));
+    assert_eq!((reclaim(&stage, "a", 7, DAY, "release"), stage.holder()), (1, None));
+}
+
+#[test]
+fn a_later_grant_wins_and_an_earlier_one_gives_way() {
+    let stage = Stage::new();
+    let fence = stage.acquire(&non_waiting("other")).fence();
+    assert_eq!([-1, 1].map(|step| reclaim(&stage, "a", fence + step, DAY, "extend")), [0, 2]);
+}
+
+#[test]
+fn a_release_in_the_pause_hands_nothing_on() {
+    let stage = Stage::new();
+    let stale = stage.acquire(&non_waiting("stale")).fence();
+    let _waiter = stage.queued(&request("waiter"));
+    assert_eq!((reclaim(&stage, "stale", stale, DAY, "release"), stage.holder()), (1, None));
+    assert_eq!(reclaim(&stage, "a", stale + 1, DAY, "extend"), 2);
+}
