@@ -33,6 +33,14 @@ pub(crate) fn format_exact(time: Duration) -> String {
     format!("{} s", seconds.trim_end_matches('0').trim_end_matches('.'))
 }
 
+/// Formats a setting without rounding, in the largest unit that divides it.
+pub(crate) fn format_setting(time: Duration) -> String {
+    let ms = time.as_millis();
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
+    let unit = units.into_iter().find(|(_, length)| ms > 0 && ms.is_multiple_of(*length));
+    unit.map_or_else(|| format_exact(time), |(name, length)| format!("{} {name}", ms / length))
+}
+
 /// As [`format_duration`], for the time of a request, which is often less than 1 ms.
 pub(crate) fn format_latency(time: Duration) -> String {
     if time < Duration::from_millis(10) {
@@ -49,6 +57,13 @@ mod tests {
     fn exact_durations_keep_their_fraction() {
         let shown = [0, 500, 1_140, 30_000].map(|ms| format_exact(Duration::from_millis(ms)));
         assert_eq!(shown, ["0 s", "0.5 s", "1.14 s", "30 s"]);
+    }
+
+    #[test]
+    fn settings_are_not_rounded() {
+        let shown = ["1500ms", "150s", "150m", "1h", "60h", "7d"]
+            .map(|text| format_setting(parse(text).unwrap()));
+        assert_eq!(shown, ["1.5 s", "150 s", "150 min", "1 h", "60 h", "7 d"]);
     }
 
     #[test]

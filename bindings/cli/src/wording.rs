@@ -123,8 +123,26 @@ pub(crate) fn describe_holder(holder: &Holder) -> String {
     describe_hold(holder) + &fence
 }
 
+/// Says why a run did not get its lock. Scripts search for the first words.
+pub(crate) fn describe_taken(name: &str, seen: Option<&Inspection>) -> String {
+    let Some(seen) = seen else {
+        return format!(
+            "another client holds the lock {name:?}; to see which: fencelock show {name:?}"
+        );
+    };
+    let time = seen.holders.first().and_then(held_for).map(|time| format!(" for {time}"));
+    let waiters = (seen.waiters > 0).then(|| format!("; {}", wait(seen.waiters)));
+    format!(
+        "another client holds the lock {name:?}: held by {}{}{}",
+        holder_summary(&seen.holders),
+        time.unwrap_or_default(),
+        waiters.unwrap_or_default()
+    )
+}
+
 pub(crate) fn describe_success(last: &LastSuccess) -> String {
-    let [age, period] = [last.age, last.period].map(duration::format_duration);
+    let (age, period) =
+        (duration::format_duration(last.age), duration::format_setting(last.period));
     let host = escape_controls(&last.host);
     format!("the job last succeeded on {host}, {age} ago; it is due every {period}")
 }

@@ -91,7 +91,8 @@ impl Doctor {
         ))];
         let is_postgres = client.server().starts_with("postgres:");
         let is_kubernetes = client.server().starts_with("kubernetes");
-        let (mut ttl, mut has_store) = (DEFAULT_TTL, true);
+        let pause = client.recovery_pause();
+        let (mut ttl, mut has_store) = (pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL), true);
         if let Some(path) = crate::store::missing_file(&client.server()) {
             let remedy = "check the URL; the first client creates the file";
             findings.push(warning(format!("{path} does not exist yet"), remedy));
@@ -100,19 +101,18 @@ impl Doctor {
         match client.server_info() {
             Ok(reports) => {
                 for (server, info) in &reports {
-                    let check_server = if is_postgres {
-                        postgres::check_server
-                    } else if is_kubernetes {
-                        kubernetes::check_server
-                    } else {
-                        redis::check_server
-                    };
                     let info = Info(info);
                     if let Some(error) = info.get("info_error") {
                         findings.push(redis::unreported(error, true));
                         continue;
                     }
-                    findings.extend(check_server(server, &info));
+                    findings.extend(if is_postgres {
+                        postgres::check_server(server, &info)
+                    } else if is_kubernetes {
+                        kubernetes::check_server(server, &info)
+                    } else {
+                        redis::check_server(server, &info, pause)
+                    });
                     findings.extend(check_clock(&info));
                     if is_postgres {
                         let conditions = ConditionWatcher::thorough().settle(&client);

@@ -15,7 +15,8 @@ pub(super) fn probe(
     is_postgres: bool,
 ) -> Result<Vec<Finding>, Error> {
     let lock = client.lock(PROBE_LOCK).ttl(ttl).label("fencelock doctor");
-    let pair = || lock.acquire_timeout(Duration::from_secs(10))?.release();
+    let timeout = Duration::from_secs(10) + client.recovery_pause().unwrap_or_default();
+    let pair = || lock.acquire_timeout(timeout)?.release();
     Ok(vec![
         measure("a lock is acquired and released", pair)?,
         measure_hand_over(client, &lock, is_postgres)?,

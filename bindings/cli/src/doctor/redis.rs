@@ -1,12 +1,20 @@
 //! Checks the configuration that a Redis server reports.
 
+use std::time::Duration;
+
 use fencelock::{Eviction, eviction, hazard};
 
 use super::{Finding, Info, Level, error_finding, ok_finding, warning};
+use crate::duration::format_setting;
 
 /// The remedy for pub/sub messages that don't arrive.
 pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
     SETUSER … &fl:c:*), and connect without a proxy";
+
+/// The other remedy for a server without persistence, with its price.
+const RECOVERY_PAUSE: &str = "\nor, for leaders and long jobs, add ?recovery_pause=30s (your longest \
+    TTL) to the URL of all clients: holders then keep their leases, but no lock is granted for that \
+    time after each restart or fail-over";
 
 /// Returns the remedy that changes a setting: a command to paste, or advice if CONFIG is forbidden.
 fn config_remedy(info: &Info<'_>, name: &str, value: &str) -> String {
@@ -35,7 +43,8 @@ pub(super) fn unreported(error: &str, is_refused: bool) -> Finding {
     )
 }
 
-pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
+/// `pause` is the URL's `recovery_pause`.
+pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The other servers also report a version of Redis, which they imitate.
     let (name, version) = [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version")]
@@ -75,12 +84,12 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "if you use many names, set a shorter time in the URL: ?fence_retention=1h",
         ));
     }
-    findings.extend(check_durability(info));
+    findings.extend(check_durability(info, pause));
     findings
 }
 
 /// Checks whether locks outlast a full memory, a restart and the loss of the server.
-fn check_durability(info: &Info<'_>) -> Vec<Finding> {
+fn check_durability(info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let config = |name: &str, value: &str| config_remedy(info, name, value);
     findings.push(match eviction(info.0) {
@@ -99,19 +108,26 @@ fn check_durability(info: &Info<'_>) -> Vec<Finding> {
             config("maxmemory-policy", "noeviction") + "\nor use another Redis for locks",
         ),
     });
-    if info.get("aof_enabled") == Some("1") {
+    if let Some(pause) = pause {
+        findings.push(ok_finding(format!(
+            "leases outlast a restart or a fail-over if all clients set recovery_pause; no lock is \
+             granted for {} after each",
+            format_setting(pause)
+        )));
+    } else if info.get("aof_enabled") == Some("1") {
         findings.push(ok_finding("the server keeps locks when it restarts (AOF)".to_owned()));
     } else if info.get("aof_enabled").is_none() {
         findings.push(warning(
             "the server does not report whether it keeps locks when it restarts".to_owned(),
-            "check the database's persistence in the provider's console",
+            "check the database's persistence in the provider's console".to_owned()
+                + RECOVERY_PAUSE,
         ));
     } else {
         findings.push(warning(
             "the server forgets locks when it restarts: holders are then notified, and only the \
              fencing token rejects their late writes"
                 .to_owned(),
-            config("appendonly", "yes"),
+            config("appendonly", "yes") + RECOVERY_PAUSE,
         ));
     }
     match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {

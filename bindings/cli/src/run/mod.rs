@@ -5,6 +5,7 @@ mod ending;
 mod family;
 #[cfg_attr(windows, path = "windows/guard.rs")]
 mod guard;
+mod limits;
 mod metrics;
 mod nested;
 #[cfg_attr(windows, path = "windows/parent.rs")]
@@ -31,9 +32,10 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 use fencelock::blocking::{Client, Lease, Lock};
-use fencelock::{Error, ErrorDetail, ErrorKind, LockSettings};
+use fencelock::{Error, ErrorDetail, ErrorKind, LockSettings, MIN_TTL};
 
 use self::ending::{EndReason, Ending};
+use self::limits::Limits;
 use self::metrics::Metrics;
 pub(crate) use self::parent::guard;
 pub(crate) use self::protocol::GUARD;
@@ -41,7 +43,7 @@ use self::signals::Recipient;
 use crate::exit::{self, BUSY, Failure, USAGE};
 use crate::logging::Shown;
 use crate::output::{flush, print_notice};
-use crate::wording::{held_for, holder_name};
+use crate::wording::{describe_taken, held_for, holder_name};
 use crate::{Program, Server, duration};
 
 #[derive(Args, Debug)]
@@ -76,11 +78,12 @@ pub(crate) struct Run {
     /// 75, and with --every 0
     #[arg(short = 'E', long, value_name = "CODE")]
     conflict_exit_code: Option<u8>,
-    /// How long a host that dies blocks the lock for the others
+    /// How long a host that dies blocks the lock for the others. Less than 1s counts as 1s
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
     ttl: Duration,
     /// How long the command may take to end when the lock is lost, before it is killed. By default 5s, or a
-    /// third of the TTL, which is also the most
+    /// third of the TTL, which is also the most; on ZooKeeper a sixth
+    #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     grace: Option<Duration>,
     /// End the command when it has held the lock for this time
@@ -108,6 +111,9 @@ pub(crate) struct Run {
     #[command(flatten)]
     server: Server,
 }
+
+/// With a shorter TTL, the usual delay of a renewal on a healthy server would end the command.
+const SHORTEST_TTL: Duration = Duration::from_secs(1);
 
 /// The terminating signal that was received, which cancels the wait for the lock; 0 for none.
 static TERMINATION_SIGNAL: AtomicI32 = AtomicI32::new(0);
@@ -187,9 +193,8 @@ impl Run {
         Ok(system::exit_with(ending.code))
     }
 
-    fn limits(&self) -> Result<supervisor::Limits, Failure> {
-        let (ttl, max_hold) = (self.ttl, self.max_hold);
-        let grace = self.grace.unwrap_or_else(|| (ttl / 3).min(Duration::from_secs(5)));
+    fn check_grace(&self) -> Result<(), Failure> {
+        let (ttl, grace) = (self.ttl, self.grace.unwrap_or_default());
         if grace > ttl / 3 {
             let what = format!(
                 "the grace time is {grace:?} and the TTL {ttl:?}; give a third of the TTL at most \
@@ -197,7 +202,20 @@ impl Run {
             );
             return Err(Failure::new(USAGE, what));
         }
-        Ok(supervisor::Limits { grace, ttl, max_hold })
+        Ok(())
+    }
+
+    fn limits(&self, lease: &Lease) -> Limits {
+        let limits = Limits::new(lease.term(), self.grace, self.max_hold);
+        if self.grace.is_some_and(|grace| grace > limits.grace) {
+            print_notice(&format!(
+                "the grace time is cut to {}, as a lease on this server lasts only {} without a \
+                 renewal; give a longer --ttl or a shorter --grace",
+                duration::format_duration(limits.grace),
+                duration::format_exact(limits.term)
+            ));
+        }
+        limits
     }
 
     /// Acquires the lock, and runs the command.
@@ -207,7 +225,7 @@ impl Run {
         events: &Receiver<Event>,
         metrics: Option<&mut Metrics>,
     ) -> Result<Ending, Failure> {
-        let limits = self.limits()?;
+        self.check_grace()?;
         system::adopt_orphans();
         // Start the guard before any step that can block.
         let guard = guard::Guard::start(sender.clone())?;
@@ -239,10 +257,7 @@ impl Run {
                     // `fencelock show` would list no holder, so print the error itself.
                     print_notice(&error.to_string());
                 } else if self.prints_notices() || !self.nonblock {
-                    print_notice(&format!(
-                        "another client holds the lock {0:?}; to see which: fencelock show {0:?}",
-                        self.name
-                    ));
+                    print_notice(&describe_taken(&self.name, error.inspection()));
                 }
                 let reason = if self.nonblock { EndReason::Busy } else { EndReason::Timeout };
                 return Ok(Ending::new(reason, self.busy_code()));
@@ -269,7 +284,7 @@ impl Run {
                 let _ =
                     thread::Builder::new().spawn_scoped(scope, move || metrics.record_start(fence));
             }
-            self.run_command(&lease, sender, events, &guard, limits)
+            self.run_command(&lease, sender, events, &guard)
         });
         client.close();
         let outcome = outcome?;
@@ -327,7 +342,9 @@ impl Run {
 
     fn lock(&self, client: &Client) -> Result<Lock, Error> {
         let label = self.label.clone().unwrap_or_else(system::host);
-        let mut lock = client.lock(&self.name).ttl(self.ttl).label(label).shared(self.shared);
+        // A TTL that no lock may have stays as it is, so that it is refused.
+        let ttl = if self.ttl < MIN_TTL { self.ttl } else { self.ttl.max(SHORTEST_TTL) };
+        let mut lock = client.lock(&self.name).ttl(ttl).label(label).shared(self.shared);
         if let Some(count) = self.slots {
             lock = lock.slots(count);
         }
@@ -372,8 +389,13 @@ impl Run {
         sender: Sender<Event>,
         events: &Receiver<Event>,
         guard: &guard::Guard,
-        limits: supervisor::Limits,
     ) -> Result<supervisor::Outcome, Failure> {
+        let limits = self.limits(lease);
+        // After a wait, the lease counts from the last heartbeat, so its renewal may be overdue. If this
+        // one fails, the supervisor acts on that.
+        if lease.remaining() < limits.term * 2 / 3 {
+            drop(lease.renew());
+        }
         let (fence, slot) = (lease.fence().to_string(), lease.slot().to_string());
         let environment = [self.name.clone(), fence, slot, self.held(lease)];
         // Our messages must precede the command's output.

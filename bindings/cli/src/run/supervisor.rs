@@ -9,6 +9,7 @@ use fencelock::blocking::Lease;
 
 use super::Event;
 use super::guard::Guard;
+use super::limits::Limits;
 use super::signals::SignalRouter;
 use super::system;
 use crate::exit::{Failure, INTERNAL_FAILURE, LOST};
@@ -19,33 +20,6 @@ use crate::signal::{SIGINT, SIGQUIT, SIGTERM};
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// The first interval at which SIGKILL is repeated, as a process may just have been spawned.
 const KILL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The time limits of a run.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    /// The time between SIGTERM and SIGKILL.
-    pub(super) grace: Duration,
-    pub(super) ttl: Duration,
-    pub(super) max_hold: Option<Duration>,
-}
-
-impl Limits {
-    /// Returns the safety margin between SIGKILL and the end of the lease.
-    fn safety_margin(self) -> Duration {
-        (self.ttl / 10).min(Duration::from_secs(1))
-    }
-
-    /// Returns how much longer the guard lets the command run. Its deadline is later than the
-    /// supervisor's, so it acts only if this process stalls.
-    pub(super) fn time_for_guard(self, lease: &Lease) -> Duration {
-        lease.remaining().saturating_sub(self.safety_margin() / 2)
-    }
-
-    /// Returns how long before the end of the lease the command gets SIGTERM.
-    fn termination_lead(self) -> Duration {
-        self.grace + self.safety_margin()
-    }
-}
 
 /// A command that runs under a lease.
 pub(super) struct Supervisor<'a> {
@@ -113,8 +87,8 @@ impl Supervisor<'_> {
             if !left.is_zero() {
                 self.guard.set_time_limit(self.limits.time_for_guard(self.lease));
             }
-            // The lease is renewed at each third of its TTL, and the guard gets the new time.
-            let mut pause = if left_behind.is_some() { NOTICE_DELAY } else { self.limits.ttl / 6 };
+            // The lease is renewed at each third of its term, and the guard gets the new time.
+            let mut pause = if left_behind.is_some() { NOTICE_DELAY } else { self.limits.term / 6 };
             pause = pause.min(match kill_at {
                 Some(at) => at.saturating_duration_since(Instant::now()),
                 None => left.min(over.unwrap_or(left)),

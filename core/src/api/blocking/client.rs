@@ -253,6 +253,12 @@ impl Client {
         self.0.default_ttl()
     }
 
+    /// The URL's `recovery_pause`, for `fencelock doctor`.
+    #[doc(hidden)]
+    pub fn recovery_pause(&self) -> Option<Duration> {
+        self.0.shared.settings.defaults.recovery_pause
+    }
+
     /// As [`crate::Client::lock_all`].
     pub fn lock_all(&self, locks: impl IntoIterator<Item = Lock>) -> Locks {
         let mut locks = locks.into_iter();

@@ -63,6 +63,14 @@ impl Lease {
         self.0.slot()
     }
 
+    /// How long the lease lasts after each renewal, for `fencelock run`: its TTL, and on `ZooKeeper`
+    /// half of the session's timeout.
+    #[doc(hidden)]
+    pub fn term(&self) -> Duration {
+        let info = &self.0.handle.info;
+        info.grant.lasts.unwrap_or(info.claim.ttl())
+    }
+
     /// As [`crate::Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.0.is_held()
