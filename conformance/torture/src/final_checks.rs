@@ -130,7 +130,7 @@ fn leftovers(stage: &Stage, locks: &[String]) -> Vec<String> {
             None => stage.redis_with_retry(&["PTTL", key]),
         };
         let has_fence = key.ends_with(":fl:f") || key.ends_with("watermark:fl:w");
-        !(has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
+        !(key.ends_with("history:fl:w") || has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
     });
     left
 }

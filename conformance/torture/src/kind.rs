@@ -178,6 +178,11 @@ impl FaultKind {
         )
     }
 
+    /// Whether `recovery_pause` keeps holders apart through this fault, as the old server has stopped.
+    pub const fn is_covered_by_pause(self) -> bool {
+        matches!(self, Self::ServerRestartEmpty | Self::PrimaryKill)
+    }
+
     /// Whether the server loses its last fences, so that the next ones depend on its clock.
     pub const fn forgets_fences(self) -> bool {
         matches!(self, Self::ServerRestartEmpty | Self::EvictAll)

@@ -9,16 +9,17 @@ use fencelock_conformance::backend::Backend;
 use fencelock_testserver::report::seed_or;
 use fencelock_torture::check::check;
 use fencelock_torture::kind::FaultKind;
-use fencelock_torture::run::{BOUNDS, Config, run};
+use fencelock_torture::run::{Config, bounds, run};
 use fencelock_torture::{log, report};
 
 const USAGE: &str = "\
 torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster|postgres|kubernetes]
         [--processes N] [--languages N] [--faults KIND,KIND] [--report FILE] [--log FILE]
+        [--recovery-pause SECONDS]
     60 seconds, FENCELOCK_SEED or a random seed, redis, 2 processes of each language, every kind of fault.
     --languages 2 takes only the first two languages, which are Rust's.
-torture --check LOG
-    checks a saved log again.
+torture --check LOG [SECONDS]
+    checks a saved log again, of a run with this recovery pause.
     FENCELOCK_REDIS_SERVER names another server than redis-server,
     FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL than Debian's.";
 
@@ -32,13 +33,14 @@ fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, Str
     let mut words = words;
     let (mut seconds, mut seed, mut processes) = (60, seed_or(fastrand::u64(..1_000_000_000)), 2);
     let (mut backend, mut report, mut log) = (Backend::Redis, None, None);
-    let (mut kinds, mut languages) = (None, usize::MAX);
+    let (mut kinds, mut languages, mut recovery_pause) = (None, usize::MAX, 0);
     while let Some(word) = words.next() {
         let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
         let number = || value.parse().map_err(|_| format!("{word} {value}: not a whole number"));
         match word.as_str() {
             "--seconds" => seconds = number()?,
             "--seed" => seed = number()?,
+            "--recovery-pause" => recovery_pause = number()?,
             "--processes" => processes = value.parse().map_err(|_| format!("{word} {value}"))?,
             "--languages" => languages = value.parse().map_err(|_| format!("{word} {value}"))?,
             "--backend" => {
@@ -59,16 +61,17 @@ fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, Str
     let log = log.unwrap_or_else(of_this_run);
     let mut config = Config::new(backend, Duration::from_secs(seconds), seed, log);
     config.processes = processes;
+    config.recovery_pause = recovery_pause;
     config.languages = config.languages.get(..languages).unwrap_or(config.languages);
     config.plan.kinds = kinds.unwrap_or(config.plan.kinds);
     Ok(Arguments { config, report, keep })
 }
 
 /// Checks a saved log again.
-fn check_log(log: &Path) -> ExitCode {
+fn check_log(log: &Path, recovery_pause: u64) -> ExitCode {
     match log::read(log) {
         Ok(events) => {
-            let verdict = check(events, &BOUNDS);
+            let verdict = check(events, &bounds(recovery_pause));
             print!("{}", report::verdict(&verdict));
             ExitCode::from(u8::from(!verdict.violations.is_empty()))
         }
@@ -82,7 +85,8 @@ fn check_log(log: &Path) -> ExitCode {
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
     if let (Some("--check"), Some(log)) = (words.next().as_deref(), words.next()) {
-        return check_log(Path::new(&log));
+        let pause = words.next().and_then(|seconds| seconds.parse().ok());
+        return check_log(Path::new(&log), pause.unwrap_or(0));
     }
     let Arguments { config, report, keep } = match parse_arguments(std::env::args().skip(1)) {
         Ok(arguments) => arguments,

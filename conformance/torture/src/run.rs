@@ -53,6 +53,8 @@ pub struct Config {
     pub languages: &'static [Language],
     /// The faults to inject.
     pub plan: Plan,
+    /// The clients' `recovery_pause` on Redis, in s; 0 for none.
+    pub recovery_pause: u64,
     /// Where the log is written.
     pub log: PathBuf,
     /// A negative control: workers assume that a lease never expires.
@@ -77,6 +79,7 @@ impl Config {
             processes: 2,
             languages: &LANGUAGES[..supported.count()],
             plan: Plan::all(backend),
+            recovery_pause: 0,
             log,
             ignores_expiry: false,
             checks_fences: true,
@@ -94,9 +97,16 @@ pub struct Outcome {
     pub server: String,
 }
 
-/// The bounds that runs are judged by.
-pub const BOUNDS: Bounds =
-    Bounds { lease: LONGEST_TTL * 1_000_000, heartbeat: 1_000_000_000, slack: 2_000_000_000 };
+/// The bounds that a run with this [`Config::recovery_pause`] is judged by.
+pub const fn bounds(recovery_pause: u64) -> Bounds {
+    const SECOND: u64 = 1_000_000_000;
+    Bounds {
+        lease: LONGEST_TTL * 1_000_000,
+        heartbeat: SECOND,
+        slack: 2 * SECOND,
+        pause: recovery_pause * SECOND,
+    }
+}
 
 /// Sets a flag on drop, so that the threads stop even if the run panics.
 struct SetOnDrop<'a>(&'a AtomicBool);
@@ -129,7 +139,7 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
     let ended = catch_unwind(AssertUnwindSafe(|| run_workload(config, &stage, &log)));
     log.finish().map_err(|error| format!("no log: {error}"))?;
     let events = log::read(&config.log)?;
-    let verdict = check(events, &BOUNDS);
+    let verdict = check(events, &bounds(config.recovery_pause));
     let replay = format!("FENCELOCK_SEED={}", config.seed);
     if let Some(broken) = verdict.broken_promise.as_ref().filter(|_| !config.expects_violations) {
         let summary = format!("torture on {}: {broken}", config.backend.name());
@@ -246,6 +256,11 @@ fn seats(config: &Config, stage: &Stage, proxy: Option<&Proxy>) -> Vec<Seat> {
                     Some(kubernetes) => kubernetes.namespace.url_via(proxy.port()),
                     None => proxy.url(),
                 },
+            };
+            let url = match (config.recovery_pause, url.contains('?')) {
+                (0, _) => url,
+                (seconds, true) => format!("{url}&recovery_pause={seconds}s"),
+                (seconds, false) => format!("{url}?recovery_pause={seconds}s"),
             };
             let is_never_killed = (process + number).is_multiple_of(2);
             seats.push(Seat::new(seats.len(), language, &url, is_never_killed));

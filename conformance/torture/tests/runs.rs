@@ -107,6 +107,24 @@ fn a_cluster_keeps_the_invariants_under_faults() {
 }
 
 #[test]
+fn a_recovery_pause_keeps_holders_apart_when_redis_loses_its_memory() {
+    for (backend, fault) in [
+        (Backend::Redis, FaultKind::ServerRestartEmpty),
+        (Backend::Sentinel, FaultKind::PrimaryKill),
+        (Backend::Cluster, FaultKind::PrimaryKill),
+    ] {
+        let mut config = config("paused", backend, 20);
+        config.recovery_pause = 2;
+        config.plan.kinds = vec![fault, FaultKind::ClientStop];
+        config.plan.pauses = [3000..=4000, 4000..=5000];
+        config.plan.requires_every_kind = true;
+        let outcome = run(&config).unwrap();
+        assert_clean(&config, &outcome);
+        assert!(outcome.verdict.faults.contains_key(fault.name()));
+    }
+}
+
+#[test]
 fn a_database_keeps_the_invariants_under_faults() {
     let mut config = config("database", Backend::Postgres, 10);
     config.plan.kinds =

@@ -27,6 +27,8 @@ pub(super) struct Faults {
     stalls: Vec<(u64, u64)>,
     first: u64,
     last: u64,
+    /// The clients' `recovery_pause`; 0 for none.
+    pause: u64,
 }
 
 /// A period without faults.
@@ -37,7 +39,7 @@ pub(super) struct QuietPeriod {
 }
 
 impl Faults {
-    pub(super) fn from_events(events: &[Event]) -> Self {
+    pub(super) fn from_events(events: &[Event], pause: u64) -> Self {
         let mut all = Vec::<Fault>::new();
         let mut known = HashMap::new();
         let mut stalls = Vec::new();
@@ -69,7 +71,7 @@ impl Faults {
             }
         }
         let at = |event: Option<&Event>| event.map_or(0, |event| event.at);
-        Self { all, stalls, first: at(events.first()), last: at(events.last()) }
+        Self { all, stalls, first: at(events.first()), last: at(events.last()), pause }
     }
 
     /// Returns the faults that had an observable effect.
@@ -82,7 +84,9 @@ impl Faults {
     /// the server may have forgotten it, and the other was acquired after the fault began.
     pub(super) fn explains_overlap(&self, lock: &str, one: &Claim, other: &Claim) -> bool {
         let outside = |fault: &&Fault| {
-            fault.kind.voids_exclusion() && fault.lock.as_ref().is_none_or(|of| of == lock)
+            fault.kind.voids_exclusion()
+                && !(self.pause > 0 && fault.kind.is_covered_by_pause())
+                && fault.lock.as_ref().is_none_or(|of| of == lock)
         };
         self.all.iter().filter(outside).any(|fault| {
             let split = |earlier: &Claim, later: &Claim| {
@@ -102,9 +106,14 @@ impl Faults {
 
     /// Returns the periods without faults and stalls.
     pub(super) fn quiet_periods(&self) -> Vec<QuietPeriod> {
-        let mut busy: Vec<(u64, u64)> =
-            self.all.iter().map(|fault| (fault.begin, fault.end)).collect();
+        let mut busy: Vec<(u64, u64)> = self
+            .all
+            .iter()
+            .map(|fault| (fault.begin, fault.end.saturating_add(self.pause)))
+            .collect();
         busy.extend(&self.stalls);
+        // The servers are new, so any reconnect may begin a pause, and so does the run.
+        busy.push((self.first, self.first + self.pause));
         busy.sort_unstable();
         let mut quiet = Vec::new();
         let mut begin = self.first;

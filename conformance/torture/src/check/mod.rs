@@ -43,6 +43,8 @@ pub struct Bounds {
     pub heartbeat: u64,
     /// The tolerance for delays on a busy machine.
     pub slack: u64,
+    /// The clients' `recovery_pause` on Redis; 0 for none.
+    pub pause: u64,
 }
 
 /// The checker's findings and statistics for one run.
@@ -160,7 +162,7 @@ pub fn check(mut events: Vec<Event>, bounds: &Bounds) -> Verdict {
     events.sort_by_key(|event| event.at);
     let mut verdict = Verdict::default();
     verdict.count(&events);
-    let faults = Faults::from_events(&events);
+    let faults = Faults::from_events(&events, bounds.pause);
     for fault in faults.effective() {
         *verdict.faults.entry(fault.kind.name()).or_default() += 1;
     }

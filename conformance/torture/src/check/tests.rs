@@ -5,7 +5,7 @@ use crate::kind::FaultKind;
 use fencelock_conformance::history::HoldMode;
 
 const MS: u64 = 1_000_000;
-const BOUNDS: Bounds = Bounds { lease: 100 * MS, heartbeat: 50 * MS, slack: 50 * MS };
+const BOUNDS: Bounds = Bounds { lease: 100 * MS, heartbeat: 50 * MS, slack: 50 * MS, pause: 0 };
 
 /// A builder for a synthetic log. Times are ms.
 #[derive(Default)]
