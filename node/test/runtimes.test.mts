@@ -201,3 +201,50 @@ test("an error that the program handles in Deno releases nothing", async () => {
         console.log(lease.isHeld());`;
     assert.equal(await runIn("deno", program), "true\n");
 });
+
+for (const runtime of ALL) {
+    test(`${runtime} resets a connection that is given up, also under TLS`, async (t) => {
+        const identity = { isServer: true, cert: readFileSync(file("ec.crt")), key: readFileSync(file("ec.key")) };
+        const echo = (socket: Socket) => void socket.on("error", () => undefined).pipe(socket);
+        const plainPort = await listen(t, echo);
+        const tlsPort = await listen(t, (socket) => echo(new TLSSocket(socket, identity)));
+        const endings: Promise<unknown>[] = [];
+        // The proxy sees how the TCP connection ends, which TLS would hide.
+        const proxyTo = (port: number) =>
+            listen(t, (socket) => {
+                const upstream = dial(port, "127.0.0.1").on("error", () => undefined);
+                socket.on("close", () => upstream.destroy());
+                socket.pipe(upstream).pipe(socket);
+                endings.push(
+                    once(socket, "end").then(
+                        () => "closed",
+                        ({ code }) => code,
+                    ),
+                );
+            });
+        const [plain, secure] = [await proxyTo(plainPort), await proxyTo(tlsPort)];
+        const program = `import sockets from ${JSON.stringify(join(PACKAGE, "dist/wasm/sockets.js"))};
+            const tls = { server_name: "ec", verify: "none", min_version: "1.2" };
+            const keepAlive = setInterval(() => {}, 1000);
+            const endBy = (method, address, startsTls) => new Promise((done) => {
+                let hasReturned = false;
+                const send = () => connection.write(new Uint8Array(1));
+                const connection = sockets.dial({ host: "127.0.0.1", ...address }, {
+                    onOpen: () => (startsTls ? connection.startTls(tls) : send()),
+                    onTlsStarted: send,
+                    onData() {
+                        connection[method]();
+                        hasReturned = true;
+                    },
+                    onBroken: () => done(hasReturned || console.log("an event came within", method)),
+                });
+            });
+            await endBy("close", { port: ${plain} });
+            await endBy("reset", { port: ${plain} });
+            await endBy("reset", { port: ${secure}, tls });
+            await endBy("reset", { port: ${secure} }, true);
+            clearInterval(keepAlive);`;
+        assert.equal(await runIn(runtime, program), "");
+        assert.deepEqual(await Promise.all(endings), ["closed", "ECONNRESET", "ECONNRESET", "ECONNRESET"]);
+    });
+}

@@ -1,7 +1,7 @@
 /** Connections over `node:net` and `node:tls`. */
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { connect, type NetConnectOpts, type Socket, type SocketConnectOpts } from "node:net";
+import { connect, type NetConnectOpts, type Socket } from "node:net";
 import * as tls from "node:tls";
 import { queueMicrotask } from "../base/globals.js";
 import { messageOf } from "./instance.js";
@@ -70,10 +70,10 @@ export function checkTls({ verify, ca, cert, key }: TlsSettings): void {
     }
 }
 
-function connectTls(transport: SocketConnectOpts | { socket: Socket }, settings: TlsSettings): tls.TLSSocket {
+function connectTls(socket: Socket, settings: TlsSettings): tls.TLSSocket {
     const { server_name: name, verify } = settings;
     return tls.connect({
-        ...(transport as object),
+        socket,
         // SNI does not allow IP addresses.
         ...(settings.no_sni || /^[\d.]+$|:/.test(name) ? {} : { servername: name }),
         ...(settings.alpn === undefined ? {} : { ALPNProtocols: [settings.alpn] }),
@@ -91,6 +91,8 @@ function connectTls(transport: SocketConnectOpts | { socket: Socket }, settings:
 class SocketConnection implements Connection {
     /** The plain socket, or the TLS socket that wraps it. The `close` of a replaced socket is ignored. */
     #socket: Socket;
+    /** The socket below any TLS. Node and Deno can reset only this one, so TLS never opens its own. */
+    readonly #plain: Socket;
     /** The IP address that has accepted this connection, until it answers. */
     #unanswered: string | undefined;
     readonly #address: Address;
@@ -113,26 +115,24 @@ class SocketConnection implements Connection {
             autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_DELAY_MS,
             ...lookupOptions(address),
         } as NetConnectOpts;
-        if (address.tls !== undefined) {
-            const socket = connectTls(options, address.tls).on("data", this.#onData);
-            // `tls` does not pass these options on.
-            this.#socket = socket.once("connect", () => {
-                socket.setNoDelay(true);
-                socket.setKeepAlive(true, KEEP_ALIVE_MS);
-            });
-        } else if (usesOnread) {
+        if (usesOnread && address.tls === undefined) {
             const callback = (length: number, buffer: Uint8Array) => {
                 this.#onData(buffer.subarray(0, length));
                 return true;
             };
-            this.#socket = connect({ ...options, onread: { buffer: new Uint8Array(READ_BUFFER_SIZE), callback } });
+            this.#plain = connect({ ...options, onread: { buffer: new Uint8Array(READ_BUFFER_SIZE), callback } });
         } else {
-            this.#socket = connect(options).on("data", this.#onData);
+            this.#plain = connect(options).on("data", this.#onData);
         }
-        this.#socket.once("connect", () => {
-            this.#unanswered = this.#socket.remoteAddress;
+        this.#socket = this.#plain;
+        this.#watch(false, () => {
+            this.#unanswered = this.#plain.remoteAddress;
+            if (address.tls === undefined) {
+                handler.onOpen();
+            } else {
+                this.#wrapInTls(address.tls, () => handler.onOpen());
+            }
         });
-        this.#watch(address.tls !== undefined, () => handler.onOpen());
     }
 
     #noteEnd(): void {
@@ -156,6 +156,12 @@ class SocketConnection implements Connection {
         socket.on("error", (failed) => {
             error = failed;
         });
+        // A server that has only closed its own direction would still get the unsent requests.
+        socket.on("end", () => {
+            if (isOpen && socket === this.#socket) {
+                this.reset();
+            }
+        });
         socket.on("close", () => {
             if (socket === this.#socket) {
                 this.#noteEnd();
@@ -170,16 +176,17 @@ class SocketConnection implements Connection {
     }
 
     startTls(settings: TlsSettings): void {
-        const plain = this.#socket.off("data", this.#onData);
+        this.#wrapInTls(settings, (socket) =>
+            this.handler.onTlsStarted(socket.getPeerCertificate()?.raw ?? new Uint8Array(), socket.alpnProtocol || ""),
+        );
+    }
+
+    #wrapInTls(settings: TlsSettings, onHandshake: (socket: tls.TLSSocket) => void): void {
+        const plain = this.#plain.off("data", this.#onData);
         try {
-            const socket = connectTls({ socket: plain }, settings).on("data", this.#onData);
+            const socket = connectTls(plain, settings).on("data", this.#onData);
             this.#socket = socket;
-            this.#watch(true, () =>
-                this.handler.onTlsStarted(
-                    socket.getPeerCertificate()?.raw ?? new Uint8Array(),
-                    socket.alpnProtocol || "",
-                ),
-            );
+            this.#watch(true, () => onHandshake(socket));
         } catch (error) {
             // Setting up TLS throws for an unreadable key, for example.
             queueMicrotask(() => this.handler.onBroken(Cause.OTHER, messageOf(error)));
@@ -194,6 +201,21 @@ class SocketConnection implements Connection {
     close(): void {
         this.#noteEnd();
         this.#socket.destroy();
+    }
+
+    reset(): void {
+        // A socket that still connects has sent nothing, and Node leaks one that is reset during its shutdown.
+        if (!(this.#plain.connecting || this.#plain.destroyed || this.#socket.writableEnded)) {
+            try {
+                this.#noteEnd();
+                // Node would emit the `close` of a TLS socket within this call, if that socket were destroyed now.
+                this.#plain.resetAndDestroy().once("close", () => this.close());
+                return;
+            } catch {
+                // A Unix socket has no reset, and older runtimes may lack it. The close still drops the runtime's own buffer.
+            }
+        }
+        this.close();
     }
 }
 

@@ -164,10 +164,10 @@ func (c *connection) deliver(now float64) bool {
 	}
 }
 
-// reportBroken closes the connection, and reports the cause to the module. The session must be locked.
+// reportBroken resets the connection, and reports the cause to the module. The session must be locked.
 func (c *connection) reportBroken(cause int32, err error, now float64) {
 	delete(c.session.connections, c.number)
-	c.close()
+	c.reset()
 	c.session.module.Xbroken(int32(c.number), cause, c.session.writeInput([]byte(errorText(err))), now)
 }
 
@@ -210,6 +210,18 @@ func (c *connection) close() {
 	if !c.isWriting && len(c.pending) == 0 {
 		_ = c.stream.Close()
 	}
+}
+
+// reset closes the connection, and discards the bytes that the server has not received. After a normal close, the kernel
+// keeps sending them, and an acquire that was given up could take its lock for nobody.
+func (c *connection) reset() {
+	c.mutex.Lock()
+	c.pending = nil
+	if c.socket != nil {
+		c.socket.reset()
+	}
+	c.mutex.Unlock()
+	c.close()
 }
 
 // enqueue appends bytes to the output that the next flush writes.

@@ -295,7 +295,7 @@ func (s *session) end(bug any) {
 	}
 	s.timer.Stop()
 	for _, connection := range s.connections {
-		connection.close()
+		connection.reset()
 	}
 	for number, done := range s.calls {
 		delete(s.calls, number)

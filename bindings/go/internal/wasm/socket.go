@@ -114,3 +114,15 @@ func (s *socket) Close() error {
 	}
 	return s.Conn.Close()
 }
+
+// reset closes the socket at once, and discards the backlog and the bytes that the kernel has not delivered.
+func (s *socket) reset() {
+	s.outputMutex.Lock()
+	defer s.outputMutex.Unlock()
+	s.backlog, s.isClosed = nil, true
+	if tcp, isTCP := s.Conn.(*net.TCPConn); isTCP {
+		// Some systems refuse the option once a connection has broken, when nothing is left to send.
+		_ = tcp.SetLinger(0)
+	}
+	_ = s.Conn.Close()
+}
