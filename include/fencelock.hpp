@@ -96,13 +96,21 @@ inline std::error_code make_error_code(errc code) noexcept {
   return {static_cast<int>(code), category()};
 }
 
+/// A client that holds a lock.
+struct LockHolder {
+  /// A short text that tells holders apart, and the holder's Options::label.
+  std::string id, label;
+  /// The fencing token; 0 for a client of another library.
+  std::uint64_t fence = 0;
+};
+
 /// An error. what() says what happened, to which lock, and what to do.
 class error : public std::system_error {
 public:
   error(int code, std::string message, std::string lock = {}, fencelock::loss loss = loss::none,
-        bool retryable = false, bool ambiguous = false)
+        bool retryable = false, bool ambiguous = false, std::optional<LockHolder> holder = {})
       : std::system_error(code, category()), message_(std::move(message)), lock_(std::move(lock)),
-        loss_(loss), retryable_(retryable), ambiguous_(ambiguous) {}
+        loss_(loss), retryable_(retryable), ambiguous_(ambiguous), holder_(std::move(holder)) {}
 
   const char *what() const noexcept override { return message_.c_str(); }
 
@@ -114,11 +122,15 @@ public:
   bool retryable() const noexcept { return retryable_; }
   /// Whether the server may have executed the command, although no response arrived.
   bool ambiguous() const noexcept { return ambiguous_; }
+  /// Who held the lock, if the code is errc::acquire_timeout; the first holder if there were
+  /// several. Nothing if the lock had just become free, or the server did not name it in 200 ms.
+  const std::optional<LockHolder> &holder() const noexcept { return holder_; }
 
 private:
   std::string message_, lock_;
   fencelock::loss loss_;
   bool retryable_, ambiguous_;
+  std::optional<LockHolder> holder_;
 };
 
 namespace detail {
@@ -130,6 +142,22 @@ template <class T, std::int32_t (*Free)(T *)> struct freed {
 template <class T, std::int32_t (*Free)(T *)> using owned = std::unique_ptr<T, freed<T, Free>>;
 
 using error_handle = owned<fencelock_error, fencelock_error_free>;
+
+// Copies the first holder of an inspection, which may be null, and frees the inspection.
+inline std::optional<LockHolder> take_holder(fencelock_inspection *seen) {
+  const owned<fencelock_inspection, fencelock_inspection_free> owner(seen);
+  std::size_t holders = 0, id_len = 0, label_len = 0;
+  const char *id = "", *label = "";
+  std::uint64_t fence = 0;
+  if (seen)
+    fencelock_inspection_holders(seen, &holders, nullptr);
+  if (holders == 0)
+    return std::nullopt;
+  fencelock_inspection_holder_id(seen, 0, &id, &id_len, nullptr);
+  fencelock_inspection_holder_label(seen, 0, &label, &label_len, nullptr);
+  fencelock_inspection_holder_fence(seen, 0, &fence, nullptr);
+  return LockHolder{{id, id_len}, {label, label_len}, fence};
+}
 
 // Throws an error unless the status is FENCELOCK_OK. Takes ownership of `described`.
 inline void check(std::int32_t status, fencelock_error *described) {
@@ -145,9 +173,12 @@ inline void check(std::int32_t status, fencelock_error *described) {
   fencelock_error_loss(described, &reason);
   fencelock_error_retryable(described, &retryable);
   fencelock_error_ambiguous(described, &ambiguous);
+  fencelock_inspection *seen = nullptr;
+  fencelock_error_holder(described, &seen);
+  auto holder = take_holder(seen);
   throw error(status, fencelock_error_message(described),
               name ? std::string(name, length) : std::string(), static_cast<loss>(reason),
-              retryable != 0, ambiguous != 0);
+              retryable != 0, ambiguous != 0, std::move(holder));
 }
 
 // Runs `call` with an out-parameter for the error, and throws on failure.
@@ -634,12 +665,7 @@ private:
 /// also an endless range of the results of next().
 class LeaderWatch {
 public:
-  struct Leader {
-    /// A short text that tells holders apart, and the holder's Options::label.
-    std::string id, label;
-    /// The fencing token; 0 for a client of another library.
-    std::uint64_t fence = 0;
-  };
+  using Leader = LockHolder;
 
   class iterator {
   public:
@@ -667,20 +693,9 @@ public:
   /// returns the present state. An outage does not end the wait. Throws errc::cancelled if the
   /// token was fired, and errc::closed if the client was closed.
   std::optional<Leader> next() {
-    const detail::owned<fencelock_inspection, fencelock_inspection_free> seen(
-        detail::made<fencelock_inspection>([&](auto inspection, auto error) {
-          return fencelock_leader_watch_next(handle(), cancel_, inspection, error);
-        }));
-    std::size_t holders = 0, id_len = 0, label_len = 0;
-    const char *id = "", *label = "";
-    std::uint64_t fence = 0;
-    fencelock_inspection_holders(seen.get(), &holders, nullptr);
-    if (holders == 0)
-      return std::nullopt;
-    fencelock_inspection_holder_id(seen.get(), 0, &id, &id_len, nullptr);
-    fencelock_inspection_holder_label(seen.get(), 0, &label, &label_len, nullptr);
-    fencelock_inspection_holder_fence(seen.get(), 0, &fence, nullptr);
-    return Leader{{id, id_len}, {label, label_len}, fence};
+    return detail::take_holder(detail::made<fencelock_inspection>([&](auto inspection, auto error) {
+      return fencelock_leader_watch_next(handle(), cancel_, inspection, error);
+    }));
   }
 
   iterator begin() { return iterator(*this); }

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"reflect"
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -330,4 +332,31 @@ func TestALockThatIsGrantedAfterTheDeadlineIsReleased(t *testing.T) {
 	expect(t, err, ErrTimeout, ErrUnavailable, context.DeadlineExceeded)
 	expect(t, <-granted, nil)
 	testredis.Eventually(t, "both locks are released", func() bool { return client.command("EXISTS a b") == ":0\r\n" })
+}
+
+func TestAConnectionWhoseRequestTimesOutIsReset(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	expect(t, err, nil)
+	defer silent.Close()
+	var wasReset atomic.Bool
+	go func() {
+		for server, err := silent.Accept(); err == nil; server, err = silent.Accept() {
+			go func() {
+				defer server.Close()
+				// A normal close ends the copy without an error.
+				if _, err := io.Copy(io.Discard, server); err != nil {
+					wasReset.Store(true)
+				}
+			}()
+		}
+	}()
+	const limit = 200 * time.Millisecond
+	client, err := Connect(t.Context(), "redis://"+silent.Addr().String(), Lazy(), ConnectTimeout(limit), ResponseTimeout(limit))
+	expect(t, err, nil)
+	defer client.Close()
+	testredis.Eventually(t, "the server sees a reset", func() bool {
+		_, _, err := client.TryLock(t.Context(), "a")
+		expect(t, err, ErrUnavailable)
+		return wasReset.Load()
+	})
 }

@@ -99,6 +99,9 @@ type Error struct {
 	Retryable bool
 	// Ambiguous says whether the server may have executed the command although no response arrived.
 	Ambiguous bool
+	// Holder is who held the lock, if Kind is ErrTimeout; the first holder if there were several. It is nil if the lock had
+	// just become free, or the server did not name the holder within 200 ms, or within 20 ms of a context's deadline.
+	Holder *Holder
 	// Replies has the replies of all commands if one command of a [Fenced] call has failed, with the text of each failure.
 	Replies []any
 	causes  []error
@@ -133,6 +136,7 @@ func publicError(err error) error {
 		Loss:      LossReason(failure.Loss),
 		Retryable: failure.Retryable,
 		Ambiguous: failure.Ambiguous,
+		Holder:    (*Holder)(failure.Holder),
 	}
 	if e.Kind == ErrTimeout {
 		e.causes = []error{context.DeadlineExceeded}

@@ -108,6 +108,21 @@ func TestALeaseIsHeldUntilItIsUnlocked(t *testing.T) {
 	expect(t, second.Unlock(t.Context()), nil)
 }
 
+func TestADeadlineNamesTheHolder(t *testing.T) {
+	client := connectInMemory(t)
+	held := mustLock(t, client, "a", Label("web-1"), TTL(time.Hour))
+	defer held.Close()
+	var timeout *Error
+	testredis.Eventually(t, "a timeout has a holder", func() bool {
+		err := withDeadline(t, "Lock", func(ctx context.Context) error { return onlyError(client.Lock(ctx, "a")) })
+		return errors.As(err, &timeout) && timeout.Holder != nil
+	})
+	expect(t, timeout, ErrTimeout, context.DeadlineExceeded)
+	if timeout.Holder.Fence != held.Fence() || !strings.Contains(timeout.Message, "held by web-1") {
+		t.Fatal(timeout, timeout.Holder)
+	}
+}
+
 func TestTheContextEndsTheWait(t *testing.T) {
 	client := connectInMemory(t)
 	held := mustLock(t, client, "a")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,12 +48,14 @@ func waitLimit(ctx context.Context, options []LockOption) time.Duration {
 	return limit
 }
 
+var tryOption = LockOption{set: func(lock *engine.Lock) { lock.IsTry = true }}
+
 // TryLock acquires a lock if it is free at this moment, and reports whether it did. ctx limits the wait for the server's
 // response.
 //
 // For a taken lock, TryLock returns nil, false and no error. Other errors are those of [Client.Lock].
 func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption) (*Lease, bool, error) {
-	leases, err := c.acquire(ctx, 0, options, name)
+	leases, err := c.acquire(ctx, 0, append(slices.Clip(options), tryOption), name)
 	if err != nil {
 		if lockErr := (*Error)(nil); errors.As(err, &lockErr) && lockErr.isBusy {
 			err = nil
@@ -189,7 +192,7 @@ func overdueError(ctx context.Context, locks []engine.Lock) error {
 	}
 	return &Error{
 		Kind: ErrTimeout, Code: engine.Timeout, Lock: name, Retryable: true,
-		Message: fmt.Sprintf("lock %s: not acquired before the deadline, as it is still held or the server did not answer; "+
+		Message: fmt.Sprintf("lock %s: not acquired before the deadline, and the server's last response did not come in time; "+
 			"allow more time, or check the server", anyOf(locks)),
 		causes: []error{ErrUnavailable, ctx.Err(), context.Cause(ctx)},
 	}

@@ -58,6 +58,22 @@ static void *get(struct named **list, const char *name, int take) {
   return object;
 }
 
+static void append_first_holder(struct text *out, const fencelock_inspection *inspection) {
+  int32_t foreign = 0;
+  uint32_t slot = 0;
+  uint64_t fence = 0;
+  const char *label = "";
+  size_t length = 0;
+  fencelock_inspection_holder_foreign(inspection, 0, &foreign, NULL);
+  fencelock_inspection_holder_fence(inspection, 0, &fence, NULL);
+  fencelock_inspection_holder_label(inspection, 0, &label, &length, NULL);
+  fencelock_inspection_holder_slot(inspection, 0, &slot, NULL);
+  append(out, " foreign=%d slot=%u label=", foreign, (unsigned)slot);
+  append_encoded(out, label, length);
+  if (fence != 0)
+    append(out, " fence=%llu", (unsigned long long)fence);
+}
+
 static void append_error(struct text *out, int32_t status, fencelock_error *error) {
   int32_t loss = 0, retryable = 0, ambiguous = 0;
   fencelock_error_loss(error, &loss);
@@ -68,6 +84,11 @@ static void append_error(struct text *out, int32_t status, fencelock_error *erro
   if (loss != FENCELOCK_LOSS_NONE)
     append(out, " loss=%s", LOSSES[loss]);
   append(out, " retryable=%d ambiguous=%d", retryable, ambiguous);
+  fencelock_inspection *holders = NULL;
+  fencelock_error_holder(error, &holders);
+  if (holders != NULL)
+    append_first_holder(out, holders);
+  fencelock_inspection_free(holders);
   fencelock_error_free(error);
 }
 
@@ -291,22 +312,6 @@ static int32_t connect_to(const struct request *request, fencelock_error **error
   if (status == FENCELOCK_OK)
     put(&clients, value(request, "client"), client);
   return status;
-}
-
-static void append_first_holder(struct text *out, const fencelock_inspection *inspection) {
-  int32_t foreign = 0;
-  uint32_t slot = 0;
-  uint64_t fence = 0;
-  const char *label = "";
-  size_t length = 0;
-  fencelock_inspection_holder_foreign(inspection, 0, &foreign, NULL);
-  fencelock_inspection_holder_fence(inspection, 0, &fence, NULL);
-  fencelock_inspection_holder_label(inspection, 0, &label, &length, NULL);
-  fencelock_inspection_holder_slot(inspection, 0, &slot, NULL);
-  append(out, " foreign=%d slot=%u label=", foreign, (unsigned)slot);
-  append_encoded(out, label, length);
-  if (fence != 0)
-    append(out, " fence=%llu", (unsigned long long)fence);
 }
 
 static int32_t inspect(const struct request *request, struct text *out, fencelock_error **error) {

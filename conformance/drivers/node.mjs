@@ -60,10 +60,11 @@ const quote = (value) => encodeURIComponent(String(value));
 const ms = (text) => (text === undefined ? undefined : Number(text));
 
 function err(error) {
-    const { kind, number, message, reason, retryable, ambiguous } = error;
+    const { kind, number, message, reason, retryable, ambiguous, holder } = error;
+    const held = holder ? ` label=${quote(holder.label)} fence=${holder.fence ?? 0}` : "";
     const loss = reason === undefined ? "" : ` loss=${reason}`;
     const marks = `retryable=${Number(retryable)} ambiguous=${Number(ambiguous)}`;
-    return `err ${kind} code=${number} message=${quote(message)}${loss} ${marks}`;
+    return `err ${kind} code=${number} message=${quote(message)}${loss}${held} ${marks}`;
 }
 
 const buildLock = ({ client, name, ttl, renew, max_hold: maxHold, label, min_replicas: replicas, ...kind }) =>

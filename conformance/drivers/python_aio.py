@@ -49,8 +49,10 @@ def ok(**fields: object) -> str:
 
 def err(error: fencelock.FencelockError) -> str:
     loss = "" if error.reason is None else f" loss={error.reason}"
+    holder = getattr(error, "holder", None)
+    held = "" if holder is None else f" label={quote(holder.label)} fence={holder.fence or 0}"
     return (
-        f"err {error.kind} code={error.code} message={quote(str(error))}{loss} "
+        f"err {error.kind} code={error.code} message={quote(str(error))}{loss}{held} "
         f"retryable={error.retryable:d} ambiguous={error.ambiguous:d}"
     )
 

@@ -83,12 +83,14 @@ class Request
     THREADS.delete(@number)
   end
 
+  def holder_fields(error) = error.respond_to?(:holder) ? error.holder.to_h.slice(:label, :fence) : {}
+
   def outcome
     "ok #{Thread.handle_interrupt(Cancelled => :immediate) { public_send(@op) }}".strip
   rescue Fencelock::Error => e
     loss = e.reason ? {loss: e.reason} : {}
     about = {code: e.code, message: e.message, **loss, retryable: digit(e.retryable?), ambiguous: digit(e.ambiguous?)}
-    "err #{kind(e)} #{fields(about)}"
+    "err #{kind(e)} #{fields(about.merge(holder_fields(e)))}"
   rescue Cancelled
     "err cancelled"
   rescue StandardError => e

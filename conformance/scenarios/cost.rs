@@ -21,6 +21,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("many_contenders_cost_two_calls_each", many_contenders_cost_two_calls_each)
         .on(Backend::Redis),
     Scenario::pair("a_wait_costs_nothing", a_wait_costs_nothing).on(Backend::Redis),
+    Scenario::solo("a_failed_try_costs_one_call", a_failed_try_costs_one_call).on(Backend::Redis),
     Scenario::solo("a_renewal_costs_one_call", a_renewal_costs_one_call).on(Backend::Redis),
 ];
 
@@ -82,6 +83,13 @@ fn a_wait_costs_nothing(stage: &Stage) {
     });
     lease.release().unwrap();
     waiting.lease().release().unwrap();
+}
+
+fn a_failed_try_costs_one_call(stage: &Stage) {
+    let (holder, other) = (stage.party(0), stage.party(0));
+    let lease = holder.acquire("x").lease();
+    assert_costs(stage, 5, || (0..5).all(|_| other.acquire("x").attempt().is_none()));
+    lease.release().unwrap();
 }
 
 fn a_renewal_costs_one_call(stage: &Stage) {

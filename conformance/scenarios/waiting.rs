@@ -15,6 +15,9 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_wait_ends_at_its_timeout", a_wait_ends_at_its_timeout)
         .quick()
         .also_in_memory(),
+    Scenario::solo("a_timeout_names_the_holder", a_timeout_names_the_holder)
+        .quick()
+        .also_in_memory(),
     Scenario::pair("the_queue_advances_after_a_timeout", the_queue_advances_after_a_timeout)
         .also_in_memory(),
     Scenario::pair("a_cancelled_wait_leaves_nothing", a_cancelled_wait_leaves_nothing)
@@ -72,6 +75,25 @@ fn a_wait_ends_at_its_timeout(stage: &Stage) {
     lease.release().unwrap();
     first.lease().release().unwrap();
     stage.await_free("x");
+}
+
+fn a_timeout_names_the_holder(stage: &Stage) {
+    let (holder, waiter) = (stage.party(0), stage.party(0));
+    let label = "web-1 %s%n {0} #{é} \"$&\" '\\'\0\nend";
+    let printed = label.replace('\0', "\\u{0}").replace('\n', "\\n");
+    let lease = holder.acquire("x").label(label).lease();
+    for timeout in [0, 50] {
+        // The error does not wait long for the name, so a busy machine may need several acquires.
+        let error = eventually("a timeout has a holder", || {
+            let error = waiter.acquire("x").error_with_timeout(timeout);
+            error.assert_timed_out();
+            error.fields.get("label").is_some().then_some(error)
+        });
+        assert_eq!(error.fields.get("label"), Some(label));
+        assert_eq!(error.fields.number("fence"), Ok(lease.fence));
+        assert!(error.message().contains(&format!(" s; held by {printed}")), "{error:?}");
+    }
+    lease.release().unwrap();
 }
 
 fn the_queue_advances_after_a_timeout(stage: &Stage) {

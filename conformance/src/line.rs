@@ -112,7 +112,8 @@ impl fmt::Display for Request {
 pub struct DriverError {
     /// A kind of `errors.toml`, or `usage` for a request that the driver did not understand.
     pub kind: String,
-    /// `code`, `message`, `retryable`, `ambiguous` and, for a lost lease, `loss`.
+    /// `code`, `message`, `retryable`, `ambiguous` and, for a lost lease, `loss`. A timeout may have
+    /// the holder's `label` and `fence`.
     pub fields: Fields,
 }
 

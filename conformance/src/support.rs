@@ -283,6 +283,9 @@ pub fn to_driver_error(error: &Error) -> DriverError {
     if let Some(reason) = error.loss() {
         fields = fields.with("loss", reason.name());
     }
+    if let Some(holder) = error.holder() {
+        fields = fields.with("label", &holder.label).with("fence", holder.fence.unwrap_or(0));
+    }
     DriverError { kind: error.kind().name().to_owned(), fields }
 }
 

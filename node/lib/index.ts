@@ -16,7 +16,7 @@
  * ```
  */
 
-export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./api/client.js";
+export { Client, connect, type Inspection, URL_VARIABLE } from "./api/client.js";
 export type { AcquireMessage, LossMessage } from "./api/diagnostics.js";
 export { DistributedLock, type DistributedLockOptions } from "./api/distributed.js";
 export { Fenced, type FencedCommand, fenced } from "./api/fenced.js";
@@ -57,6 +57,7 @@ export {
     UnsupportedError,
     WouldDeadlockError,
 } from "./base/error.js";
+export type { Holder } from "./base/holder.js";
 export type { Credentials, CredentialsFunction } from "./engine/credentials.js";
 export { type LogLevel, type LogRecord, setLog } from "./engine/log.js";
 export * as measurements from "./engine/measurements.js";

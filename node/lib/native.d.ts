@@ -234,6 +234,8 @@ export interface Failure {
   reason?: string
   /** What sets the error apart from others of its kind. */
   detail?: string
+  /** Who held the lock at a timeout. */
+  holder?: HolderParts
 }
 
 /** Builds the call that runs `commands` only under this fencing token. `name` includes the prefix. */

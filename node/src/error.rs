@@ -5,6 +5,7 @@ use fencelock::{Error, ErrorKind, LossReason};
 use napi::Either;
 use napi_derive::napi;
 
+use crate::client::HolderParts;
 use crate::port::Port;
 
 /// An error of the core.
@@ -25,6 +26,8 @@ pub struct Failure {
     pub reason: Option<String>,
     /// What sets the error apart from others of its kind.
     pub detail: Option<String>,
+    /// Who held the lock at a timeout.
+    pub holder: Option<HolderParts>,
 }
 
 impl From<Error> for Failure {
@@ -37,6 +40,7 @@ impl From<Error> for Failure {
             ambiguous: error.is_ambiguous(),
             reason: error.loss().map(|reason| reason.name().to_owned()),
             detail: error.detail().map(|detail| detail.name().to_owned()),
+            holder: error.holder().cloned().map(HolderParts::from),
         }
     }
 }

@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import * as fencelock from "fencelock";
-import { PACKAGE, startServer } from "./server.mjs";
+import { eventually, LONG_TTL, PACKAGE, startServer } from "./server.mjs";
 
 type TableEntry = { code: string; node: string; node_code: string };
 
@@ -71,4 +73,37 @@ test("an error has the engine's detail", async (t) => {
         fencelock.connect(url("wrong")),
         (error) => error instanceof fencelock.DeniedError && error.detail === undefined,
     );
+});
+
+test("a timeout has the holder, but its JSON does not", async () => {
+    await using client = await fencelock.connect("memory:holder");
+    const outer = new fencelock.DistributedLock("a", { client, label: "web-1", ttl: LONG_TTL });
+    await outer.acquire();
+    const { holder } = await client.inspect("a");
+    await eventually(async () => {
+        const error = await new fencelock.DistributedLock("a", { client, timeout: 30 }).acquire().catch((it) => it);
+        if (!(error instanceof fencelock.AcquireTimeoutError && error.holder)) {
+            return false;
+        }
+        assert.deepEqual({ ...error.holder, remaining: 0 }, { ...holder, remaining: 0 });
+        assert.doesNotMatch(JSON.stringify(error), /web-1/);
+        return true;
+    }, "a timeout has a holder");
+    assert.equal(new fencelock.AcquireTimeoutError("what").holder, null);
+    await outer.release();
+});
+
+test("a connection whose request times out is reset", async (t) => {
+    const codes: unknown[] = [];
+    const silent = createServer((socket) => {
+        socket.resume().on("error", ({ code }: NodeJS.ErrnoException) => codes.push(code));
+    }).listen(0, "127.0.0.1");
+    t.after(() => void silent.close());
+    await once(silent, "listening");
+    const url = `redis://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    await using client = await fencelock.connect(url, { lazy: true, connectTimeout: 200, responseTimeout: 200 });
+    await eventually(async () => {
+        await assert.rejects(client.lock("a").tryAcquire(), fencelock.UnavailableError);
+        return codes.includes("ECONNRESET");
+    }, "the server sees a reset");
 });

@@ -376,7 +376,7 @@ test("the timeout of a function that waited for itself says so", async () => {
     const nested = new DistributedLock("i", { client: memory, timeout: 30 }).acquire();
     await assert.rejects(nested, (error) => {
         assert.ok(error instanceof AcquireTimeoutError);
-        assert.match(error.stack ?? "", /may have waited for itself/);
+        assert.match(error.stack ?? "", /an earlier acquire\(\) of this process holds the lock/);
         return true;
     });
     await outer.release();

@@ -285,7 +285,7 @@ pub(crate) fn inspection_parts(seen: Inspection) -> InspectionParts {
     (seen.holders.into_iter().map(holder_parts).collect(), seen.waiters)
 }
 
-fn holder_parts(holder: Holder) -> HolderParts {
+pub(crate) fn holder_parts(holder: Holder) -> HolderParts {
     let ttl = holder.ttl.map(|time| time.as_secs_f64());
     let remaining = holder.remaining.map(|time| time.as_secs_f64());
     (holder.id, holder.foreign, holder.fence, ttl, remaining, holder.label, holder.slot)

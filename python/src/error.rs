@@ -5,6 +5,8 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDict, PyType};
 
+use crate::client::holder_parts;
+
 /// The exception classes by error code, and the loss reasons by name.
 static ERROR_TABLES: PyOnceLock<(Py<PyDict>, Py<PyDict>)> = PyOnceLock::new();
 
@@ -26,8 +28,19 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let flags = [error.is_retryable(), error.is_ambiguous()];
     let exception =
         make_exception(py, error.kind(), &error.to_string(), error.lock(), flags, error.loss());
-    let Some(detail) = error.detail() else { return exception };
-    exception.value(py).setattr("detail", detail.name()).err().unwrap_or(exception)
+    add_details(exception.value(py), error).err().unwrap_or(exception)
+}
+
+/// Sets the attributes that only some errors have.
+fn add_details(exception: &Bound<'_, PyAny>, error: &Error) -> PyResult<()> {
+    if let Some(detail) = error.detail() {
+        exception.setattr("detail", detail.name())?;
+    }
+    // The exception makes its `Holder` at first use, as no Python code may run here (see `build`).
+    if let Some(holder) = error.holder() {
+        exception.setattr("_holder_parts", holder_parts(holder.clone()))?;
+    }
+    Ok(())
 }
 
 /// Makes an exception of the given kind. `flags` is `[retryable, ambiguous]`.

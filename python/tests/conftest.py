@@ -151,6 +151,14 @@ class Server:
         self.process.kill()
         self.process.wait()
 
+    def count_scripts(self, work: Callable[[], object]) -> int:
+        """Returns how many scripts the server runs during `work`."""
+        with redis.Redis.from_url(self.url) as raw:
+            raw.config_resetstat()
+            work()
+            counts: Any = raw.info("commandstats")
+        return sum(counts.get(f"cmdstat_{one}", {}).get("calls", 0) for one in ("eval", "evalsha"))
+
     def stop(self) -> None:
         self.kill()
         self.folder.cleanup()

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
+from conftest import eventually
 from fencelock import _native, errors
 
 ERRORS_TOML = Path(__file__).parents[2] / "conformance" / "errors.toml"
@@ -98,6 +99,20 @@ def test_exceptions_pickle_with_all_attributes(
     assert str(twin) == "what"
     assert vars(twin) == vars(error)
     assert twin.__notes__ == ["a note"]
+
+
+@pytest.mark.file
+def test_a_timeout_keeps_its_holder_in_a_pickle(client: fencelock.Client, name: str) -> None:
+    def is_named() -> bool:
+        with pytest.raises(fencelock.AcquireTimeoutError) as caught:
+            fencelock.DistributedLock(name, client=client, blocking_timeout=0).acquire()
+        holder = pickle.loads(pickle.dumps(caught.value)).holder
+        assert holder == caught.value.holder
+        return isinstance(holder, fencelock.Holder) and holder.label == "web-1"
+
+    with client.lock(name, label="web-1", ttl=300):
+        eventually(is_named)
+    assert errors.WouldDeadlockTimeoutError("what").holder is None
 
 
 def test_clients_locks_and_leases_refuse_pickling(client: fencelock.Client, name: str) -> None:

@@ -276,3 +276,19 @@ def test_misuse_of_the_dependency_gets_advice(url: str) -> None:
     app.get("/{number}", dependencies=[locked("invoice-{numbr}")])(lambda number: None)
     with pytest.raises(fencelock.InvalidArgumentError, match=r"'numbr'; write one of .'number'"):
         get(app, "/17")
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_a_response_does_not_name_the_holder(client: fencelock.Client, timeout: float) -> None:
+    app = FastAPI()
+    app.get("/", dependencies=[locked("a", timeout=timeout)])(lambda: None)
+    with client.lock("a", label="web-1", ttl=300):
+        eventually(lambda: get(app, "/")[:2] == (409, {"detail": "another request holds the lock"}))
+
+
+def test_a_failed_attempt_is_one_request(own_server: Server) -> None:
+    app, own = FastAPI(), aio.connect(own_server.url, lazy=True)
+    app.get("/", dependencies=[locked("a", timeout=0, client=own)])(lambda: None)
+    with fencelock.connect(own_server.url) as client, client.lock("a", ttl=300):
+        eventually(lambda: own_server.count_scripts(lambda: get(app, "/")) == 1)
+    asyncio.run(own.close())

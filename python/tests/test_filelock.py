@@ -16,7 +16,8 @@ import filelock
 import pytest
 
 import fencelock
-from conftest import HANG_LIMIT, Program, eventually
+from conftest import HANG_LIMIT, Program, Server, eventually
+from fencelock import aio
 from fencelock.filelock import AsyncFileLock, FileLock, _holds
 
 pytestmark = [pytest.mark.file, pytest.mark.usefixtures("url")]
@@ -329,3 +330,18 @@ def test_without_flock_the_error_is_what_programs_catch(
     assert isinstance(caught.value, OSError)
     assert caught.value.errno == errno.ENOSYS
     assert not client.inspect(name_of(path)).holders
+
+
+def test_a_failed_attempt_is_one_request(path: Path, request: pytest.FixtureRequest) -> None:
+    def attempt_twice() -> None:
+        with pytest.raises(filelock.Timeout):
+            FileLock(path, client=client).acquire(blocking=False)
+        with pytest.raises(filelock.Timeout):
+            asyncio.run(AsyncFileLock(path, client=async_client).acquire(blocking=False))
+
+    # As an argument, this fixture would conflict with the mark `file` of this module.
+    server: Server = request.getfixturevalue("own_server")
+    async_client = aio.connect(server.url, lazy=True)
+    with fencelock.connect(server.url) as client, client.lock(name_of(path), ttl=300):
+        eventually(lambda: server.count_scripts(attempt_twice) == 2)
+    asyncio.run(async_client.close())

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::ffi::{CString, c_char};
 
-use fencelock::{Error, ErrorDetail, ErrorKind, LossReason};
+use fencelock::{Error, ErrorDetail, ErrorKind, Inspection, LossReason};
 
 use crate::boundary::{Out, run_export, run_value_export};
 use crate::codes::{FENCELOCK_DETAIL_NONE, FENCELOCK_INVALID_ARGUMENT, FENCELOCK_LOSS_NONE};
 use crate::handle::{self, Kind, Registry};
+use crate::inspection::fencelock_inspection;
 
 /// An error: what happened, to which lock, and what to do. It never shows a password or an owner
 /// token.
@@ -33,6 +34,8 @@ pub struct Failure {
     pub loss: Option<LossReason>,
     /// What distinguishes the error from others of its kind.
     pub detail: Option<ErrorDetail>,
+    /// The holders of the lock at a timeout.
+    pub inspection: Option<Box<Inspection>>,
 }
 
 /// The value behind a `fencelock_error` handle.
@@ -51,6 +54,7 @@ impl From<Error> for Failure {
             ambiguous: error.is_ambiguous(),
             loss: error.loss(),
             detail: error.detail(),
+            inspection: error.inspection().cloned().map(Box::new),
         }
     }
 }
@@ -66,6 +70,7 @@ impl Failure {
             ambiguous: false,
             loss: None,
             detail: None,
+            inspection: None,
         }
     }
 
@@ -225,6 +230,27 @@ pub unsafe extern "C" fn fencelock_error_detail(
         let detail = Out::new(detail, "detail")?;
         let found = handle::find::<ErrorState>(error)?.failure.detail;
         detail.set(found.map_or(FENCELOCK_DETAIL_NONE, |found| found as i32));
+        Ok(())
+    })
+}
+
+/// Gets who held the lock when an acquire timed out: the holder with index 0 of `*inspection`, which
+/// also has any other holders and the number of waiters. Free it with `fencelock_inspection_free`;
+/// it may outlive the error. Sends no request. Any thread.
+///
+/// `*inspection` is NULL unless the code is `FENCELOCK_ACQUIRE_TIMEOUT`. It is also NULL if the lock
+/// had just become free, or the server did not name the holder within 200 ms.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_error_holder(
+    error: *const fencelock_error,
+    inspection: *mut *mut fencelock_inspection,
+) -> i32 {
+    run_export("fencelock_error_holder", std::ptr::null_mut(), || {
+        let inspection = Out::new(inspection, "inspection")?;
+        let seen = handle::find::<ErrorState>(error)?.failure.inspection.as_deref().cloned();
+        inspection.set(seen.map_or(Ok(std::ptr::null_mut()), handle::hand_out)?);
         Ok(())
     })
 }

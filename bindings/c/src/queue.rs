@@ -256,7 +256,7 @@ impl Queue {
     pub(crate) fn acquire_or_begin(
         &self,
         args: &AcquireArgs,
-        timeout: Option<Duration>,
+        if_taken: completion::IfTaken,
         may_block: bool,
         userdata: usize,
     ) -> Result<Started<Lease, Arc<Cancel>>, Failure> {
@@ -272,8 +272,10 @@ impl Queue {
         };
         let event_loop = self.completions.event_loop();
         let started = match self.threads.enter().filter(|_| may_block) {
-            Some(_turn) => lock.acquire_or_begin_lazily(event_loop, timeout, done),
-            None => lock.begin_acquire(event_loop, timeout, done()).map(completion::Started::Begun),
+            Some(_turn) => lock.acquire_or_begin_lazily(event_loop, if_taken, done),
+            None => lock
+                .begin_acquire_or_try(event_loop, if_taken, done())
+                .map(completion::Started::Begun),
         };
         let operation = match started {
             Ok(completion::Started::Begun(operation)) => operation,

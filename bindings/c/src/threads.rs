@@ -7,6 +7,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use std::{io, ptr};
 
+use fencelock::completion::IfTaken;
+
 use crate::boundary::{Out, run_export};
 use crate::callbacks::{pointer, refuse_in_callback};
 use crate::cancel::fencelock_cancel;
@@ -150,17 +152,51 @@ pub unsafe extern "C" fn fencelock_acquire_or_begin(
     run_export("fencelock_acquire_or_begin", error, || {
         let outcome = Out::new(outcome, "outcome")?;
         let args = AcquireArgs::read(client, name, name_len, options)?;
-        refuse_in_callback()?;
-        let (timeout, userdata) = (to_timeout(timeout_ms), userdata.expose_provenance());
-        let queue = args.client.events.queue()?;
-        outcome.set(match queue.acquire_or_begin(&args, timeout, may_block != 0, userdata)? {
-            Started::Done(lease) => fencelock_outcome::of_lease(lease)?,
-            Started::Begun(token) => {
-                fencelock_outcome { cancel: handle::hand_out(token)?, ..fencelock_outcome::empty() }
-            }
-        });
+        let if_taken = IfTaken::Wait(to_timeout(timeout_ms));
+        outcome.set(acquire(&args, if_taken, may_block, userdata)?);
         Ok(())
     })
+}
+
+/// As `fencelock_acquire_or_begin` with a timeout of 0, for a caller that only asks whether it got
+/// the lock. The error for a taken lock names no holder, which saves a request. Any thread.
+///
+/// Errors: as `fencelock_acquire`, so `FENCELOCK_ACQUIRE_TIMEOUT` if the lock is taken. After an
+/// error, there is no event.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_try_acquire_or_begin(
+    client: *mut fencelock_client,
+    name: *const c_char,
+    name_len: usize,
+    options: *const fencelock_options,
+    may_block: i32,
+    userdata: *mut c_void,
+    outcome: *mut fencelock_outcome,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_try_acquire_or_begin", error, || {
+        let outcome = Out::new(outcome, "outcome")?;
+        let args = AcquireArgs::read(client, name, name_len, options)?;
+        outcome.set(acquire(&args, IfTaken::Fail, may_block, userdata)?);
+        Ok(())
+    })
+}
+
+/// The shared body of `fencelock_acquire_or_begin` and `fencelock_try_acquire_or_begin`.
+fn acquire(
+    args: &AcquireArgs,
+    if_taken: IfTaken,
+    may_block: i32,
+    userdata: *mut c_void,
+) -> Result<fencelock_outcome, Failure> {
+    refuse_in_callback()?;
+    let queue = args.client.events.queue()?;
+    match queue.acquire_or_begin(args, if_taken, may_block != 0, userdata.expose_provenance())? {
+        Started::Done(lease) => fencelock_outcome::of_lease(lease),
+        Started::Begun(token) => {
+            Ok(fencelock_outcome { cancel: handle::hand_out(token)?, ..fencelock_outcome::empty() })
+        }
+    }
 }
 
 /// The last step of an acquire whose caller may run long after the lease was handed out, as a

@@ -85,6 +85,7 @@ CALL(error_retryable, handle, &out.number)
 CALL(error_ambiguous, handle, &out.number)
 CALL(error_loss, handle, &out.number)
 CALL(error_detail, handle, &out.number)
+CALL(error_holder, handle, &out.inspection)
 CALL(error_free, handle)
 CALL(cancel_new, &out.cancel, where)
 CALL(cancel_fire, handle, where)
@@ -97,6 +98,7 @@ CALL(client_free, handle)
 CALL(acquire, handle, "x", 1, 0, NULL, &out.lease, where)
 CALL(try_acquire, handle, "x", 1, NULL, &out.lease, where)
 CALL(begin_acquire, handle, "x", 1, 0, NULL, NULL, where)
+CALL(try_acquire_or_begin, handle, "x", 1, NULL, 1, NULL, &out.outcome, where)
 CALL(acquire_or_begin, handle, "x", 1, 0, NULL, 1, NULL, &out.outcome, where)
 CALL(inspect, handle, "x", 1, &out.inspection, where)
 CALL(force_release, handle, "x", 1, &out.number, where)
@@ -242,6 +244,7 @@ static const struct export EXPORTS[] = {
     EXPORT(error_ambiguous, ERROR, 0),
     EXPORT(error_loss, ERROR, 0),
     EXPORT(error_detail, ERROR, 0),
+    EXPORT(error_holder, ERROR, 0),
     EXPORT(error_free, ERROR, 1),
     EXPORT(cancel_new, NONE, 0),
     EXPORT(cancel_fire, CANCEL, 0),
@@ -254,6 +257,7 @@ static const struct export EXPORTS[] = {
     EXPORT(acquire, CLIENT, 0),
     EXPORT(try_acquire, CLIENT, 0),
     EXPORT(begin_acquire, CLIENT, 0),
+    EXPORT(try_acquire_or_begin, CLIENT, 0),
     EXPORT(acquire_or_begin, CLIENT, 0),
     EXPORT(inspect, CLIENT, 0),
     EXPORT(force_release, CLIENT, 0),

@@ -66,6 +66,17 @@ static void errors_are_exceptions_or_codes(fencelock::Client &client) {
   CHECK(thrown([] { fencelock::Client().close(); }).code() == errc::invalid_argument);
 }
 
+static void a_timeout_names_the_holder(fencelock::Client &client) {
+  const std::string label("%s\0\n", 4);
+  auto lease = client.acquire("named", fencelock::Options().ttl(5min).label(label), HANG_LIMIT);
+  const auto deadline = std::chrono::steady_clock::now() + HANG_LIMIT;
+  std::optional<fencelock::LockHolder> holder;
+  while (!holder && std::chrono::steady_clock::now() < deadline)
+    holder = thrown([&] { (void)client.acquire("named", 0ms); }).holder();
+  CHECK(holder && holder->label == label && holder->fence == lease.fence());
+  CHECK(!thrown([&] { (void)client.acquire("", 0ms); }).holder());
+}
+
 static void a_token_cancels(fencelock::Client &client) {
   fencelock::CancelToken token;
   auto options = std::move(fencelock::Options().max_hold(1h).renew(true).cancel(token));
@@ -174,6 +185,7 @@ int main() {
   auto client = fencelock::Client::connect();
   a_scope_releases(client);
   errors_are_exceptions_or_codes(client);
+  a_timeout_names_the_holder(client);
   a_token_cancels(client);
   a_wait_is_measured(client);
   a_detached_lease_outlives_its_scope(client);

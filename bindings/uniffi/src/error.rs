@@ -5,6 +5,8 @@ use std::fmt;
 use fencelock::ErrorKind;
 use fencelock_c::error::{Failure, loss_code};
 
+use crate::inspection::HolderDetails;
+
 /// An error: what happened, to which lock, and what to do.
 #[derive(Debug, uniffi::Record)]
 pub struct ErrorDetails {
@@ -20,6 +22,9 @@ pub struct ErrorDetails {
     pub retryable: bool,
     /// Whether the server may have executed the command, although no response arrived.
     pub ambiguous: bool,
+    /// Who held the lock at a timeout.
+    #[uniffi(default = None)]
+    pub holder: Option<HolderDetails>,
 }
 
 /// The error of every exported call.
@@ -50,6 +55,7 @@ impl From<Failure> for ErrorDetails {
             lock: failure.lock,
             retryable: failure.retryable,
             ambiguous: failure.ambiguous,
+            holder: failure.inspection.and_then(|seen| seen.holder).map(HolderDetails::from),
         }
     }
 }

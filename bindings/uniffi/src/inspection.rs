@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Inspection, blocking};
+use fencelock::{Holder, Inspection, blocking};
 use fencelock_c::shared;
 use tokio::sync::oneshot;
 
@@ -66,15 +66,21 @@ pub async fn await_change(
     Ok(inspected(seen?))
 }
 
+impl From<Holder> for HolderDetails {
+    fn from(holder: Holder) -> Self {
+        Self {
+            id: holder.id,
+            label: holder.label,
+            fence: holder.fence.map(number),
+            ttl: holder.ttl.map(millis),
+            remaining: holder.remaining.map(millis),
+            foreign: holder.foreign,
+            slot: holder.slot.into(),
+        }
+    }
+}
+
 fn inspected(seen: Inspection) -> Inspected {
-    let holders = seen.holders.into_iter().map(|holder| HolderDetails {
-        id: holder.id,
-        label: holder.label,
-        fence: holder.fence.map(number),
-        ttl: holder.ttl.map(millis),
-        remaining: holder.remaining.map(millis),
-        foreign: holder.foreign,
-        slot: holder.slot.into(),
-    });
+    let holders = seen.holders.into_iter().map(HolderDetails::from);
     Inspected { holders: holders.collect(), waiters: number(seen.waiters) }
 }

@@ -5,6 +5,7 @@
 //! uniffi takes longer than the server's response. Both interfaces use the same handles.
 #![expect(clippy::missing_errors_doc, reason = "the languages' own documentation names them")]
 #![expect(clippy::needless_pass_by_value, reason = "what uniffi passes is owned")]
+#![expect(clippy::result_large_err, reason = "these calls are infrequent")]
 
 pub mod adoption;
 pub mod client;

@@ -46,6 +46,7 @@ pub(crate) mod kind {
     pub(crate) const START_TLS: u32 = 11;
     pub(crate) const WAKE: u32 = 12;
     pub(crate) const CREDENTIALS: u32 = 13;
+    pub(crate) const HOLDER: u32 = 14;
 }
 
 impl Record {
@@ -135,7 +136,13 @@ impl Records {
                 Record { number, detail: found.into(), ..Record::new(kind::DONE, call) }
             }
             Event::Busy { call } => Record::new(kind::BUSY, call),
-            Event::Failed { call, error } => return self.add_error(call, &error),
+            Event::Failed { call, error } => {
+                self.add_error(call, &error);
+                if let Some(holder) = error.holder() {
+                    self.add(Record::new(kind::HOLDER, call), holder_as_json(holder));
+                }
+                return;
+            }
             Event::Told { call, inspection } => {
                 return self.add(Record::new(kind::TOLD, call), inspection_as_json(&inspection));
             }
@@ -181,21 +188,21 @@ pub(crate) fn tls_as_json(tls: &HostTls, host: &str) -> String {
         .end()
 }
 
+fn holder_as_json(holder: &Holder) -> String {
+    // Formatted by hand, as float formatting would add 15 KB of code.
+    let ms = |time: Duration| format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000);
+    Object::new()
+        .text("id", &holder.id)
+        .raw("foreign", holder.foreign)
+        .raw("slot", holder.slot)
+        .maybe("fence", holder.fence)
+        .maybe("ttl", holder.ttl.map(ms))
+        .maybe("remaining", holder.remaining.map(ms))
+        .text("label", &holder.label)
+        .end()
+}
+
 fn inspection_as_json(inspection: &Inspection) -> String {
-    let holder = |holder: &Holder| {
-        // Formatted by hand, as float formatting would add 15 KB of code.
-        let ms =
-            |time: Duration| format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000);
-        Object::new()
-            .text("id", &holder.id)
-            .raw("foreign", holder.foreign)
-            .raw("slot", holder.slot)
-            .maybe("fence", holder.fence)
-            .maybe("ttl", holder.ttl.map(ms))
-            .maybe("remaining", holder.remaining.map(ms))
-            .text("label", &holder.label)
-            .end()
-    };
-    let holders = list(inspection.holders.iter().map(holder));
+    let holders = list(inspection.holders.iter().map(holder_as_json));
     Object::new().raw("holders", holders).raw("waiters", inspection.waiters).end()
 }

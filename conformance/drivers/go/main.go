@@ -91,12 +91,15 @@ func (r request) respond() string {
 	case err == nil:
 		return strings.TrimSpace("ok " + response)
 	case errors.As(err, &ours):
-		loss := ""
+		details := ""
 		if ours.Loss != fencelock.LossNone {
-			loss = " loss=" + ours.Loss.String()
+			details = " loss=" + ours.Loss.String()
+		}
+		if ours.Holder != nil {
+			details = fmt.Sprintf(" label=%s fence=%d", encode(ours.Holder.Label), ours.Holder.Fence)
 		}
 		return fmt.Sprintf("err %s code=%d message=%s%s retryable=%d ambiguous=%d", kindOf(err),
-			ours.Code, encode(ours.Message), loss, digit(ours.Retryable), digit(ours.Ambiguous))
+			ours.Code, encode(ours.Message), details, digit(ours.Retryable), digit(ours.Ambiguous))
 	default:
 		return "err usage message=" + encode(err.Error())
 	}

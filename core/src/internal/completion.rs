@@ -48,6 +48,24 @@ pub enum Started<T> {
     Begun(Operation),
 }
 
+/// What an acquire does if its lock is taken. Without the lock, it fails with `AcquireTimeout`.
+#[derive(Clone, Copy, Debug)]
+pub enum IfTaken {
+    /// Waits up to this timeout, or without limit. The error names the holder.
+    Wait(Option<Duration>),
+    /// Fails at once, and saves the request for the holder's name.
+    Fail,
+}
+
+impl IfTaken {
+    fn params(self) -> AcquireParams {
+        match self {
+            Self::Wait(timeout) => params(wait_limit(timeout)),
+            Self::Fail => try_params(single_attempt(None)),
+        }
+    }
+}
+
 /// The handle that keeps an operation running. Dropping it cancels the operation.
 #[derive(Debug)]
 enum Handle {
@@ -213,9 +231,20 @@ impl Lock {
         timeout: Option<Duration>,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Operation> {
+        self.begin_acquire_or_try(event_loop, IfTaken::Wait(timeout), done)
+    }
+
+    /// As [`begin_acquire`](Self::begin_acquire), for a binding that makes its tries by the same call.
+    #[doc(hidden)]
+    pub fn begin_acquire_or_try(
+        &self,
+        event_loop: &EventLoop,
+        if_taken: IfTaken,
+        done: impl FnOnce(Result<Lease>) + Send + 'static,
+    ) -> Result<Operation> {
         let name = self.0.description.lock.name.clone();
         let done = move |outcome| done(lease_or_timeout(outcome, &name));
-        begin_acquire(event_loop, self, params(wait_limit(timeout)), done)
+        begin_acquire(event_loop, self, if_taken.params(), done)
     }
 
     /// As [`begin_acquire`](Self::begin_acquire), for a caller that may block briefly. Its thread
@@ -232,7 +261,7 @@ impl Lock {
         timeout: Option<Duration>,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Started<Lease>> {
-        self.acquire_or_begin_lazily(event_loop, timeout, || done)
+        self.acquire_or_begin_lazily(event_loop, IfTaken::Wait(timeout), || done)
     }
 
     /// As [`acquire_or_begin`](Self::acquire_or_begin), but the callback is made only if an
@@ -241,15 +270,15 @@ impl Lock {
     pub fn acquire_or_begin_lazily<D: FnOnce(Result<Lease>) + Send + 'static>(
         &self,
         event_loop: &EventLoop,
-        timeout: Option<Duration>,
+        if_taken: IfTaken,
         done: impl FnOnce() -> D,
     ) -> Result<Started<Lease>> {
         let description = &self.0.description;
         let serves_threads = description.shared.session().is_ok_and(|of| of.serves_threads());
         if !serves_threads || !description.others.is_empty() {
-            return self.begin_acquire(event_loop, timeout, done()).map(Started::Begun);
+            return self.begin_acquire_or_try(event_loop, if_taken, done()).map(Started::Begun);
         }
-        let call = description.start(params(wait_limit(timeout)), Caller::Thread { stays: false });
+        let call = description.start(if_taken.params(), Caller::Thread { stays: false });
         let mut call = call.map_err(|error| error.at(self.name()))?;
         let done = || {
             let (name, done) = (description.lock.name.clone(), done());

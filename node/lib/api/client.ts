@@ -2,12 +2,13 @@
 
 import { module, native } from "#binary";
 import { InvalidArgumentError, unwrap } from "../base/error.js";
+import { type Holder, toHolder } from "../base/holder.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
-import type { HolderParts, InspectionParts, Client as Native } from "../native.js";
+import type { InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
 import { refusePrefix } from "../redis/parameters.js";
 import { toTarget } from "../redis/target.js";
@@ -52,24 +53,6 @@ export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slot
 export const TokenAction = { CHECK: 0, RELEASE: 1, SET: 2, AT_LEAST: 4 } as const;
 /** @internal */
 export type TokenAction = (typeof TokenAction)[keyof typeof TokenAction];
-
-/** A client that holds a lock. */
-export interface Holder {
-    /** An ID that distinguishes this holder from others. It is not secret, and grants no access to the lock. */
-    id: string;
-    /** Whether the holder is a client of another library, on the same key. */
-    foreign: boolean;
-    /** The fencing token; `null` for a foreign holder. */
-    fence: number | null;
-    /** The lease's TTL in ms; `null` for a foreign holder. */
-    ttl: number | null;
-    /** How many ms the lease lasts without renewal; `null` if it never expires. */
-    remaining: number | null;
-    /** The holder's slot; 0 for a lock without slots. */
-    slot: number;
-    /** The holder's label; by default its host and process. */
-    label: string;
-}
 
 /** The holders and waiters of a lock. */
 export interface Inspection {
@@ -129,11 +112,6 @@ export function resolveUrl(url: string | undefined): string {
 
 /** Keeps each client's credentials function alive for as long as the client. */
 const credentialsOfClients = new WeakMap<Client, CredentialsFunction>();
-
-function toHolder({ id, foreign, fence, ttl, remaining, slot, label }: HolderParts): Holder {
-    const known = { fence: fence ?? null, ttl: ttl ?? null, remaining: remaining ?? null };
-    return { id, foreign, ...known, slot, label };
-}
 
 /**
  * A connection to one server, and the source of {@link Lock}s. Create it with {@link connect}.

@@ -246,8 +246,7 @@ export class DistributedLock {
                 known.some((lease) => lease.isHeld() && this.#lock?.excludes(lease.lock))
             ) {
                 // The call could not fail earlier, as Node does not reveal whether the holder awaits it.
-                const why =
-                    "it may have waited for itself, as the function that called acquire(), or one around it, seems to hold the lock";
+                const why = "an earlier acquire() of this process holds the lock, and locks are not reentrant";
                 throw new AcquireTimeoutError(`${error.message}; ${why}`, error);
             }
             throw error;

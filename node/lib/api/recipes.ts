@@ -1,8 +1,8 @@
 /** Patterns built on locks: several locks at once, a leader election, and jobs that run on one host. */
 
 import { InvalidArgumentError } from "../base/error.js";
+import type { Holder } from "../base/holder.js";
 import type { Body } from "../scopes/scope.js";
-import type { Holder } from "./client.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import {

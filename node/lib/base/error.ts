@@ -6,6 +6,7 @@
 
 import type { Failure } from "../native.js";
 import { isError } from "./globals.js";
+import { type Holder, toHolder } from "./holder.js";
 
 /** Why a lease was lost. */
 export type LossReason =
@@ -43,6 +44,8 @@ export interface ErrorDetails {
     detail?: ErrorDetail | undefined;
     /** Why the lease was lost. */
     reason?: LossReason | undefined;
+    /** Who held the lock at a timeout. */
+    holder?: Holder | null | undefined;
     /** The underlying error. */
     cause?: unknown;
 }
@@ -92,6 +95,21 @@ export class AcquireTimeoutError extends FencelockError {
     readonly code = "ERR_FENCELOCK_ACQUIRE_TIMEOUT";
     readonly kind = "acquire_timeout";
     readonly number = 1;
+    /**
+     * Who held the lock at the timeout; the first holder if there were several. `null` if the lock had just become free, or the server
+     * did not name the holder within 200 ms. Like `message`, it is left out of the error's JSON.
+     */
+    declare readonly holder: Holder | null;
+
+    constructor(message: string, details: ErrorDetails = {}) {
+        super(message, details);
+        setHolder(this, details.holder ?? null);
+    }
+}
+
+/** The property is not enumerable, so that a server that responds with an error's JSON does not reveal the holder's host. */
+function setHolder(error: FencelockError, holder: Holder | null): void {
+    Object.defineProperty(error, "holder", { value: holder, configurable: true, writable: true });
 }
 
 /** The caller holds this lock already, and would wait for itself. */
@@ -194,6 +212,7 @@ export class InternalError extends FencelockError {
 /** Makes a deadlock error also pass as an {@link AcquireTimeoutError}, for a wait that had a timeout. @internal */
 export function markAsTimeout(error: WouldDeadlockError): WouldDeadlockError {
     extraClasses.set(error, [AcquireTimeoutError]);
+    setHolder(error, null);
     return error;
 }
 
@@ -242,8 +261,9 @@ export function toError(failure: Failure): FencelockError {
     const { message, lock, retryable, ambiguous } = failure;
     const reason = (failure.reason ?? "expired") as LossReason;
     const detail = failure.detail as ErrorDetail | undefined;
+    const holder = failure.holder && toHolder(failure.holder);
     const errorClass = ERROR_CLASSES[failure.number] ?? InternalError;
-    return new errorClass(message, { lock, retryable, ambiguous, reason, detail });
+    return new errorClass(message, { lock, retryable, ambiguous, reason, detail, holder });
 }
 
 /** Returns the engine's result, or throws its error. @internal */

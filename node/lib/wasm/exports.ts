@@ -18,7 +18,11 @@ export const Kind = {
     START_TLS: 11,
     WAKE: 12,
     CREDENTIALS: 13,
+    HOLDER: 14,
 } as const;
+
+/** The `detail` of a `CLOSE` record whose connection must discard its unsent bytes. */
+export const CLOSE_BY_RESET = 1;
 
 /** The argument `user` of `credentials` after a failure. */
 export const CREDENTIALS_FAILED = -1;

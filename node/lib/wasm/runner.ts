@@ -1,7 +1,8 @@
 /** Drives a client on one thread: calls the module, opens its connections, writes its bytes, and wakes it at its timeout. */
 
 import { clearTimeout, queueMicrotask, setTimeout, TextEncoder } from "../base/globals.js";
-import { CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
+import type { Failure } from "../native.js";
+import { CLOSE_BY_RESET, CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
 import { GUARD, PROGRAM, type SharedState } from "./shared-state.js";
@@ -59,6 +60,17 @@ export interface Connection {
     startTls?(tls: TlsSettings): void;
     /** Closes the connection. The runner ignores its later events. */
     close(): void;
+    /** Like `close`, but discards the bytes that the server has not received; missing in edge workers, which can't. */
+    reset?(): void;
+}
+
+/** Ends a connection whose requests were given up. After a normal close, a late acquire could take its lock for nobody. */
+function abandon(connection: Connection | undefined): void {
+    if (connection?.reset) {
+        connection.reset();
+    } else {
+        connection?.close();
+    }
 }
 
 export type Dial = (address: Address, handler: ConnectionHandler) => Connection;
@@ -205,15 +217,15 @@ export class Runner {
         this.#connections.clear();
         this.disconnect();
         if (old.length > 0) {
-            const close = () => old.forEach((connection) => void connection.close());
+            const close = () => old.forEach(abandon);
             platform().runDetached(() => setTimeout(close, OVERLAP_MS).unref?.());
         }
     }
 
-    /** Closes this thread's connections, and stops its timer. */
+    /** Resets this thread's connections, and stops its timer. */
     disconnect(): void {
         for (const connection of this.#connections.values()) {
-            connection.close();
+            abandon(connection);
         }
         this.#connections.clear();
         this.#stopTimer();
@@ -251,11 +263,23 @@ export class Runner {
                 case Kind.START_TLS:
                     this.#startTls(of, JSON.parse(instance.text(text, length)));
                     break;
-                case Kind.CLOSE:
+                case Kind.CLOSE: {
+                    const connection = this.#connections.get(of);
                     this.state.removeConnection(of);
-                    this.#connections.get(of)?.close();
                     this.#connections.delete(of);
+                    if (view.getUint32(at + Field.DETAIL, true) === CLOSE_BY_RESET) {
+                        abandon(connection);
+                    } else {
+                        connection?.close();
+                    }
                     break;
+                }
+                case Kind.HOLDER: {
+                    // This record directly follows the `FAILED` record of its call.
+                    const failure = events.at(-1)?.payload as Failure;
+                    failure.holder = JSON.parse(instance.text(text, length));
+                    break;
+                }
                 default:
                     events.push({
                         kind,

@@ -7,9 +7,13 @@ are also a built-in exception, such as `TimeoutError`.
 from __future__ import annotations
 
 import enum
-from typing import Any, ClassVar
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from fencelock import _native
+
+if TYPE_CHECKING:
+    from fencelock.client import Holder
 
 __all__ = [
     "AcquireCancelledError",
@@ -88,6 +92,19 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
 
     code = 1
     kind = "acquire_timeout"
+
+    @cached_property
+    def holder(self) -> Holder | None:
+        """Who held the lock at the timeout; the first holder if there were several.
+
+        None if the lock had just become free, or the server did not name the holder within 200 ms.
+        Also None for a `WouldDeadlockError`, where the caller is the holder.
+        """
+        from fencelock.client import Holder  # That module imports this one.
+
+        # The extension stores a tuple, as it must not run Python code while it makes an error.
+        parts = vars(self).get("_holder_parts")
+        return None if parts is None else Holder(*parts)
 
 
 class WouldDeadlockError(FencelockError, RuntimeError):

@@ -183,14 +183,22 @@ def _create_lock(client: aio.Client, name: str, options: dict[str, Any]) -> aio.
 
 async def _acquire(lock: aio.Lock, limit: float | None, status_code: int) -> Lease:
     try:
-        return await lock.acquire(limit)
+        lease = await (lock.try_acquire() if limit == 0 else lock.acquire(limit))
     except WouldDeadlockError:
         # Two dependencies of one request name the same lock, which is a bug in the program.
         raise
     except AcquireTimeoutError as error:
-        raise HTTPException(status_code, "another request holds the lock") from error
+        raise _taken_error(status_code) from error
     except (UnavailableError, ClosedError) as error:
         raise _unavailable_error() from error
+    if lease is None:
+        raise _taken_error(status_code)
+    return lease
+
+
+def _taken_error(status_code: int) -> HTTPException:
+    # The timeout's own message names the holder's host, which an HTTP client must not see.
+    return HTTPException(status_code, "another request holds the lock")
 
 
 def _unavailable_error() -> HTTPException:

@@ -200,6 +200,8 @@ type Failure struct {
 	// Loss is the numeric reason why a lease was lost; 0 for other errors.
 	Loss                 int
 	Retryable, Ambiguous bool
+	// Holder is who held the lock at a Timeout, if that is known.
+	Holder *Holder
 	// ByContext is true if the caller's context ended the call before its response came.
 	ByContext bool
 	// NeedsNative is true if the URL names a backend that only the C library supports.

@@ -13,6 +13,8 @@ type Lock struct {
 	// Tick is set for a job that runs once per tick. A finished job is remembered for Keep; 0 means the default.
 	Tick *string
 	Keep time.Duration
+	// IsTry is true for a single attempt whose Timeout needs no Holder, which saves a request.
+	IsTry bool
 }
 
 // Option is an option of a lock, by its name in the table of core/src/base/options.rs.

@@ -104,7 +104,7 @@ func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine
 	// preemption signals to a goroutine that calls C for 10 ms without yielding.
 	runtime.Gosched()
 	status := C.fencelock_go_acquire(
-		c.native, bytes, length, millis(wait), options, c.calls.mayBlock(ctx), C.uintptr_t(id), &out, &cErr)
+		c.native, bytes, length, millis(wait), cBool(locks[0].IsTry), options, c.calls.mayBlock(ctx), C.uintptr_t(id), &out, &cErr)
 	if status != C.FENCELOCK_OK {
 		return nil, takeError(status, cErr)
 	}

@@ -24,6 +24,11 @@ func takeError(status C.int32_t, native *C.fencelock_error) error {
 	C.fencelock_error_ambiguous(native, &ambiguous)
 	C.fencelock_error_loss(native, &loss)
 	C.fencelock_error_lock(native, &lock, &lockLen)
+	var seen *C.fencelock_inspection
+	var holder *engine.Holder
+	if C.fencelock_error_holder(native, &seen); seen != nil {
+		holder = &takeInspection(seen).Holders[0]
+	}
 	return &engine.Failure{
 		Code:      int(status),
 		Message:   C.GoString(C.fencelock_error_message(native)),
@@ -31,5 +36,6 @@ func takeError(status C.int32_t, native *C.fencelock_error) error {
 		Loss:      int(loss),
 		Retryable: retryable != 0,
 		Ambiguous: ambiguous != 0,
+		Holder:    holder,
 	}
 }

@@ -1048,6 +1048,18 @@ int32_t fencelock_error_loss(const fencelock_error *error, int32_t *loss);
 int32_t fencelock_error_detail(const fencelock_error *error, int32_t *detail);
 
 /**
+ * Gets who held the lock when an acquire timed out: the holder with index 0 of `*inspection`, which
+ * also has any other holders and the number of waiters. Free it with `fencelock_inspection_free`;
+ * it may outlive the error. Sends no request. Any thread.
+ *
+ * `*inspection` is NULL unless the code is `FENCELOCK_ACQUIRE_TIMEOUT`. It is also NULL if the lock
+ * had just become free, or the server did not name the holder within 200 ms.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_error_holder(const fencelock_error *error, fencelock_inspection **inspection);
+
+/**
  * Frees an error; NULL does nothing. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
@@ -2257,6 +2269,22 @@ int32_t fencelock_acquire_or_begin(fencelock_client *client,
                                    void *userdata,
                                    fencelock_outcome *outcome,
                                    fencelock_error **error);
+
+/**
+ * As `fencelock_acquire_or_begin` with a timeout of 0, for a caller that only asks whether it got
+ * the lock. The error for a taken lock names no holder, which saves a request. Any thread.
+ *
+ * Errors: as `fencelock_acquire`, so `FENCELOCK_ACQUIRE_TIMEOUT` if the lock is taken. After an
+ * error, there is no event.
+ */
+int32_t fencelock_try_acquire_or_begin(fencelock_client *client,
+                                       const char *name,
+                                       size_t name_len,
+                                       const fencelock_options *options,
+                                       int32_t may_block,
+                                       void *userdata,
+                                       fencelock_outcome *outcome,
+                                       fencelock_error **error);
 
 /**
  * The last step of an acquire whose caller may run long after the lease was handed out, as a

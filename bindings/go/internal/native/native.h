@@ -41,6 +41,7 @@
 #pragma weak fencelock_detached_name
 #pragma weak fencelock_error_ambiguous
 #pragma weak fencelock_error_free
+#pragma weak fencelock_error_holder
 #pragma weak fencelock_error_lock
 #pragma weak fencelock_error_loss
 #pragma weak fencelock_error_message
@@ -97,14 +98,18 @@
 #pragma weak fencelock_set_log_records
 #pragma weak fencelock_take_measurements
 #pragma weak fencelock_token_action
+#pragma weak fencelock_try_acquire_or_begin
 #pragma weak fencelock_wait_event
 #endif
 
 static inline int32_t fencelock_go_acquire(fencelock_client *client, const char *name,
-                                           size_t name_len, uint64_t timeout_ms,
+                                           size_t name_len, uint64_t timeout_ms, int32_t is_try,
                                            const fencelock_options *options, int32_t may_block,
                                            uintptr_t call, fencelock_outcome *outcome,
                                            fencelock_error **error) {
+  if (is_try)
+    return fencelock_try_acquire_or_begin(client, name, name_len, options, may_block, (void *)call,
+                                          outcome, error);
   return fencelock_acquire_or_begin(client, name, name_len, timeout_ms, options, may_block,
                                     (void *)call, outcome, error);
 }
@@ -137,7 +142,7 @@ static inline int32_t fencelock_go_next_leader(fencelock_leader_watch *watch,
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_options_set)
+  if (!fencelock_abi_version || !fencelock_error_holder)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

@@ -70,7 +70,11 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 				return
 			}
 		}
-		s.module.Xacquire(lock, int32(call), millis(wait), now)
+		if locks[0].IsTry {
+			s.module.Xtry_acquire(lock, int32(call), never, now)
+		} else {
+			s.module.Xacquire(lock, int32(call), millis(wait), now)
+		}
 	})
 	return call, refused
 }
@@ -84,6 +88,9 @@ func (s *session) awaitAcquire(
 	finish = func(result record) ([]engine.Lease, error) {
 		if result.err != nil {
 			return nil, result.err
+		}
+		if result.kind == kindBusy {
+			return nil, &engine.Failure{Code: engine.Timeout, Message: "the lock is taken", Lock: locks[0].Name, Retryable: true}
 		}
 		lease, isAccepted := int32(result.detail), false
 		s.run(func(now float64) { isAccepted = s.module.Xaccept(lease, now) != 0 })

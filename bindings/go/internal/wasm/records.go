@@ -24,7 +24,11 @@ const (
 	kindStartTLS
 	kindWake
 	kindCredentials
+	kindHolder
 )
+
+// detailReset marks a close record whose connection must discard its unsent bytes.
+const detailReset = 1
 
 const recordSize = 32
 
@@ -70,7 +74,8 @@ func decodeFailure(result *record, text []byte) error {
 func (s *session) handleOutput() {
 	turn := uint32(s.module.Xturn())
 	wakeAt, from, count := s.readFloat64(turn), s.readUint32(turn+8), s.readUint32(turn+12)
-	for at := from; at < from+count*recordSize; at += recordSize {
+	end := from + count*recordSize
+	for at := from; at < end; at += recordSize {
 		kind, of := s.readUint32(at+8), s.readUint32(at+12)
 		switch kind {
 		case kindWrite:
@@ -93,7 +98,11 @@ func (s *session) handleOutput() {
 		case kindClose:
 			if connection := s.connections[of]; connection != nil {
 				delete(s.connections, of)
-				connection.close()
+				if s.readUint32(at+16) == detailReset {
+					connection.reset()
+				} else {
+					connection.close()
+				}
 			}
 		case kindLost:
 			if onLoss := s.lossCallbacks[of]; onLoss != nil {
@@ -103,12 +112,17 @@ func (s *session) handleOutput() {
 			}
 		case kindLog:
 			s.logRecords = append(s.logRecords, s.readRecord(int32(at)))
+		case kindHolder:
+			// This record was read with the failed record before it.
 		default:
 			if done := s.calls[of]; done != nil {
 				delete(s.calls, of)
 				result := s.readRecord(int32(at))
 				if kind == kindAcquired {
 					result.waited = s.waited(int32(result.detail))
+				}
+				if next := at + recordSize; next < end && s.readUint32(next+8) == kindHolder {
+					result.err.(*engine.Failure).Holder = readHolder(s.recordText(next))
 				}
 				done <- result
 				s.hasCompletedCalls = true
@@ -243,27 +257,44 @@ func (s *session) putLock(lock *engine.Lock) int32 {
 	return s.writeBuiltInput(d)
 }
 
+// holderJSON is a holder as the module describes it.
+type holderJSON struct {
+	ID             string  `json:"id"`
+	Label          string  `json:"label"`
+	Fence          uint64  `json:"fence"`
+	TTL, Remaining float64 // ms
+	Slot           int     `json:"slot"`
+	Foreign        bool    `json:"foreign"`
+}
+
+func (h holderJSON) toHolder() engine.Holder {
+	return engine.Holder{
+		ID: h.ID, Label: h.Label, Fence: h.Fence, TTL: duration(h.TTL), Remaining: duration(h.Remaining),
+		Slot: h.Slot, Foreign: h.Foreign,
+	}
+}
+
+// readHolder decodes the text of a holder record. It returns nil for a malformed one, so that the timeout is still reported.
+func readHolder(text []byte) *engine.Holder {
+	var described holderJSON
+	if json.Unmarshal(text, &described) != nil {
+		return nil
+	}
+	holder := described.toHolder()
+	return &holder
+}
+
 func readInspection(text []byte) (engine.Inspection, error) {
 	var seen struct {
-		Holders []struct {
-			ID             string  `json:"id"`
-			Label          string  `json:"label"`
-			Fence          uint64  `json:"fence"`
-			TTL, Remaining float64 // ms
-			Slot           int     `json:"slot"`
-			Foreign        bool    `json:"foreign"`
-		} `json:"holders"`
-		Waiters int `json:"waiters"`
+		Holders []holderJSON `json:"holders"`
+		Waiters int          `json:"waiters"`
 	}
 	if err := json.Unmarshal(text, &seen); err != nil {
 		return engine.Inspection{}, internalError("what the module tells of a lock can't be read: " + err.Error())
 	}
 	inspection := engine.Inspection{Waiters: seen.Waiters}
 	for _, h := range seen.Holders {
-		inspection.Holders = append(inspection.Holders, engine.Holder{
-			ID: h.ID, Label: h.Label, Fence: h.Fence, TTL: duration(h.TTL), Remaining: duration(h.Remaining),
-			Slot: h.Slot, Foreign: h.Foreign,
-		})
+		inspection.Holders = append(inspection.Holders, h.toHolder())
 	}
 	return inspection, nil
 }

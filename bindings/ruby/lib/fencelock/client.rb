@@ -38,7 +38,15 @@ module Fencelock
   end
 
   # A client that holds a lock. Times are in seconds. A client of another library has no `fence` and no `ttl`.
-  Holder = Struct.new(:id, :label, :fence, :ttl, :remaining, :foreign, :slot, keyword_init: true)
+  Holder = Struct.new(:id, :label, :fence, :ttl, :remaining, :foreign, :slot, keyword_init: true) do
+    # @api private
+    def self.of(details)
+      new(
+        id: details.id, label: details.label, fence: details.fence, foreign: details.foreign, slot: details.slot,
+        ttl: details.ttl && (details.ttl / 1000.0), remaining: details.remaining && (details.remaining / 1000.0)
+      )
+    end
+  end
 
   # The {Holder}s of a lock, none if it was free, and the number of waiters in the queue.
   Inspection = Struct.new(:holders, :waiters, keyword_init: true)
@@ -225,12 +233,7 @@ module Fencelock
     private
 
     def inspection(seen)
-      holders = seen.holders.map do |holder|
-        Holder.new(
-          id: holder.id, label: holder.label, fence: holder.fence, foreign: holder.foreign, slot: holder.slot,
-          ttl: holder.ttl && (holder.ttl / 1000.0), remaining: holder.remaining && (holder.remaining / 1000.0)
-        )
-      end
+      holders = seen.holders.map { |holder| Holder.of(holder) }
       Inspection.new(holders:, waiters: seen.waiters)
     end
   end

@@ -34,7 +34,18 @@ module Fencelock
   end
 
   # The timeout expired while another client still held the lock.
-  class AcquireTimeoutError < Error; end
+  class AcquireTimeoutError < Error
+    # The {Holder} of the lock at the timeout; the first one if there were several. Nil if the lock had just become
+    # free, or the server did not name the holder within 200 ms.
+    attr_reader :holder
+
+    # @api private
+    def initialize(details)
+      super
+      @holder = details.holder && Holder.of(details.holder)
+    end
+  end
+
   # The caller holds this lock already, and would wait for itself.
   class WouldDeadlockError < Error; end
   # There is nothing to release, as the lease was released before.

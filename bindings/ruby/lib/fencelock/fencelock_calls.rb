@@ -259,6 +259,7 @@ private_constant :UniffiHandleMap
 
 
 
+    RustBuffer.check_lower_OptionalTypeHolderDetails(v.holder)
   end
 
   def self.alloc_from_TypeErrorDetails(v)
@@ -468,6 +469,27 @@ private_constant :UniffiHandleMap
   def consume_into_Optionalstring
     consumeWithStream do |stream|
       return stream.read_Optionalstring
+    end
+  end
+
+  # The Optional<T> type for TypeHolderDetails.
+
+  def self.check_lower_OptionalTypeHolderDetails(v)
+    if !v.nil?
+      RustBuffer.check_lower_TypeHolderDetails(v)
+    end
+  end
+
+  def self.alloc_from_OptionalTypeHolderDetails(v)
+    RustBuffer.allocWithBuilder do |builder|
+      builder.write_OptionalTypeHolderDetails(v)
+      return builder.finalize()
+    end
+  end
+
+  def consume_into_OptionalTypeHolderDetails
+    consumeWithStream do |stream|
+      return stream.read_OptionalTypeHolderDetails
     end
   end
 
@@ -682,7 +704,8 @@ class RustBufferStream
       lock: read_Optionalstring,
       loss: read_i32,
       retryable: read_bool,
-      ambiguous: read_bool
+      ambiguous: read_bool,
+      holder: read_OptionalTypeHolderDetails
     )
   end
 
@@ -810,6 +833,21 @@ class RustBufferStream
       return read_string
     else
       raise InternalError, 'Unexpected flag byte for Optionalstring'
+    end
+  end
+
+
+  # The Optional<T> type for TypeHolderDetails.
+
+  def read_OptionalTypeHolderDetails
+    flag = unpack_from 1, 'c'
+
+    if flag == 0
+      return nil
+    elsif flag == 1
+      return read_TypeHolderDetails
+    else
+      raise InternalError, 'Unexpected flag byte for OptionalTypeHolderDetails'
     end
   end
 
@@ -991,6 +1029,7 @@ class RustBufferBuilder
     self.write_i32(v.loss)
     self.write_bool(v.retryable)
     self.write_bool(v.ambiguous)
+    self.write_OptionalTypeHolderDetails(v.holder)
   end
 
   # The Record type HolderDetails.
@@ -1087,6 +1126,17 @@ class RustBufferBuilder
     else
       pack_into(1, 'c', 1)
       self.write_string(v)
+    end
+  end
+
+  # The Optional<T> type for TypeHolderDetails.
+
+  def write_OptionalTypeHolderDetails(v)
+    if v.nil?
+      pack_into(1, 'c', 0)
+    else
+      pack_into(1, 'c', 1)
+      self.write_TypeHolderDetails(v)
     end
   end
 
@@ -1883,15 +1933,16 @@ end
 
   # Record type ErrorDetails
 class ErrorDetails
-  attr_reader :code, :reason, :lock, :loss, :retryable, :ambiguous
+  attr_reader :code, :reason, :lock, :loss, :retryable, :ambiguous, :holder
 
-  def initialize(code:, reason:, lock:, loss:, retryable:, ambiguous:)
+  def initialize(code:, reason:, lock:, loss:, retryable:, ambiguous:, holder: nil)
     @code = code
     @reason = reason
     @lock = lock
     @loss = loss
     @retryable = retryable
     @ambiguous = ambiguous
+    @holder = holder
   end
 
   def ==(other)
@@ -1911,6 +1962,9 @@ class ErrorDetails
       return false
     end
     if @ambiguous != other.ambiguous
+      return false
+    end
+    if @holder != other.holder
       return false
     end
 

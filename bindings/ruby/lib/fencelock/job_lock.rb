@@ -304,7 +304,7 @@ module Fencelock
     end
 
     def acquire_within(lock, timeout)
-      lock.acquire(timeout:)
+      timeout.is_a?(Numeric) && timeout.zero? ? lock.try_acquire : lock.acquire(timeout:)
     rescue AcquireTimeoutError
       nil
     end

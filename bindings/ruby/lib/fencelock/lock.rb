@@ -14,6 +14,10 @@ module Fencelock
   #     puts "another client still holds the lock"
   #   end
   class Lock
+    # Stands for the timeout of a try. Unlike a timeout of 0, a try sends no request for the holder's name.
+    TRY = Object.new.freeze
+    private_constant :TRY
+
     # The lock's name, without the client's prefix.
     attr_reader :name
 
@@ -108,7 +112,7 @@ module Fencelock
 
     # Acquires the lock if it is free at this moment. Returns nil if another client holds it or waits for it.
     def try_acquire(&)
-      acquire(timeout: 0, &)
+      acquire(timeout: TRY, &)
     rescue AcquireTimeoutError
       nil
     end
@@ -143,7 +147,7 @@ module Fencelock
         acquire_untraced(leases, timeout)
         leases.first
       end
-      Spans.around(@name, @options.group, millis(timeout).positive?, acquire)
+      Spans.around(@name, @options.group, !TRY.equal?(timeout) && millis(timeout).positive?, acquire)
     end
 
     def acquire_untraced(leases, timeout)
@@ -170,9 +174,7 @@ module Fencelock
         results = Native.results
         outcome = results.outcome
         number = @client.events.number
-        status = Native.fencelock_acquire_or_begin(
-          @client.handle, @name, @name.bytesize, millis(timeout), @options.handle, 1, number, outcome, results.error
-        )
+        status = call_acquire(timeout, number, outcome, results.error)
         raise Fencelock.take_error(results.error) unless status.zero?
 
         if (lease = outcome[:lease]).zero?
@@ -180,6 +182,17 @@ module Fencelock
         else
           accept(leases, waiting, number, lease) { Lease.new(@client, @name, lease, outcome[:fence]) }
         end
+      end
+    end
+
+    def call_acquire(timeout, number, outcome, error)
+      client = @client.handle
+      size = @name.bytesize
+      options = @options.handle
+      if TRY.equal?(timeout)
+        Native.fencelock_try_acquire_or_begin(client, @name, size, options, 1, number, outcome, error)
+      else
+        Native.fencelock_acquire_or_begin(client, @name, size, millis(timeout), options, 1, number, outcome, error)
       end
     end
 

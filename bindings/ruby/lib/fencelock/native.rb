@@ -36,6 +36,8 @@ module Fencelock
     blocking = {blocking: true}
     attach_function :fencelock_acquire_or_begin,
                     %i[uint64 buffer_in size_t uint64 uint64 int32 uint64 pointer pointer], :int32, blocking
+    attach_function :fencelock_try_acquire_or_begin,
+                    %i[uint64 buffer_in size_t uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_release_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_leave_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking

@@ -106,12 +106,16 @@ class AsyncFileLock(BaseFileLock):
         while True:
             try:
                 lock: Lock = self._store_lock(name)
-                return await lock.acquire(deadline.queue_timeout())
+                if (timeout := deadline.queue_timeout()) != 0:
+                    return await lock.acquire(timeout)
+                if (lease := await lock.try_acquire()) is not None:
+                    return lease
             except AcquireTimeoutError:
-                deadline.check()
+                pass
             except FencelockError as error:
                 self._handle_store_error(error)
                 return None
+            deadline.check()
 
     async def release(self, force: bool = False) -> None:
         """Releases the lock, as `FileLock.release` does. A cancelled call still frees it."""

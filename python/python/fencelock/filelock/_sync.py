@@ -114,12 +114,16 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
         while True:
             try:
                 lock: Lock = self._store_lock(name)
-                return lock.acquire(deadline.queue_timeout())
+                if (timeout := deadline.queue_timeout()) != 0:
+                    return lock.acquire(timeout)
+                if (lease := lock.try_acquire()) is not None:
+                    return lease
             except AcquireTimeoutError:
-                deadline.check()
+                pass
             except FencelockError as error:
                 self._handle_store_error(error)
                 return None
+            deadline.check()
 
     def release(self, force: bool = False) -> None:
         """Undoes one acquire, and frees the lock at the last one. Does nothing if it is not held.

@@ -1,3 +1,4 @@
+import io.github.fencelock.AcquireTimeoutException;
 import io.github.fencelock.Client;
 import io.github.fencelock.ClientOptions;
 import io.github.fencelock.Credentials;
@@ -114,12 +115,14 @@ final class Driver {
         error instanceof LockLostException lost
             ? " loss=" + lost.getReason().name().toLowerCase(Locale.ROOT)
             : "";
+    var holder = error instanceof AcquireTimeoutException timeout ? timeout.getHolder() : null;
     return String.format(
-        "err %s code=%d message=%s%s retryable=%d ambiguous=%d",
+        "err %s code=%d message=%s%s%s retryable=%d ambiguous=%d",
         kind(error),
         error.getCode(),
         encode(error.getMessage()),
         loss,
+        holder == null ? "" : " label=" + encode(holder.getLabel()) + " fence=" + holder.getFence().orElse(0L),
         digit(error.isRetryable()),
         digit(error.isAmbiguous()));
   }

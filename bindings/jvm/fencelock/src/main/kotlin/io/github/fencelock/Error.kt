@@ -25,7 +25,15 @@ public sealed class FencelockException(
 }
 
 /** The timeout expired while another client still held the lock. */
-public class AcquireTimeoutException internal constructor(message: String) : FencelockException(message, 1)
+public class AcquireTimeoutException internal constructor(message: String) : FencelockException(message, 1) {
+    /**
+     * Who held the lock at the timeout; the first holder if there were several. Null if the lock had just become free,
+     * or the server did not name the holder within 200 ms. Java's serialization keeps only the message's label.
+     */
+    @Transient
+    public var holder: Holder? = null
+        internal set
+}
 
 /** The caller holds this lock already, and would wait for itself. */
 public class WouldDeadlockException internal constructor(message: String) : FencelockException(message, 2)
@@ -104,6 +112,7 @@ internal fun ErrorDetails.toException(): FencelockException {
     exception.lock = lock
     exception.isRetryable = retryable
     exception.isAmbiguous = ambiguous
+    if (exception is AcquireTimeoutException) exception.holder = holder?.let(::Holder)
     return exception
 }
 

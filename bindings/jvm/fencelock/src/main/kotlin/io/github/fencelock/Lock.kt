@@ -235,7 +235,7 @@ public class Lock private constructor(
     /** Acquires the lock if it is free at this moment. Returns null if another client holds it or waits for it. */
     @JvmSynthetic
     public suspend fun tryAcquire(): Lease? = try {
-        acquire(KotlinDuration.ZERO)
+        awaitSuspending(TRY)
     } catch (_: AcquireTimeoutException) {
         null
     }
@@ -304,7 +304,7 @@ public class Lock private constructor(
     @JvmName("tryAcquire")
     @Throws(InterruptedException::class)
     public fun tryAcquireBlocking(): Optional<Lease> = try {
-        Optional.of(awaitBlocking(0))
+        Optional.of(awaitBlocking(TRY))
     } catch (_: AcquireTimeoutException) {
         Optional.empty()
     }
@@ -395,7 +395,7 @@ public class Lock private constructor(
 
     private fun beginAcquire(timeout: Long, mayBlock: Boolean): PendingAcquire {
         val source = Spans.source ?: return beginAcquire(timeout, mayBlock, null)
-        val span = AcquireSpan(source, name, options.group, waits = timeout != 0L)
+        val span = AcquireSpan(source, name, options.group, waits = timeout != 0L && timeout != TRY)
         try {
             return beginAcquire(timeout, mayBlock, span)
         } catch (failure: FencelockException) {
@@ -407,10 +407,24 @@ public class Lock private constructor(
     private fun beginAcquire(timeout: Long, mayBlock: Boolean, span: AcquireSpan?): PendingAcquire {
         val callId = client.events.nextCallId()
         val (native, error) = NativeOutcome() to LongArray(1)
-        val status = Native.fencelock_acquire_or_begin(
-            client.handle, nameBytes, nameBytes.size.toLong(), timeout, nativeOptions.handle,
-            if (mayBlock) 1 else 0, callId, native.numbers, error,
-        )
+        val size = nameBytes.size.toLong()
+        val blocks = if (mayBlock) 1 else 0
+        val status = if (timeout == TRY) {
+            Native.fencelock_try_acquire_or_begin(
+                client.handle,
+                nameBytes,
+                size,
+                nativeOptions.handle,
+                blocks,
+                callId,
+                native.numbers,
+                error,
+            )
+        } else {
+            Native.fencelock_acquire_or_begin(
+                client.handle, nameBytes, size, timeout, nativeOptions.handle, blocks, callId, native.numbers, error,
+            )
+        }
         // The options must not be freed before this point.
         Reference.reachabilityFence(this)
         checkStatus(status, error)

@@ -21,6 +21,9 @@ private val library = if (usesMusl()) "fencelock_uniffi_musl" else "fencelock_un
 /** The timeout that the C library treats as no limit. */
 internal const val FOREVER = -1L
 
+/** Stands for the timeout of a try. Unlike a timeout of 0, a try sends no request for the holder's name. */
+internal const val TRY = -2L
+
 /**
  * Direct bindings of the C functions for acquire and release, as a call through uniffi takes longer than the server's
  * round trip. `include/fencelock.h` documents them. Handles are `Long`s here, and out-parameters are arrays.
@@ -36,6 +39,17 @@ internal object Native {
         name: ByteArray,
         nameLength: Long,
         timeout: Long,
+        options: Long,
+        mayBlock: Int,
+        call: Long,
+        outcome: LongArray,
+        error: LongArray,
+    ): Int
+
+    external fun fencelock_try_acquire_or_begin(
+        client: Long,
+        name: ByteArray,
+        nameLength: Long,
         options: Long,
         mayBlock: Int,
         call: Long,

@@ -1395,6 +1395,11 @@ data class ErrorDetails (
      * Whether the server may have executed the command, although no response arrived.
      */
     val `ambiguous`: kotlin.Boolean
+    ,
+    /**
+     * Who held the lock at a timeout.
+     */
+    val `holder`: HolderDetails? = null
 
 ){
 
@@ -1417,6 +1422,7 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterInt.read(buf),
             FfiConverterBoolean.read(buf),
             FfiConverterBoolean.read(buf),
+            FfiConverterOptionalTypeHolderDetails.read(buf),
         )
     }
 
@@ -1426,7 +1432,8 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterOptionalString.allocationSize(value.`lock`) +
             FfiConverterInt.allocationSize(value.`loss`) +
             FfiConverterBoolean.allocationSize(value.`retryable`) +
-            FfiConverterBoolean.allocationSize(value.`ambiguous`)
+            FfiConverterBoolean.allocationSize(value.`ambiguous`) +
+            FfiConverterOptionalTypeHolderDetails.allocationSize(value.`holder`)
     )
 
     override fun write(value: ErrorDetails, buf: ByteBuffer) {
@@ -1436,6 +1443,7 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterInt.write(value.`loss`, buf)
             FfiConverterBoolean.write(value.`retryable`, buf)
             FfiConverterBoolean.write(value.`ambiguous`, buf)
+            FfiConverterOptionalTypeHolderDetails.write(value.`holder`, buf)
     }
 }
 
@@ -1981,6 +1989,38 @@ public object FfiConverterOptionalString: FfiConverterRustBuffer<kotlin.String?>
         } else {
             buf.put(1)
             FfiConverterString.write(value, buf)
+        }
+    }
+}
+
+
+
+
+/**
+ * @suppress
+ */
+public object FfiConverterOptionalTypeHolderDetails: FfiConverterRustBuffer<HolderDetails?> {
+    override fun read(buf: ByteBuffer): HolderDetails? {
+        if (buf.get().toInt() == 0) {
+            return null
+        }
+        return FfiConverterTypeHolderDetails.read(buf)
+    }
+
+    override fun allocationSize(value: HolderDetails?): ULong {
+        if (value == null) {
+            return 1UL
+        } else {
+            return 1UL + FfiConverterTypeHolderDetails.allocationSize(value)
+        }
+    }
+
+    override fun write(value: HolderDetails?, buf: ByteBuffer) {
+        if (value == null) {
+            buf.put(0)
+        } else {
+            buf.put(1)
+            FfiConverterTypeHolderDetails.write(value, buf)
         }
     }
 }
