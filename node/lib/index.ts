@@ -2,7 +2,7 @@
  * Distributed locks that a service can trust: on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with a
  * fencing token on every lock, waiters served first come, first served, and a holder that is notified when its lock is lost.
  *
- * Start with {@link connect}, or with {@link DistributedLock} for a plain `acquire` and `release`. All durations are in ms.
+ * Start with {@link connect}. All durations are in ms.
  *
  * @example
  * ```ts
@@ -14,6 +14,8 @@
  * });
  * await client.close();
  * ```
+ *
+ * @module fencelock
  */
 
 export { Client, connect, type Inspection, URL_VARIABLE } from "./api/client.js";

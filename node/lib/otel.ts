@@ -4,6 +4,8 @@
  * ```ts
  * new NodeSDK({ instrumentations: [new FencelockInstrumentation()] }).start();
  * ```
+ *
+ * @module fencelock/otel
  */
 
 import {

@@ -85,7 +85,8 @@ const TTL_HINT = "give ttl for how many ms a crashed holder blocks others";
 const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTimeout: TTL_HINT, duration: TTL_HINT };
 
 /**
- * A lock for all processes and hosts that use its name.
+ * A lock for all processes and hosts that use its name. It needs no client, which suits a script. In a service, prefer
+ * {@link Client.lock}, which has all options, and other defaults: a TTL of 10 s instead of 4 s, and no limit on a wait instead of 8 s.
  *
  * `acquire()` holds the lock until `release()`, and renews the lease in the background. It rejects if the lock is still taken at the
  * timeout. Create a new object for each request or job: Node can't always identify the caller of `release()`, so parallel requests

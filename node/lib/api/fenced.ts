@@ -20,6 +20,20 @@ let script: [sha1: string, source: string] | undefined;
  * By default, the data must be on the lock's server and database, and in a cluster in the lock's slot. With a `mark`, it may be in
  * any Redis.
  *
+ * @example
+ * ```ts
+ * import { connect, fenced } from "fencelock";
+ * import { Redis } from "ioredis";
+ *
+ * const redis = new Redis(process.env.REDIS_URL as string);
+ * await using client = await connect();
+ * await client.lock("invoice-17").using(async (lease) => {
+ *     const [reply] = await fenced(redis, lease).run(["SET", "{invoice-17}:total", 5]);
+ *     console.log(reply); // prints: OK
+ * });
+ * await redis.quit();
+ * ```
+ *
  * @param redis A client of ioredis, iovalkey or node-redis, also one for Sentinels or a cluster.
  * @throws {InvalidArgumentError} An option can't be used, or the client is a pipeline or a transaction, or has a key prefix.
  */

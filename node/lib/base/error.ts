@@ -91,6 +91,7 @@ export abstract class FencelockError extends Error {
 
 /** The timeout passed while another client held the lock. */
 export class AcquireTimeoutError extends FencelockError {
+    /** The class's name. */
     override readonly name = "AcquireTimeoutError";
     readonly code = "ERR_FENCELOCK_ACQUIRE_TIMEOUT";
     readonly kind = "acquire_timeout";
@@ -114,6 +115,7 @@ function setHolder(error: FencelockError, holder: Holder | null): void {
 
 /** The caller holds this lock already, and would wait for itself. */
 export class WouldDeadlockError extends FencelockError {
+    /** The class's name. */
     override readonly name = "WouldDeadlockError";
     readonly code = "ERR_FENCELOCK_WOULD_DEADLOCK";
     readonly kind = "would_deadlock";
@@ -122,6 +124,7 @@ export class WouldDeadlockError extends FencelockError {
 
 /** There is nothing to release: the lock was never acquired, or is already released. */
 export class NotHeldError extends FencelockError {
+    /** The class's name. */
     override readonly name = "NotHeldError";
     readonly code = "ERR_FENCELOCK_NOT_HELD";
     readonly kind = "not_held";
@@ -130,6 +133,7 @@ export class NotHeldError extends FencelockError {
 
 /** The lease ended while it was in use. `reason` says why. */
 export class LockLostError extends FencelockError {
+    /** The class's name. */
     override readonly name = "LockLostError";
     readonly code = "ERR_FENCELOCK_LOST";
     readonly kind = "lost";
@@ -145,6 +149,7 @@ export class LockLostError extends FencelockError {
 
 /** The server can't be reached, or can't serve requests at the moment. */
 export class UnavailableError extends FencelockError {
+    /** The class's name. */
     override readonly name = "UnavailableError";
     readonly code = "ERR_FENCELOCK_UNAVAILABLE";
     readonly kind = "unavailable";
@@ -153,6 +158,7 @@ export class UnavailableError extends FencelockError {
 
 /** The server refused the password, the user or a command. */
 export class DeniedError extends FencelockError {
+    /** The class's name. */
     override readonly name = "DeniedError";
     readonly code = "ERR_FENCELOCK_DENIED";
     readonly kind = "denied";
@@ -161,6 +167,7 @@ export class DeniedError extends FencelockError {
 
 /** The caller cancelled the wait. An acquire whose `signal` aborts rejects with the signal's reason instead. */
 export class AcquireCancelledError extends FencelockError {
+    /** The class's name. */
     override readonly name = "AcquireCancelledError";
     readonly code = "ERR_FENCELOCK_CANCELLED";
     readonly kind = "cancelled";
@@ -169,6 +176,7 @@ export class AcquireCancelledError extends FencelockError {
 
 /** The client was closed. */
 export class ClosedError extends FencelockError {
+    /** The class's name. */
     override readonly name = "ClosedError";
     readonly code = "ERR_FENCELOCK_CLOSED";
     readonly kind = "closed";
@@ -177,6 +185,7 @@ export class ClosedError extends FencelockError {
 
 /** An argument, an option or the URL is wrong, or conflicts with what the server has. */
 export class InvalidArgumentError extends FencelockError {
+    /** The class's name. */
     override readonly name = "InvalidArgumentError";
     readonly code = "ERR_FENCELOCK_INVALID_ARGUMENT";
     readonly kind = "invalid_argument";
@@ -185,6 +194,7 @@ export class InvalidArgumentError extends FencelockError {
 
 /** This build of fencelock or this server does not support the requested feature. */
 export class UnsupportedError extends FencelockError {
+    /** The class's name. */
     override readonly name = "UnsupportedError";
     readonly code = "ERR_FENCELOCK_UNSUPPORTED";
     readonly kind = "unsupported";
@@ -193,6 +203,7 @@ export class UnsupportedError extends FencelockError {
 
 /** The server answered with an error. */
 export class BackendError extends FencelockError {
+    /** The class's name. */
     override readonly name = "BackendError";
     readonly code = "ERR_FENCELOCK_BACKEND";
     readonly kind = "backend";
@@ -203,6 +214,7 @@ export class BackendError extends FencelockError {
 
 /** A bug in fencelock. */
 export class InternalError extends FencelockError {
+    /** The class's name. */
     override readonly name = "InternalError";
     readonly code = "ERR_FENCELOCK_INTERNAL";
     readonly kind = "internal";

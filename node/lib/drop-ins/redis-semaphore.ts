@@ -3,6 +3,8 @@
  *
  * It uses the same keys, so old and new mutexes exclude each other. A semaphore's key has a different Redis type, so an old or a new
  * semaphore gets a `WRONGTYPE` error while the other kind holds the key.
+ *
+ * @module fencelock/redis-semaphore
  */
 
 import { randomUUID } from "node:crypto";
@@ -31,7 +33,12 @@ import {
 import { checkWrappers, REDIS_SEMAPHORE } from "./wrappers.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. redis-semaphore's own type names only some methods. */
-export type RedisClient = AnyClient | { evalsha(...given: never[]): unknown };
+export type RedisClient =
+    | AnyClient
+    | {
+          /** Runs a Lua script by its hash. */
+          evalsha(...given: never[]): unknown;
+      };
 
 /** How long to wait for a lock, and how long it lasts. */
 export interface TimeoutOptions {
@@ -69,9 +76,13 @@ export interface LockOptions extends TimeoutOptions {
 
 /** The default options. A change applies to locks that are created later. */
 export const defaultTimeoutOptions = {
+    /** How long a crashed holder blocks others. */
     lockTimeout: 10_000,
+    /** The longest wait in the queue. */
     acquireTimeout: 10_000,
+    /** Limits the wait to the time that this many attempts would take. */
     acquireAttemptsLimit: Number.POSITIVE_INFINITY,
+    /** The time that each attempt adds to that limit. */
     retryInterval: 10,
 };
 

@@ -1,6 +1,8 @@
 /**
  * A drop-in for the packages `redlock` 5 (the default export) and `@sesamecare-oss/redlock` (the export `Redlock`). It uses the same
  * keys, so old and new processes exclude each other. All times are in ms.
+ *
+ * @module fencelock/redlock
  */
 
 import { EventEmitter } from "node:events";
@@ -61,29 +63,52 @@ export type Scripts = {
 };
 
 type ScriptName = "acquireScript" | "extendScript" | "releaseScript";
+type LoadedScripts = { readonly [Name in ScriptName]: { value: string; hash: string } };
 
 /** The server's response to one attempt. */
 export type ClientExecutionResult =
-    | { client: Untyped; vote: "for"; value: number }
-    | { client: Untyped; vote: "against"; error: Error };
+    | {
+          /** The client that was asked. */
+          client: Untyped;
+          /** The attempt has succeeded. */
+          vote: "for";
+          /** The number of resources that it applied to. */
+          value: number;
+      }
+    | {
+          /** The client that was asked. */
+          client: Untyped;
+          /** The attempt has failed. */
+          vote: "against";
+          /** Why it has failed. */
+          error: Error;
+      };
 
 /** The votes of one attempt. There is only one client, and so only one vote. */
 export interface ExecutionStats {
+    /** The number of servers: always 1. */
     readonly membershipSize: number;
+    /** The votes that an attempt needs: always 1. */
     readonly quorumSize: number;
+    /** The client, if the attempt has succeeded. */
     readonly votesFor: Set<Untyped>;
+    /** The client and its error, if the attempt has failed. */
     readonly votesAgainst: Map<Untyped, Error>;
 }
 
 /** The result of a release. */
 export interface ExecutionResult {
+    /** The votes of each attempt. */
     attempts: ReadonlyArray<Promise<ExecutionStats>>;
     /** When the call began, by `Date.now()`: always a number. Only the fork of redlock declares it. */
     start?: Untyped;
 }
 
-/** A signal that aborts when the lock of a `using` is lost. `error` then says why. */
-export type RedlockAbortSignal = AbortSignal & { error?: Error };
+/** A signal that aborts when the lock of a `using` is lost. */
+export type RedlockAbortSignal = AbortSignal & {
+    /** Why the lock was lost. */
+    error?: Error;
+};
 
 /** The second argument of a routine. */
 export interface RedlockUsingContext {
@@ -98,15 +123,18 @@ export type Routine<T> = (signal: RedlockAbortSignal, context: RedlockUsingConte
 
 /** Another holder has a resource. It is emitted as `error`, and is a vote in the attempts of an {@link ExecutionError}. */
 export class ResourceLockedError extends Error {
+    /** The class's name. */
     override name: Untyped = "ResourceLockedError";
 }
 
 /** An acquire, an extension or a release has failed. `cause` says why. */
 export class ExecutionError extends Error {
+    /** The class's name. */
     override name: Untyped = "ExecutionError";
 
     constructor(
         message: string,
+        /** The votes of each attempt. */
         readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
         options?: { cause?: unknown },
     ) {
@@ -122,13 +150,17 @@ export class Lock {
     fence?: number | undefined;
 
     constructor(
+        /** The object that releases and extends this lock. */
         readonly redlock: Untyped,
+        /** The names of the locked resources. */
         readonly resources: string[],
         /** The value of the resources' keys. Where each has its own, as in a `using`, they are joined by commas. */
         readonly value: string,
+        /** The votes of each attempt. */
         readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
         /** When the lock expires, by `Date.now()`; 0 after a release or an extension. */
         public expiration: number,
+        /** The settings of the acquire. */
         readonly settings?: Options | undefined,
     ) {}
 
@@ -174,7 +206,9 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
 
 /** The default export: the locks of one server, in the database of the client. It emits `error` for each call that fails. */
 export class Redlock5 extends EventEmitter {
+    /** The client that was passed to the constructor. */
     readonly clients: Set<Untyped>;
+    /** The constructor's settings, with their defaults. */
     readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
     readonly #givenClient: AnyClient;
     /** The database that replaces that of the client. @internal */
@@ -205,9 +239,7 @@ export class Redlock5 extends EventEmitter {
     }
 
     /** @throws {UnsupportedError} Always: fencelock does not run the scripts of redlock. */
-    get scripts(): {
-        readonly [Name in ScriptName]: { value: string; hash: string };
-    } {
+    get scripts(): LoadedScripts {
         throw new UnsupportedError(
             "fencelock runs its own Lua scripts, and loads them itself; leave this use of them out",
         );

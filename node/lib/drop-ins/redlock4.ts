@@ -1,4 +1,8 @@
-/** A drop-in for the package `redlock` 4. It uses the same keys, so old and new processes exclude each other. All times are in ms. */
+/**
+ * A drop-in for the package `redlock` 4. It uses the same keys, so old and new processes exclude each other. All times are in ms.
+ *
+ * @module fencelock/redlock4
+ */
 
 import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
@@ -118,16 +122,24 @@ class Lock {
 
 /** The locks of one server. Calls fail with a `LockError`; an error of the server is also emitted as `clientError`. */
 class Redlock extends EventEmitter {
+    /** The class of a held lock. */
     static readonly Lock = Lock;
+    /** The class of the error of a failed call. */
     static readonly LockError = LockError;
 
+    /** The class of a held lock. */
     Lock = Lock;
+    /** The class of the error of a failed call. */
     LockError = LockError;
     /** The clients that were passed to the constructor. */
     servers: Untyped[];
+    /** The fraction of the TTL by which a lock's `expiration` is early. */
     driftFactor = DEFAULTS.driftFactor;
+    /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. */
     retryCount = DEFAULTS.retryCount;
+    /** The pause that each retry adds to the wait. */
     retryDelay = DEFAULTS.retryDelay;
+    /** Lengthens the wait if it exceeds `retryDelay`. */
     retryJitter = DEFAULTS.retryJitter;
     readonly #givenClient: AnyClient;
 
@@ -271,14 +283,23 @@ class Redlock extends EventEmitter {
 type Types = { Lock: Lock; LockError: LockError; Options: Options; Client: CompatibleRedisClient };
 
 declare namespace Redlock {
+    /** A held lock, with `unlock` and `extend`. */
     export type Lock = Types["Lock"];
+    /** The error of a failed call. */
     export type LockError = Types["LockError"];
+    /** How to wait for a lock, and how long to trust it. */
     export type Options = Types["Options"];
+    /** Receives a call's error or its result. */
     export type Callback<T> = (error: Untyped, value?: T) => void;
+    /** A client that the constructor takes. */
     export type CompatibleRedisClient = Types["Client"];
+    /** An argument of a Lua script. */
     export type EvalArg = string | number;
+    /** Changes the script that acquires. The drop-in refuses it. */
     export type LockScriptFunction = ScriptFunction;
+    /** Changes the script that releases. The drop-in refuses it. */
     export type UnlockScriptFunction = ScriptFunction;
+    /** Changes the script that extends. The drop-in refuses it. */
     export type ExtendScriptFunction = ScriptFunction;
 }
 

@@ -10,7 +10,19 @@ export interface Credentials {
     password: string;
 }
 
-/** Returns the current login. The message of an error that it throws is logged, so it must not contain a secret. */
+/**
+ * Returns the current login. The message of an error that it throws is logged, so it must not contain a secret.
+ *
+ * @example
+ * ```ts
+ * import { readFile } from "node:fs/promises";
+ * import { connect } from "fencelock";
+ *
+ * const credentials = async () => ({ password: (await readFile("/run/secrets/token", "utf8")).trim() });
+ * const client = await connect(process.env.FENCELOCK_URL, { credentials, lazy: true });
+ * await client.close();
+ * ```
+ */
 export type CredentialsFunction = () => Credentials | PromiseLike<Credentials>;
 
 /** The functions by number. The references are weak, as a function that refers to its client would keep that from being collected. */

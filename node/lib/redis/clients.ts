@@ -11,6 +11,7 @@ import { ignoredParameters } from "./parameters.js";
 
 /** A client of ioredis, iovalkey or node-redis: for one server, for Sentinels or for a cluster. */
 export interface RedisClient {
+    /** The method by which fencelock recognises a Redis client. */
     sendCommand(...given: never[]): unknown;
 }
 

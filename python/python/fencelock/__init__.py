@@ -13,7 +13,8 @@ and no lock can prevent that. Where correctness matters, pass the fencing token 
 the resource, and have the resource reject smaller ones.
 
 - Waiters are served first come, first served. Locks are not reentrant.
-- A lease is renewed in the background until its release. A second release does no harm.
+- A lease is renewed in the background until its release.
+- A second release raises `NotHeldError`, and never frees another holder's lock.
 - After a crash of the holder, the next waiter gets the lock when the lease ends.
 - A lease is lost at its deadline at the latest, and never comes back.
 - The holder is notified of a loss before another client gets the lock. The exceptions are a

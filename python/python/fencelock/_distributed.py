@@ -151,6 +151,10 @@ class _BlockLease:
 class DistributedLock:
     """A lock with the methods of `threading.Lock`, for all processes and hosts that use its name.
 
+    It needs no client, which suits a script. In a service, prefer `connect` and `Client.lock`,
+    which have all options, and other defaults: a TTL of 10 s, and no limit on a wait.
+    To notice a loss during the work, call `lock.lease.check()`.
+
     `acquire()` holds the lock until `release()`, and renews the lease in the background. If the
     wait times out, `acquire()` raises an error instead of returning False. If the object is
     discarded before `release()`, a warning is logged and the lock stays held: the same thread or
@@ -162,7 +166,7 @@ class DistributedLock:
 
     Args:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.
-        url: The server, or a client of redis-py or valkey-py as in `connect`. Default: the
+        url: The server. A Redis client works, too, but prefer `client` for it. Default: the
             environment variable `FENCELOCK_URL`, otherwise `redis://localhost:6379/0` with a
             warning. If the variable is not set yet, the lock's first use reads it again. All locks
             of a process with the same URL share one client, which connects at the first acquire.
@@ -304,7 +308,10 @@ class DistributedLock:
         return self._require_lease("read its fence between acquire() and release()").fence
 
     def owned(self) -> bool:
-        """Whether this thread holds the lock at this moment. It needs no round trip."""
+        """Whether this thread holds the lock at this moment. It needs no round trip.
+
+        This is redis-py's name for `lease.is_held()`.
+        """
         lease = self._lease_cell.lease
         return lease is not None and lease.is_held()
 
@@ -329,7 +336,7 @@ class DistributedLock:
             blocking: False or 0 makes one attempt without waiting.
             timeout: The longest wait of this call in seconds; -1 sets no limit, as in `threading`.
                 Default: the lock's `blocking_timeout`.
-            blocking_timeout: redis-py's name of `timeout`.
+            blocking_timeout: redis-py's name of `timeout`. Prefer `timeout`.
 
         Returns:
             True once the lock is held. With `blocking=False`, False if another client has it.
@@ -397,6 +404,8 @@ class DistributedLock:
 
     def reacquire(self) -> bool:
         """Renews the lease now, for its full TTL. Background renewal is not affected.
+
+        This is redis-py's name for `lease.renew()`.
 
         Returns:
             True.

@@ -312,9 +312,9 @@ class Client(ClientBase):
         """Returns a decorator: each call holds a lock that its arguments name, as in a `with`.
 
         `fencelock.current_lease()` gives the function its lease. Write this decorator above one
-        that commits, so that the lock outlasts the transaction. Inside Django's `atomic`, the lock
-        is held until the transaction ends. After a known loss, a commit of Django or SQLAlchemy
-        raises `LockLostError`.
+        that commits, and below one that registers the function, such as a route or a task. If the
+        function works in an open `atomic` of Django, the lock is held until that transaction ends.
+        After a known loss, a commit of Django or SQLAlchemy raises `LockLostError`.
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or

@@ -108,7 +108,11 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
 
 
 class WouldDeadlockError(FencelockError, RuntimeError):
-    """The caller holds this lock already, and would wait for itself."""
+    """The caller holds this lock already, and would wait for itself.
+
+    A wait with a time limit raises a subclass that is also an `AcquireTimeoutError`. Tracebacks
+    show it as `WouldDeadlockTimeoutError`; catch either of its two bases.
+    """
 
     code = 2
     kind = "would_deadlock"

@@ -75,10 +75,15 @@ class DropInBase(Generic[ClientT]):
     _client_class: type[ClientT]
 
     name: Any
+    """The lock's key."""
     timeout: Any
+    """The seconds after which the lock expires; None for no expiry."""
     blocking: Any
+    """Whether `acquire` waits by default."""
     blocking_timeout: Any
+    """The longest wait of `acquire` in seconds; None for no limit."""
     local: Any
+    """Keeps the owner token as `token`, by default for each thread."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""fencelock for asyncio, trio and anyio: the same names, with `await`.
+"""fencelock for asyncio, trio and anyio: `connect` and its classes, with `await`.
 
     >>> import asyncio
     >>> import fencelock.aio

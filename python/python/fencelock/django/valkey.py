@@ -25,6 +25,7 @@ class LockMixin:
         return to_drop_in(parent.get_lock(*args, **options), Lock, self._params)
 
     lock = get_lock
+    """Another name for `get_lock`."""
 
 
 class AsyncLockMixin:
@@ -38,6 +39,7 @@ class AsyncLockMixin:
         return to_drop_in(await parent.get_lock(*args, **options), AsyncLock, self._params)
 
     lock = aget_lock = get_lock
+    """Another name for `get_lock`."""
 
 
 class DefaultClient(LockMixin, client.DefaultClient):
