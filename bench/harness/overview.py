@@ -14,6 +14,7 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 PERFORMANCE_PAGE = ROOT / "docs/reference/performance.md"
 RESULTS_PAGE = ROOT / "bench/results/results.md"
+OTHER_RESULTS = ROOT / "bench/results/other.md"
 BEGIN, END = "<!-- results: bench/run.py --publish -->", "<!-- end of results -->"
 CHART_DESCRIPTION = "The time to acquire and release, and to hand over, beside other libraries"
 # Begins a section that was kept when a run without its measure was published.
@@ -118,8 +119,8 @@ COLUMNS = [
     ),
     Column(
         "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
-        "**Over a network** is the same pair if a round trip takes 0.5 ms. A lock adds this time "
-        "to a critical section.",
+        "**Over a network** is the same pair through a proxy that adds 0.5 ms to a round trip. "
+        "A lock adds the pair's time to a critical section.",
     ),
     Column(
         "server, µs", "M1", ("server µs",), format_figure,
@@ -160,12 +161,29 @@ def render_overview(page: str) -> str:
         cells = [column.get(name, "") for column in columns.values()]
         if any(cells):
             lines.append("| " + " | ".join([client, *cells]) + " |")
-    lines.append("")
-    lines += [_join("-", column.legend, _date(page, column.measure)) for column in columns]
+    legends = [_join("-", column.legend, _date(page, column.measure)) for column in columns]
+    trips = [row for row in read_rows(page, "M12") if row["contender"] == "trip"]
+    if trips and any(column.measure == "M12" for column in columns):
+        unconfirmed, confirmed = _read_trips_per_section()
+        cells = [f"{unconfirmed} trips" if column.measure == "M12" else "" for column in columns]
+        lines.append("| " + " | ".join(["**fencelock, `confirm_release=False`**", *cells]) + " |")
+        legends.insert(
+            [column.measure for column in columns].index("M12") + 1,
+            f"- **One round trip** through that proxy took {float(trips[0]['p50 µs']) / 1000:.2f} "
+            "ms. The last row counts round trips, as it is from [another run]"
+            f"(../../bench/results/other.md#at-a-distance), in which the default took {confirmed}.",
+        )
+    lines += ["", *legends]
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]
     if renewals:
         lines += ["", _join(_describe_renewal(renewals[0]), _date(page, "M6"))]
     return "\n".join(lines + _drop_in_table(page))
+
+
+def _read_trips_per_section() -> list[str]:
+    """Returns the round trips of a critical section without `confirm_release`, and with it."""
+    section = read_section(OTHER_RESULTS.read_text(encoding="utf-8"), "At a distance")
+    return re.findall(r"\d\.\d to \d\.\d", section)
 
 
 def _join(*sentences: str) -> str:
