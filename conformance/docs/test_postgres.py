@@ -78,7 +78,7 @@ EXAMPLES = marked("postgres/")
 SETUP = ["install.sh", "guard.sql"]
 # These examples contain their own assertions.
 SELF_CHECKING = ["django_tests.py", "BothProviders.java"]
-WITH_OWN_TEST = ["grants.sql", "job.py", "stuck.sql", "shorten.sql"]
+WITH_OWN_TEST = ["grants.sql", "job.py", "redis_lock.py", "stuck.sql", "shorten.sql"]
 # The examples that use an ORM: the text that reads again under the lock, and the text without it.
 READING_AGAIN = {
     "in_django.py": ("invoice.refresh_from_db()", ""),
@@ -272,6 +272,18 @@ def test_example_pays_past_the_guard(name: str, database: Database) -> None:
     """The guard lets an example pay only if it calls `check` in the same transaction."""
     database.run(name)
     assert database.owner.execute("SELECT paid FROM invoice").fetchone() == (True,)
+
+
+@pytest.mark.usefixtures("redis_url")
+def test_lock_in_redis_pays_unless_a_later_holder_has_written(database: Database) -> None:
+    database.owner.execute("DROP SCHEMA fencelock CASCADE")
+    database.owner.execute("ALTER TABLE invoice ADD fence BIGINT NOT NULL DEFAULT 0")
+    database.run("redis_lock.py")
+    database.run("redis_lock.py")
+    database.owner.execute("UPDATE invoice SET fence = fence * 2")
+    with pytest.raises(ExitError, match="RuntimeError: a later holder"):
+        database.run("redis_lock.py")
+    assert database.total() == 10
 
 
 @pytest.mark.parametrize("name", cases(SELF_CHECKING))

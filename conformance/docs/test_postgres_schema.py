@@ -101,7 +101,7 @@ def test_alembic_installs_it_and_autogenerate_leaves_it(call: str, project: Proj
     files = {
         "alembic.ini": "[alembic]\nscript_location = .\n",
         "env.py": EXAMPLES["include_name.py"] + ALEMBIC_ENV,
-        "versions/fencelock_4.py": EXAMPLES["revision.py"].replace("op.execute", call),
+        "versions/install_fencelock.py": EXAMPLES["revision.py"].replace("op.execute", call),
         "versions/fencelock.sql": project.sql,
     }
     write_files(project.folder, files)

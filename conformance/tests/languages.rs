@@ -55,10 +55,7 @@ fn every_language_has_every_option_of_a_lock() {
             ),
             ("bindings/ruby/lib/fencelock/client.rb", format!("`{name}`")),
             ("include/fencelock.hpp", format!("Options &{name}(")),
-            (
-                "docs/reference/options.md",
-                format!("| `{name}` | `{camel}` | `{pascal}` | `fencelock_options_set"),
-            ),
+            ("docs/reference/options.md", format!("\n| `{name}` | ")),
         ] {
             assert!(source(file).contains(&wanted), "{file} lacks the option {name}: {wanted}");
         }

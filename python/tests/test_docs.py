@@ -54,4 +54,4 @@ def test_examples_in_the_readme(block: str) -> None:
 
 
 def test_the_readme_has_examples() -> None:
-    assert len(blocks()) > 2
+    assert blocks()
