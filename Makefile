@@ -16,7 +16,7 @@ help:
 	@echo "make sim         the client under simulated faults, for a minute: SECONDS=60 BACKEND=; SEED= repeats one run"
 	@echo "make torture     random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
 	@echo "make fuzz        parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
-	@echo "make docs        docs/ as a site with search, in target/site"
+	@echo "make docs        the manual and the API reference as a site with search, in target/site"
 	@echo "make install     the C library, its headers and the program fencelock: PREFIX=/usr/local, DESTDIR=, LIBDIR="
 	@echo "make dist        what is published, into dist/: wheel, npm packages, C library, crate, static command"
 	@echo "make build-node  the Node package in node/, for npm pack"

@@ -8,7 +8,7 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 # `generated` comes after the formatters, whose changes make generated files stale.
-all_parts=(docs shell workflows c python node go jvm ruby api rust generated)
+all_parts=(docs reference shell workflows c python node go jvm ruby api rust generated)
 bin="$VENV/bin"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 passed=0 failed=0
@@ -44,6 +44,8 @@ lint_docs() {
     check "$bin/python" scripts/test/protocol_rules.py --texts
     check "$bin/python" -m pytest -q -m 'not long' conformance/docs/test_migrating.py
 }
+
+lint_reference() { check scripts/build/reference.sh --check; }
 
 lint_shell() {
     check with_files shellcheck -x -- '*.sh' .ci/run 'docs/examples/migrating/*/run' 'conformance/suites/*/run'
@@ -93,7 +95,7 @@ fix_python() {
 
 biome() {
     node/node_modules/.bin/biome check --config-path=scripts/lint/biome.json "$@" \
-        docs/site.{css,js} node/{lib,scripts,test} bindings/cli/npm conformance/{docs,drivers,suites/redlock4} bench/adapters/node \
+        docs/site.{css,js} scripts/build/reference node/{lib,scripts,test} bindings/cli/npm conformance/{docs,drivers,suites/redlock4} bench/adapters/node \
         docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} scripts/test
 }
 format_node() { check biome; }

@@ -76,7 +76,7 @@ set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
 }
 
-# `make release-check` checks the language tabs of the site in a browser.
+# `make release-check` checks the language tabs and the search of the site in a browser.
 set_up_browser() { install chromium; }
 
 # The tools of each part of scripts/lint/lint.sh.
@@ -88,6 +88,7 @@ set_up_format_jvm() { install default-jdk-headless maven ktlint; }
 set_up_format_ruby() { install ruby rubocop; }
 set_up_format_generated() { set_up_rust; }
 set_up_lint_docs() { set_up_python; }
+set_up_lint_reference() { set_up_python; }
 set_up_lint_shell() { install shellcheck; }
 set_up_lint_workflows() { install actionlint shellcheck; }
 set_up_lint_python() { set_up_python; }

@@ -1,5 +1,5 @@
 """Checks the built site: its links lead to existing files and headings, it loads nothing from other
-hosts, and it remembers the reader's language (in chromium)."""
+hosts, it remembers the reader's language, and its search finds pages for users (in chromium)."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from functools import partial
 from html.parser import HTMLParser
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -16,6 +17,7 @@ from threading import Thread
 from urllib.parse import unquote, urlsplit
 
 # Selects Go on one page, and writes into the title which language another page then shows.
+# Then searches, and writes the first page that each search finds into the body.
 PROBE_PAGE = """<iframe></iframe><script>
 const open = (page) => new Promise((opened) => {
     const frame = document.querySelector("iframe");
@@ -30,8 +32,20 @@ const open = (page) => new Promise((opened) => {
     const chosen = stopping.querySelector(".languages [aria-pressed=true]").textContent;
     const python = stopping.querySelector("code.language-python").checkVisibility();
     document.title = `${chosen}, Python ${python ? "shown" : "hidden"}`;
+    for (const words of SEARCHES) {
+        const page = await open(`index.html?search=${encodeURIComponent(words)}`);
+        const first = () => page.querySelector("#mdbook-searchresults a");
+        while (!first()) await new Promise((later) => setTimeout(later, 50));
+        document.body.append(`[${words}: ${first().pathname}]`);
+    }
 })();
 </script>"""
+# Searches, and the page that each must find first.
+SEARCHES = {
+    "extend": "/docs/start/leases.html",
+    "Lease": "/docs/start/leases.html",
+    "who holds": "/docs/operate/troubleshooting.html",
+}
 
 
 class Page(HTMLParser):
@@ -46,7 +60,7 @@ class Page(HTMLParser):
 
     def handle_starttag(self, tag: str, attributes: list[tuple[str, str | None]]) -> None:
         for name, value in attributes:
-            if name == "id" and value:
+            if (name == "id" or (tag, name) == ("a", "name")) and value:
                 self.anchors.add(value)
             if name in ("href", "src") and value:
                 self.links.append(value)
@@ -64,13 +78,13 @@ class Site(SimpleHTTPRequestHandler):
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
         self.end_headers()
-        self.wfile.write(PROBE_PAGE.encode())
+        self.wfile.write(PROBE_PAGE.replace("SEARCHES", str(list(SEARCHES))).encode())
 
     def log_message(self, *_: object) -> None:
         pass
 
 
-def remembers_language(browser: str, site: Path) -> bool:
+def errors_in_browser(browser: str, site: Path) -> Iterator[str]:
     with (
         tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile,
         ThreadingHTTPServer(("127.0.0.1", 0), partial(Site, directory=site)) as server,
@@ -85,7 +99,11 @@ def remembers_language(browser: str, site: Path) -> bool:
         command += [f"http://127.0.0.1:{server.server_port}/try"]
         shown = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
         server.shutdown()
-    return "<title>Go, Python hidden</title>" in shown.stdout
+    if "<title>Go, Python hidden</title>" not in shown.stdout:
+        yield "the language that was chosen on one page is not shown on the next"
+    for words, page in SEARCHES.items():
+        if f"[{words}: {page}]" not in shown.stdout:
+            yield f"a search for {words!r} does not find {page} first"
 
 
 def main() -> int:
@@ -107,11 +125,11 @@ def main() -> int:
                 broken.add(f"{file.relative_to(site)} links to {link}, which is not there")
     browser = shutil.which("chromium")
     if not browser:
-        print("NOT RUN: the site's language tabs, as chromium is not installed")
+        print("NOT RUN: the site's language tabs and search, as chromium is not installed")
         if os.environ.get("CI"):
             broken.add("CI must run every check; install chromium")
-    elif not remembers_language(browser, site):
-        broken.add("the language that was chosen on one page is not shown on the next")
+    else:
+        broken.update(errors_in_browser(browser, site))
     print(*sorted(broken), sep="\n", end="\n" if broken else "")
     return 1 if broken or not pages else 0
 

@@ -8,8 +8,6 @@ tool cargo-deny from_conda cargo-deny=0.19.0
 tool cargo-semver-checks from_crates cargo-semver-checks@0.51.0 --debug
 # The format of coverage data changes with LLVM, so the version has to be that of rustc.
 tool llvm-tools from_conda "llvm-tools=$(rustc -vV 2>/dev/null | sed -nE 's/^LLVM version: ([0-9]+).*/\1/p')"
-# An unoptimised mdBook builds in a third of the time, and still renders our pages in a second.
-tool mdbook from_crates mdbook@0.5.4 --debug --no-default-features --features search
 tool pip-audit from_pypi pip-audit==2.10.1
 tool twine from_pypi twine==7.0.0
 tool uv from_pypi uv==0.13.9

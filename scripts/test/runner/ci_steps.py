@@ -119,6 +119,7 @@ _LINT = [
     _lint("rust", "build-rust-all", Pool.CARGO),
     *(_lint(part) for part in ("shell", "workflows", "jvm")),
     *(_lint(part, "setup-python build-python") for part in ("python", "docs")),
+    _lint("reference", "setup-python build-node"),
     _lint("node", "build-node"),
     _lint("go", "build-go"),
     _lint("ruby", "build-ruby"),
@@ -237,7 +238,7 @@ _OTHERS = [
     pytest(
         "scripts",
         "scripts",
-        "lint test/runner",
+        "build/reference lint test/runner",
         f"setup-python {PACKAGES} build-searches build-loom",
     ),
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
