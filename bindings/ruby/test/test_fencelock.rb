@@ -234,6 +234,39 @@ class TestFencelock < Minitest::Test
     Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
   end
 
+  # Yields a function that runs its block as a job, first by `once` and then by `every`. Returns the job's log lines.
+  def job_warnings(name)
+    Fencelock.logger = Logger.new(log = StringIO.new, level: Logger::WARN)
+    yield ->(&job) { @client.once(name, "1", ttl: LONG_TIME, &job) }
+    yield ->(&job) { @client.every(name, 3600, ttl: LONG_TIME, &job) }
+    log.string.lines.grep(/lock "#{name}/)
+  ensure
+    Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
+  end
+
+  def test_a_job_that_is_left_early_warns_and_runs_again
+    {
+      "return" => ->(run) { run.call { return } },
+      "break" => ->(run) { run.call { break } },
+      "throw" => ->(run) { catch(:halt) { run.call { throw :halt } } },
+      "exit" => ->(run) { assert_raises(SystemExit) { run.call { exit } } },
+      "kill" => ->(run) { Thread.new { run.call { Thread.current.kill } }.join }
+    }.each do |name, leave|
+      warnings = job_warnings(name) do |run|
+        leave.call(run)
+        # An early exit does not wait for its release.
+        @client.lock(name).synchronize { nil }
+        assert(run.call { nil }, name)
+      end
+      assert_equal 2, warnings.grep(/`next`/).size, name
+    end
+  end
+
+  def test_a_job_that_raises_or_ends_by_next_logs_nothing
+    assert_empty(job_warnings("raise") { |run| assert_raises(RuntimeError) { run.call { raise "no paper" } } })
+    assert_empty(job_warnings("next") { |run| assert_equal [true, false], Array.new(2) { run.call { next } } })
+  end
+
   def test_a_name_with_the_address_of_an_object_is_bad_input
     [Object.new, [Object.new], -> {}].each do |name|
       assert_raises(Fencelock::InvalidArgumentError) { @client.lock(name) }

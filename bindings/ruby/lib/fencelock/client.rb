@@ -151,6 +151,8 @@ module Fencelock
     # All hosts may call this method, at any time. One runs the job, and the others wait until the job is done. If that
     # host dies, or the block raises, the next host runs the job.
     #
+    # End the block early by `next`. After `return`, `break` or `throw`, the job is not done, and a warning is logged.
+    #
     # `timeout` is the longest wait in seconds. By default, there is no limit. `keep` is how many seconds a finished job
     # is remembered, counted from its start. Default: 7 days. The other options are those of {#lock}.
     #
@@ -167,10 +169,13 @@ module Fencelock
     #
     #   client.every("cleanup", 60) { |lease| clean_up(lease.fence) }
     #
-    # This starts no timer: call it on each host from a timer with this period, which is 1 second to 366 days, and on
-    # Kubernetes 5 seconds or more. The job then runs once in each period, and runs never overlap. A caller may come up
-    # to half a period early, so timers that jitter by less than that skip no tick. Missed periods are not made up. If
-    # the block raises, or its host dies, the next caller runs the job. The options are those of {#lock}.
+    # This starts no timer: call it on each host at the start and then once in each period, or at a fixed hour. The
+    # period is 1 second to 366 days, and on Kubernetes 5 seconds or more. The job then runs once in each period, and
+    # runs never overlap. A caller may come up to half a period early, so timers that jitter by less than that skip no
+    # tick. Missed periods are not made up. If the block raises, or its host dies, the next caller runs the job. The
+    # options are those of {#lock}.
+    #
+    # End the block early by `next`. After `return`, `break` or `throw`, the job is not done, and a warning is logged.
     #
     # Raises {UnavailableError} in an outage, and {UnsupportedError} on ZooKeeper. Raises {LockLostError} if the lease
     # was lost. Another host may then run the job again.

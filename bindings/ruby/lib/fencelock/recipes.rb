@@ -96,10 +96,29 @@ module Fencelock
       lock.synchronize(timeout:) do |lease|
         next false if lease.done?
 
-        job.call(lease)
+        call_job(job, lease)
         lease.mark_done
         true
       end
+    end
+
+    # Calls the job, and warns if it ends with neither a result nor an error. Such an exit can't count as done, as
+    # older versions of Timeout end a block by `throw`, which looks the same as `return` from here.
+    def self.call_job(job, lease)
+      is_silent_exit = true
+      job.call(lease)
+      is_silent_exit = false
+    rescue Exception => e # rubocop:disable Lint/RescueException
+      is_silent_exit = e.is_a?(SystemExit) && e.success?
+      raise
+    ensure
+      warn_not_done(lease.name) if is_silent_exit
+    end
+
+    def self.warn_not_done(name)
+      text = "the job of lock #{name.inspect} does not count as done, so the next caller runs it again: its block " \
+             "was left by return, break, throw, exit, Timeout or Thread#kill; to end a job early as done, use `next`"
+      Fencelock.logger.warn(LogMessage.new(text, text, {lock: name}))
     end
 
     def self.run_if_due(lock, job)
