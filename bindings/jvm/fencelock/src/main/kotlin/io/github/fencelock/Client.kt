@@ -247,7 +247,7 @@ public open class Client internal constructor(internal val handle: Long, interna
 
     /**
      * Describes a job that runs on one host of many, once in each period: 1 s to 366 days, on Kubernetes 5 s or more.
-     * It starts no timer: call [Every.run] on each host from a timer with this period.
+     * It starts no timer: call [Every.run] on each host at the start and then once in each period, or at a fixed hour.
      */
     public fun every(job: String, period: Duration): Every = Every(lock(job), period)
 

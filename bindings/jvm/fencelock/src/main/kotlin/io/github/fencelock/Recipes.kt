@@ -1,5 +1,6 @@
 package io.github.fencelock
 
+import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.flow
@@ -177,7 +178,7 @@ public class Once internal constructor(
     /**
      * Runs the job, unless it was done for this tick. Returns whether the job ran here. If another host runs the job,
      * this one waits for its end. If that host dies, or its job fails, the next host runs it. A lost lease cancels the
-     * job.
+     * job. A cancelled job does not count as done, and logs a warning.
      *
      * @throws AcquireTimeoutException if the timeout expired while another host still ran the job
      * @throws LockLostException if the lease was lost. Another host may run the job again
@@ -225,7 +226,7 @@ public class Every internal constructor(private val lock: Lock, private val peri
 
     /**
      * Runs the job if it is due and no other host runs it. Returns whether the job ran here; false comes at once. A
-     * lost lease cancels the job.
+     * lost lease cancels the job. A cancelled job does not count as done, and logs a warning.
      *
      * @throws UnavailableException if the server can't be reached
      * @throws LockLostException if the lease was lost. Another host may run the job again
@@ -248,8 +249,19 @@ public class Every internal constructor(private val lock: Lock, private val peri
 
 /** Runs a job, marks it as done, and returns true. */
 private suspend fun runJob(lease: Lease, job: suspend (Lease) -> Unit): Boolean {
-    job(lease)
-    runInterruptible(Dispatchers.IO) { lease.markDone() }
+    try {
+        job(lease)
+        // A cancelled job that returns is not marked either: it may have stopped halfway, at a check of `isActive`.
+        runInterruptible(Dispatchers.IO) { lease.markDone() }
+    } catch (cancelled: CancellationException) {
+        // `launch` drops this exception in silence. A lost lease has its own warning and exception.
+        if (lease.lostReason == null) {
+            val line = "the job of lock \"${printable(lease.name)}\" was cancelled before it was recorded as done, " +
+                "so the next caller may run it again; to end a job early as done, use return@run"
+            writeLog(System.Logger.Level.WARNING, line, mapOf("lock" to lease.name))
+        }
+        throw cancelled
+    }
     return true
 }
 
