@@ -23,7 +23,7 @@ import fencelock
 import fencelock.otel
 import pytest
 import redis
-from monitoring_stack import Stack, dashboard, filled, quick_rules, running, stack
+from monitoring_stack import SHIPPED, Stack, dashboard, filled, quick_rules, running, stack
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
@@ -34,7 +34,8 @@ from programs import rust_program, server
 pytestmark = pytest.mark.long
 
 SETUP = "monitoring/setup.py"
-CLAIMED = {SETUP}
+JOBS = "monitoring/jobs.yml"
+CLAIMED = {SETUP, JOBS}
 # Longer than the limit for hangs, as Prometheus has to watch a fault for a while.
 TIMEOUT_S = 180
 SEED = int(os.environ.get("FENCELOCK_SEED", "1"))
@@ -158,6 +159,21 @@ def test_dashboard_finds_durations_without_a_unit(tmp_path: Path) -> None:
     subprocess.run(["promtool", "test", "rules", tmp_path / "units.yml"], check=True)
 
 
+def test_documented_jobs_are_missed_each_after_its_period(tmp_path: Path) -> None:
+    (tmp_path / "jobs.yml").write_text(marked()[JOBS])
+    query = 'count(ALERTS{alertname="FencelockJobMissing", alertstate="firing"}) or vector(0)'
+    checks = [
+        {"expr": query, "eval_time": at, "exp_samples": [{"labels": "{}", "value": count}]}
+        for at, count in {"10m": 0, "20m": 1, "36h": 1, "37h": 2}.items()
+    ]
+    tests = {
+        "rule_files": [str(SHIPPED / "rules.yml"), "jobs.yml"],
+        "tests": [{"interval": "1m", "promql_expr_test": checks}],
+    }
+    (tmp_path / "tests.yml").write_text(json.dumps(tests))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "tests.yml"], check=True)
+
+
 def empty_queries(on: Stack) -> list[str]:
     board = dashboard()
     queries = [target["expr"] for panel in board["panels"] for target in panel.get("targets", [])]
@@ -174,6 +190,10 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
 
     subprocess.run(job("report", "report", "true"), check=True)
     assert client.every("cleanup", 1, lambda: None)
+    (folder / "expected.prom").write_text(
+        'fencelock_job_expected_period_seconds{fencelock_lock="cleanup"} 1\n'
+        'fencelock_job_expected_period_seconds{fencelock_lock="never"} 1\n'
+    )
     with (
         redis.Redis.from_url(url) as admin,
         running(*job("import", "import", "sleep", "3600")),
@@ -186,6 +206,8 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         expect(on, "AcquiresFail", 'fencelock_group="orders", fencelock_outcome="acquire_timeout"')
         expect(on, "LongHold", 'fencelock_lock="import"')
         expect(on, "PeriodicJobOverdue", 'fencelock_lock="cleanup"')
+        expect(on, "JobMissing", 'fencelock_lock="never"')
+        assert not firing(on, "JobMissing", 'fencelock_lock="cleanup"')
         expect(on, "JobHangs", 'fencelock_job="import"')
         expect(on, "JobWithoutSuccess", 'fencelock_job="report"')
         assert subprocess.run(job("import", "import", "-n", "true")).returncode == 75

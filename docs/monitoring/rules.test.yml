@@ -59,6 +59,33 @@ tests:
               summary: The job a has had no success for 20m 0s.
               description: "`fencelock show` has its last host, and a run that hangs. To retire the job, release NAME:every:done."
 
+  - name: expected jobs that never run or are forgotten, but no new, retired or healthy one
+    interval: 1m
+    input_series:
+      - { series: 'fencelock_job_expected_period_seconds{fencelock_lock="never"}', values: 60x25 stale }
+      - { series: 'fencelock_job_expected_period_seconds{fencelock_lock="forgotten"}', values: 60x40 }
+      - { series: 'fencelock_job_expected_period_seconds{fencelock_lock="new-daily"}', values: 86400x40 }
+      - { series: 'fencelock_job_expected_period_seconds{fencelock_job="late-cron"}', values: 60x40 }
+      - { series: 'fencelock_job_last_success_timestamp_seconds{fencelock_lock="forgotten",instance="a"}', values: _x5 0x14 stale }
+      - { series: 'fencelock_run_first_timestamp_seconds{fencelock_job="late-cron",instance="a"}', values: _x25 1500x15 }
+    alert_rule_test:
+      - { alertname: FencelockJobMissing, eval_time: 16m }
+      - alertname: FencelockJobMissing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, fencelock_lock: never }
+            exp_annotations:
+              summary: The job never has been missing for 20m 0s.
+              description: &missing No success of it is known. Check its scheduler, its log, and that its exporter and server are up.
+          - exp_labels: { severity: warning, fencelock_job: late-cron }
+            exp_annotations: { summary: The job late-cron has been missing for 20m 0s., description: *missing }
+      - { alertname: FencelockJobMissing, eval_time: 26m }
+      - alertname: FencelockJobMissing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, fencelock_lock: forgotten }
+            exp_annotations: { summary: The job forgotten has been missing for 20m 0s., description: *missing }
+
   - name: a server that evicts, one that is away, and an exporter that is away
     interval: 1m
     input_series:

@@ -1,5 +1,5 @@
 # Alerts for fencelock. Add this file to `rule_files` of Prometheus, and adapt the limits.
-# A rule whose metrics are missing stays silent.
+# A rule whose metrics are missing stays silent, so name the jobs that must exist: see the last group.
 groups:
   # These need `fencelock exporter`. The group "leader" is for locks that are held for good.
   - name: fencelock-server
@@ -126,3 +126,31 @@ groups:
         annotations:
           summary: "The job {{ $labels.fencelock_job }} has run on {{ $labels.instance }} for {{ $value | humanizeDuration }}."
           description: "The command hangs, or `fencelock run` was killed. --max-hold limits a command's time."
+
+  # Name each job that must exist by a rule with its period in seconds, here or in a file of your own.
+  # For a job of `fencelock run --metrics backup.prom`, the label is `fencelock_job: backup`.
+  - name: fencelock-expected-jobs
+    rules:
+      # - record: fencelock_job_expected_period_seconds
+      #   labels: { fencelock_lock: cleanup }
+      #   expr: vector(60)
+
+      - record: fencelock_job_missing_since_timestamp_seconds
+        # This rule keeps its own last value, as `for` can't differ from job to job.
+        expr: |
+          (
+            fencelock_job_missing_since_timestamp_seconds and fencelock_job_expected_period_seconds
+            or 0 * fencelock_job_expected_period_seconds + time()
+          )
+          unless on (fencelock_lock) fencelock_job_last_success_timestamp_seconds
+          unless on (fencelock_job) fencelock_run_first_timestamp_seconds
+
+      - alert: FencelockJobMissing
+        expr: |
+          time() - fencelock_job_missing_since_timestamp_seconds
+            > 1.5 * fencelock_job_expected_period_seconds + 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The job {{ or $labels.fencelock_lock $labels.fencelock_job }} has been missing for {{ $value | humanizeDuration }}."
+          description: "No success of it is known. Check its scheduler, its log, and that its exporter and server are up."
