@@ -137,12 +137,16 @@ def first_to_report(workers: list[Worker]) -> list[Worker]:
 
 
 class Stage(contextlib.ExitStack):
-    """A Redis, and workers in one language. `files` are the recipes and the worker's program."""
+    """A Redis, and workers in one runtime: python, gevent, asyncio or node.
 
-    def __init__(self, url: str, language: str, files: dict[str, str], folder: Path) -> None:
+    `files` are the recipes and the worker's program.
+    """
+
+    def __init__(self, url: str, runtime: str, files: dict[str, str], folder: Path) -> None:
         super().__init__()
         self._url, self._files, self._folder = url, files, folder
-        self.is_python = language == "python"
+        self._runtime = runtime
+        self.is_python = runtime != "node"
         self.redis: Any = self.enter_context(redis.Redis.from_url(url, decode_responses=True))
         self.locks = self.enter_context(fencelock.connect(url))
         self.network = Network(url)
@@ -157,14 +161,25 @@ class Stage(contextlib.ExitStack):
         behind_network: bool = False,
     ) -> Worker:
         """Starts a worker. It runs the page's code with other times, given in seconds."""
+        if self._runtime == "asyncio":
+            recipe += "_aio"
         file = f"{recipe}.py" if self.is_python else f"{recipe}.mjs"
         code = self._files[file]
         for option, seconds in {"ttl": ttl, "timeout": timeout}.items():
             value = seconds if self.is_python else seconds * 1000
-            code = re.sub(rf"\b({option}(?:=|: ))[\d_]+", rf"\g<1>{value}", code)
+            code = re.sub(rf"\b({option}(?:=|: |\())[\d_]+", rf"\g<1>{value}", code)
         folder = self.enter_context(tempfile.TemporaryDirectory(dir=self._folder))
-        write_files(Path(folder), self._files | {file: code})
+        # A busy machine must not run into the timeouts of the Redis clients, either.
+        files = {
+            name: text.replace(
+                "socket_timeout=5", f"socket_timeout={LONG_TTL}, timeout={LONG_TTL}"
+            ).replace("commandTimeout: 5000", f"commandTimeout: {LONG_TTL * 1000}")
+            for name, text in self._files.items()
+        }
+        write_files(Path(folder), files | {file: code})
         command = [*PYTHON, "recipe_worker.py"] if self.is_python else [NODE, "recipe_worker.mjs"]
+        if self._runtime == "gevent":
+            command[-1:-1] = ["-m", "gevent.monkey"]
         worker = Worker(
             [*command, recipe], folder, self.network.url if behind_network else self._url
         )

@@ -30,8 +30,20 @@ function askBeforeNextRelease() {
     };
 }
 
+function setClock(seconds) {
+    Date.now = () => seconds * 1000;
+}
+
+/** Makes concurrent calls, and counts their results and error messages. */
+async function callTogether(count, name, ...values) {
+    const calls = Array.from({ length: count }, () => functions[name](...values).catch((error) => error.message));
+    const counts = {};
+    for (const outcome of await Promise.all(calls)) counts[outcome] = (counts[outcome] ?? 0) + 1;
+    return counts;
+}
+
 const toArgument = (value) => (value.startsWith?.("@") ? ask.bind(null, value.slice(1)) : value);
-const functions = { ...(await import(`./${process.argv[2]}.mjs`)), askBeforeNextRelease };
+const functions = { ...(await import(`./${process.argv[2]}.mjs`)), askBeforeNextRelease, callTogether, setClock };
 
 for (;;) {
     const [name, ...values] = await read();

@@ -8,10 +8,16 @@ recipe_worker.mjs does the same in Node.
 
 from __future__ import annotations
 
+import asyncio
 import importlib
+import inspect
 import json
+import select
 import sys
 import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
@@ -25,6 +31,9 @@ def report(*event: object) -> None:
 def ask(name: str, *arguments: object) -> object:
     leases = [one for one in arguments if isinstance(one, fencelock.Lease)]
     report(name, *(one for one in arguments if one not in leases))
+    if "gevent" in sys.modules:
+        # A read of the standard input would block all greenlets.
+        select.select([sys.stdin], [], [])
     action, value = json.loads(sys.stdin.readline())
     if action == "raise":
         raise RuntimeError(value)
@@ -50,14 +59,54 @@ def to_argument(value: Any) -> Any:
     return partial(ask, value[1:]) if isinstance(value, str) and value.startswith("@") else value
 
 
+def set_clock(seconds: float) -> None:
+    time.time = lambda: seconds
+
+
+async def call_async(function: Any, *arguments: Any) -> object:
+    """Awaits a function. Its callbacks run in the default executor, which waiters must not fill."""
+    return await function(
+        *(partial(asyncio.to_thread, one) if callable(one) else one for one in arguments)
+    )
+
+
 def main(module: str) -> None:
-    functions = vars(importlib.import_module(module)) | {
-        "ask_before_next_release": ask_before_next_release
+    loop = asyncio.new_event_loop()
+
+    def call(name: str, *arguments: object) -> object:
+        if inspect.iscoroutinefunction(function := functions[name]):
+            return loop.run_until_complete(call_async(function, *arguments))
+        return function(*arguments)
+
+    def call_together(count: int, name: str, *arguments: Any) -> Counter[str]:
+        """Makes concurrent calls that end with a callback, and counts their results and errors."""
+        calls: list[Any]
+        if inspect.iscoroutinefunction(function := functions[name]):
+            calls = [loop.create_task(call_async(function, *arguments)) for _ in range(count)]
+            loop.run_until_complete(asyncio.wait(calls))
+        else:
+            all_started = threading.Event()
+
+            def ask_when_all_started() -> object:
+                all_started.wait()
+                return callback()
+
+            *values, callback = arguments
+            values.append(ask_when_all_started)
+            with ThreadPoolExecutor(count) as pool:
+                calls = [pool.submit(function, *values) for _ in range(count)]
+                all_started.set()
+        return Counter(str(one.exception() or one.result()) for one in calls)
+
+    functions: dict[str, Any] = vars(importlib.import_module(module)) | {
+        "ask_before_next_release": ask_before_next_release,
+        "call_together": call_together,
+        "set_clock": set_clock,
     }
     while line := sys.stdin.readline():
         name, *arguments = json.loads(line)
         try:
-            report("returned", functions[name](*map(to_argument, arguments)))
+            report("returned", call(name, *map(to_argument, arguments)))
         except Exception as error:
             print(repr(error), file=sys.stderr)
             report("raised", type(error).__name__)

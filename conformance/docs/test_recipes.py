@@ -6,7 +6,9 @@ The test plays the part of each callback, such as the OAuth provider, and so ord
 from __future__ import annotations
 
 import json
+import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
@@ -14,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from pages import ROOT, marked
+from private_server import TARGET
 from programs import HANG_LIMIT, build, write_files
 from recipe_stage import SHORT_TTL, Event, Stage, Worker, first_to_report, wait_until
 
@@ -21,7 +24,7 @@ CLAIMED = {
     f"recipes/{name}.{ending}"
     for name in ["clients", "cache", "oauth", "idempotent", "entity", "migration"]
     for ending in ["py", "mts"]
-}
+} | {"recipes/clients_aio.py", "recipes/cache_aio.py"}
 HERE = Path(__file__).parent
 LOST = ["raised", "LockLostError"]
 RETURNED = ["returned", None]
@@ -29,7 +32,7 @@ RETURNED = ["returned", None]
 
 @pytest.fixture(scope="session")
 def node_folder() -> Iterator[Path]:
-    """The compiled recipes. Only a program below node/ can import the package by its name."""
+    """The recipes, compiled with `strict`. They can import the package only below node/."""
     with tempfile.TemporaryDirectory(dir=ROOT / "node/build", prefix="recipes-") as folder:
         config = {
             "extends": "../../tsconfig.json",
@@ -44,7 +47,7 @@ def node_folder() -> Iterator[Path]:
 
 @pytest.fixture(params=["python", "node"])
 def stage(request: pytest.FixtureRequest, redis_url: str, tmp_path: Path) -> Iterator[Stage]:
-    folder = tmp_path if request.param == "python" else request.getfixturevalue("node_folder")
+    folder = request.getfixturevalue("node_folder") if request.param == "node" else tmp_path
     programs = [*folder.glob("*.mjs"), *HERE.glob("recipe_worker.*")]
     files = marked("recipes/") | {path.name: path.read_text() for path in programs}
     with Stage(redis_url, request.param, files, folder) as stage:
@@ -63,9 +66,41 @@ def queue_up(stage: Stage, workers: list[Worker], call: tuple[str, ...], lock: s
     stage.wait_for_waiters(lock, len(workers))
 
 
+def test_python_recipes_pass_strict_mypy(tmp_path: Path) -> None:
+    write_files(tmp_path, marked("recipes/"))
+    mypy = [sys.executable, "-m", "mypy", "--strict", f"--cache-dir={TARGET / 'mypy-recipes'}"]
+    build([*mypy, "."], tmp_path)
+
+
+def test_each_recipe_names_its_file() -> None:
+    for name, code in marked("recipes/").items():
+        assert name in code.splitlines()[0]
+
+
 CACHED = ("cached", "price", "@compute")
+WAITERS = 1000
+also_in_asyncio = pytest.mark.parametrize("stage", ["python", "asyncio", "node"], indirect=True)
 
 
+@pytest.mark.parametrize(
+    ("stage", "waiters_in_redis"),
+    [("python", 7), ("gevent", 7), ("asyncio", 7), ("node", WAITERS)],
+    indirect=["stage"],
+)
+@pytest.mark.parametrize("holder_fails", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_cache_serves_many_waiters_in_one_process(
+    stage: Stage, waiters_in_redis: int, holder_fails: bool
+) -> None:
+    host = stage.start("cache")
+    assert host.call("call_together", WAITERS + 1, *CACHED) == ["compute"]
+    stage.wait_for_waiters("fill:price", waiters_in_redis)
+    if holder_fails:
+        assert host.call("raise", "the database is down") == ["compute"]
+    outcomes = {"7": WAITERS, "the database is down": 1} if holder_fails else {"7": WAITERS + 1}
+    assert host.answer("7") == ["returned", outcomes]
+
+
+@also_in_asyncio
 def test_cache_waiters_get_the_value_together(stage: Stage) -> None:
     holder, *waiters = (stage.start("cache") for _ in range(3))
     assert holder.call(*CACHED) == ["compute"]
@@ -85,6 +120,7 @@ def test_cache_waiters_get_the_value_together(stage: Stage) -> None:
         assert holder.call(*CACHED) == ["returned", ""], "a hit needs no lock"
 
 
+@also_in_asyncio
 def test_cache_is_filled_by_one_waiter_after_a_kill(stage: Stage) -> None:
     waiters = [stage.start("cache") for _ in range(2)]
     holder = stage.start("cache", ttl=SHORT_TTL)
@@ -96,6 +132,7 @@ def test_cache_is_filled_by_one_waiter_after_a_kill(stage: Stage) -> None:
     assert second.answer("7") == third.next() == ["returned", "7"]
 
 
+@also_in_asyncio
 def test_cache_after_an_error_a_loss_and_in_an_outage(stage: Stage) -> None:
     first, second = stage.start("cache", behind_network=True), stage.start("cache")
     assert first.call(*CACHED) == ["compute"]
@@ -130,6 +167,25 @@ def stored_refresh_token(stage: Stage) -> object:
     return json.loads(stage.redis.get("oauth:ada"))["refresh_token"]
 
 
+def age_tokens(stage: Stage, seconds: float) -> None:
+    tokens = json.loads(stage.redis.get("oauth:ada"))
+    tokens["expires_at"] -= seconds
+    stage.redis.set("oauth:ada", json.dumps(tokens))
+
+
+def test_oauth_token_is_used_for_most_of_any_lifetime(stage: Stage) -> None:
+    log_in(stage, "r0")
+    host = stage.start("oauth")
+    now = time.time()
+    for number, lifetime in enumerate([1, 30, 60, 61, 3600, 365 * 86_400], 1):
+        assert host.call("set_clock", now) == RETURNED
+        assert host.call(*ACCESS_TOKEN) == ["refresh", f"r{number - 1}"]
+        assert host.answer(issued(number, lifetime)) == ["returned", f"a{number}"]
+        assert host.call("set_clock", now + 0.85 * lifetime) == RETURNED
+        assert host.call(*ACCESS_TOKEN) == ["returned", f"a{number}"]
+        now += lifetime - 0.05
+
+
 def test_oauth_token_is_refreshed_by_one_waiter_after_a_kill(stage: Stage) -> None:
     log_in(stage, "r1")
     waiters = [stage.start("oauth") for _ in range(2)]
@@ -152,8 +208,9 @@ def test_oauth_token_is_stored_after_a_loss_unless_it_was_replaced(stage: Stage)
     stage.lose_unnoticed("refresh:ada")
     assert other.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     assert other.call("raise", "invalid_grant")[0] == "raised"
-    assert late.answer(issued(2, expires_in=1)) == ["returned", "a2"]
+    assert late.answer(issued(2)) == ["returned", "a2"]
 
+    age_tokens(stage, 3600)
     assert late.call(*ACCESS_TOKEN) == ["refresh", "r2"]
     stage.lose_unnoticed("refresh:ada")
     log_in(stage, "of a new login")
@@ -167,6 +224,7 @@ def test_oauth_token_survives_sparse_and_failed_responses(stage: Stage) -> None:
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     sparse = {"access_token": "a2", "refresh_token": None, "expires_in": "1"}
     assert host.answer(sparse) == ["returned", "a2"]
+    age_tokens(stage, 1)
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     assert host.answer({"access_token": None, "error": "slow_down"})[0] == "raised"
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
