@@ -2089,7 +2089,8 @@ int32_t fencelock_options_set_once(fencelock_options *options,
 
 /**
  * Makes the lock that of a job which runs on one host of many, once in each `period_ms`: 1 s to
- * 366 days. Call `fencelock_try_acquire` on each host from a timer with this period. It gives no
+ * 366 days. Call `fencelock_try_acquire` on each host at its start, and then from a timer with
+ * this period. For a job at a fixed hour, call it only at that hour. The call gives no
  * lease if the job is not due, or runs elsewhere. With a lease, do the job, call
  * `fencelock_lease_mark_done` if it has succeeded, and release the lease. Any thread.
  *

@@ -771,7 +771,7 @@ public:
   }
 
   /// Calls `job(lease)` if it is this host's turn, and returns whether it has. Call this on each
-  /// host from a timer with this period: the job then runs once in each period, and runs never
+  /// host at its start and then once in each period: the job runs that often, and runs never
   /// overlap. If the job throws, or its host dies, the next caller runs it. An outage throws.
   template <class Job>
   bool every(std::string_view name, std::chrono::milliseconds period, Job &&job) {

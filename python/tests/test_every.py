@@ -32,6 +32,25 @@ def test_a_job_that_a_call_would_not_run_is_refused(
     assert client.every(name, timedelta(hours=1), lambda: None)
 
 
+def test_a_job_that_exits_or_is_cancelled_warns(caplog: pytest.LogCaptureFixture) -> None:
+    def leave() -> None:
+        raise SystemExit(0)
+
+    async def cancel() -> None:
+        raise asyncio.CancelledError
+
+    async def main() -> None:
+        async with fencelock.aio.connect("memory:") as client:
+            with pytest.raises(asyncio.CancelledError):
+                await client.once("cancelled", "1", cancel)
+
+    with fencelock.connect("memory:") as client, pytest.raises(SystemExit):
+        client.every("exiting", HOUR, leave)
+    asyncio.run(main())
+    assert "was ended by SystemExit" in caplog.text
+    assert "was ended by CancelledError" in caplog.text
+
+
 def test_a_job_that_only_returns_its_work_has_failed(
     run: Run, client: fencelock.Client, url: str, name: str
 ) -> None:

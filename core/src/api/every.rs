@@ -10,8 +10,8 @@ use crate::base::options::LockSettings;
 
 impl Client {
     /// Describes a job that runs on one host of many, once in each `period`: 1 s to 366 days, on
-    /// Kubernetes 5 s at least. It starts no timer: call [`run`](Every::run) from a timer with this
-    /// period on each host.
+    /// Kubernetes 5 s at least. It starts no timer: call [`run`](Every::run) on each host at its
+    /// start and then once in each period, or at a fixed hour.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -304,7 +304,9 @@ export class Client implements AsyncDisposable {
     /**
      * Runs a periodic job if it is this host's turn.
      *
-     * This starts no timer: call it on each host from a timer with this period. The job then runs once in each period, and runs never
+     * This starts no timer: call it on each host at its start and then once in each period, or at a fixed hour.
+     *
+     * The job then runs once in each period, and runs never
      * overlap. A caller may come up to half a period early, so timers that jitter by less than that skip no tick. Missed periods are
      * not made up. If the job throws, or its host dies, the next caller runs it.
      *

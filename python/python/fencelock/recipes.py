@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
@@ -23,6 +23,7 @@ from fencelock._arguments._options import (
 from fencelock._arguments._signatures import read_signature
 from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
+from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard, job_scope, make_way
 from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
@@ -331,9 +332,26 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     return True
 
 
+@contextmanager
+def _warn_of_silent_exit(lease: LeaseBase) -> Iterator[None]:
+    """Warns if a job ends by an exception that prints no traceback, such as a cancellation."""
+    try:
+        yield
+    except BaseException as error:
+        if not isinstance(error, Exception | KeyboardInterrupt) and not lease.lost_reason():
+            logger.warning(
+                "the job of lock %r was ended by %s, so the next caller runs it again; "
+                "to end a job early as done, return from it",
+                lease.name,
+                type(error).__name__,
+                extra=log_extra(lease.name),
+            )
+        raise
+
+
 def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
     """Runs a job in the scope of its lease, and marks it as done."""
-    with job_scope(lease), CommitGuard(lease):
+    with _warn_of_silent_exit(lease), job_scope(lease), CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         refuse_deferred_work(job, result)
         if is_periodic:

@@ -25,7 +25,7 @@ from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import FencelockError
-from fencelock.recipes import LocksBase, job_arguments
+from fencelock.recipes import LocksBase, _warn_of_silent_exit, job_arguments
 
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
@@ -266,7 +266,7 @@ async def run_if_due(lock: Lock, job: Job) -> bool:
 
 async def _run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
     """As `fencelock.recipes.run_job`, for a job that may be a coroutine function."""
-    with CommitGuard(lease):
+    with _warn_of_silent_exit(lease), CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         if inspect.isawaitable(result):
             result = await result
