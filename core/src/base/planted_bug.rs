@@ -12,6 +12,8 @@ pub enum PlantedBug {
     AttemptTokenStored,
     /// An abandoned attempt is cancelled on another connection, so the cancel can overtake it.
     CancelElsewhere,
+    /// A single attempt ignores that it has overtaken a cancel by its own client.
+    CancelOvertaken,
     /// A lease that a message reports is valid for a TTL from the message's arrival, not from the
     /// request.
     DeadlineFromMessage,
@@ -27,10 +29,18 @@ pub enum PlantedBug {
     ForgottenEarly,
     /// A client that lets a lock linger relies on fences from before its connection broke.
     FencesAcrossConnections,
+    /// A close's grace period ends once no lease is held, although a release is still failing.
+    GraceEndsEarly,
+    /// A waiter accepts a grant that a message reports in a recovery pause.
+    GrantInPause,
     /// The client does not notice that a lease has expired.
     KeeperAsleep,
     /// A client keeps a lingering lock although another client is waiting for it.
     KeptFromOthers,
+    /// A release is sent on an idle lane without a check that the lane is still open.
+    LaneNotChecked,
+    /// A lane is used although it has reached another server than the shared connection.
+    LaneOnOtherServer,
     /// A new holder of a shared lock does not have the server admit the next waiters.
     NotAdmitted,
     /// A lease is not confirmed after a possible failover.
@@ -41,10 +51,18 @@ pub enum PlantedBug {
     OfferNotClaimed,
     /// A connection counts as open although its self-test was refused with `LOADING`.
     OpenedDespiteLoading,
+    /// A release is retried only until the lease's known end, which a renewal may have moved.
+    ReleaseGivenUp,
+    /// Recent releases are not repeated after a fail-over.
+    ReleaseNotRepeated,
     /// A single attempt ignores that it has overtaken a release by its own client.
     ReleaseOvertaken,
+    /// A connection that is given up closes normally, so the kernel still delivers its requests.
+    ResetOmitted,
     /// While one node of a cluster is silent, the requests to all nodes wait for a new slot map.
     SilentNodeBlocksAll,
+    /// `is_held` uses the time of the client's last event, and not the present.
+    StaleClock,
     /// A wait continues with its old token although the server has removed that token from the queue.
     TokenReused,
     /// A silent connection is closed, and its waiters are cancelled, before they have joined again.

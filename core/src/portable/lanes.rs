@@ -7,8 +7,8 @@ use super::{Client, Event};
 use crate::base::clock::Moment;
 use crate::base::ids::{CallId, ConnectionId, LoopId};
 use crate::client::{ConnectionEvent, Duty, LaneOutput, LaneUser, Route};
-use crate::protocol::Input;
 use crate::protocol::lane::Connected;
+use crate::protocol::{Failure, Input};
 
 /// The kind of caller that makes a client's next calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -35,6 +35,8 @@ pub(super) struct Callers {
     loops: Vec<(ConnectionId, LoopId)>,
     /// What the lanes of blocked loops have received; `None` while the loops run.
     unread: Option<Vec<(ConnectionId, Vec<u8>)>>,
+    /// The lanes that have broken while no thread was reading them.
+    broken: Vec<ConnectionId>,
     /// Whether requests are buffered instead of written.
     is_corked: bool,
     /// Whether this is the model checker's client, which keeps all its lanes open.
@@ -63,6 +65,14 @@ impl Client {
     /// Whether this connection is a lane.
     pub fn is_lane(&self, connection: u32) -> bool {
         self.inner.is_lane(ConnectionId(connection))
+    }
+
+    /// Breaks a lane that nobody reads now, so that only its next read fails. Returns false, and does
+    /// nothing, for any other connection.
+    pub fn break_unread_lane(&mut self, connection: u32) -> bool {
+        let is_unread = self.inner.is_lane_unread(ConnectionId(connection));
+        self.callers.broken.extend(is_unread.then_some(ConnectionId(connection)));
+        is_unread
     }
 
     /// Blocks the event loops, or lets them run again. While they are blocked, their lanes are read
@@ -198,6 +208,15 @@ impl Client {
                 self.buffer(lane, &mut bytes);
             }
             match duty {
+                Some(Duty::Read | Duty::Listen | Duty::Check)
+                    if self.callers.broken.contains(&lane) =>
+                {
+                    self.callers.broken.retain(|broken| *broken != lane);
+                    let failure = Failure::Broken("connection reset".to_owned());
+                    self.inner.lane_broken(lane, failure, self.now);
+                    self.take_outputs();
+                    at = 0;
+                }
                 Some(Duty::Read | Duty::Listen) => at += 1,
                 Some(Duty::Write { .. }) => {}
                 Some(Duty::Check) => {

@@ -107,6 +107,13 @@ impl Client {
         }
     }
 
+    /// Whether this is a lane for threads that none of them has borrowed.
+    #[cfg(feature = "model")]
+    pub(crate) fn is_lane_unread(&self, connection: ConnectionId) -> bool {
+        let open = self.lanes.open.get(&connection);
+        open.is_some_and(|open| open.user == LaneUser::Thread && open.loan == Loan::None)
+    }
+
     /// Whether a lane expects neither a response nor a message.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn is_lane_idle(&self, connection: ConnectionId) -> bool {

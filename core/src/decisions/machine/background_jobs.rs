@@ -12,6 +12,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
 use crate::base::ids::{CallId, Id, JobId, LeaseId};
 use crate::base::log_record::LogRecord;
+use crate::base::planted_bug::{self, PlantedBug};
 use crate::decisions::release::Backoff;
 use crate::decisions::waiter::Waiter;
 use crate::protocol::withdrawal::{Withdrawal, failure};
@@ -210,8 +211,9 @@ impl Machine {
         if let Some((claim, until)) = self.leases.claim_and_expiry(lease) {
             let backoff = Backoff::default();
             // A renewal without a response may have extended the lease until a TTL from now.
-            let retry_until =
-                if self.leases.renews(lease) { until.max(self.now + claim.ttl()) } else { until };
+            let renews =
+                self.leases.renews(lease) && !planted_bug::is_active(PlantedBug::ReleaseGivenUp);
+            let retry_until = if renews { until.max(self.now + claim.ttl()) } else { until };
             let job = BackgroundJob::Release {
                 lease,
                 claim,

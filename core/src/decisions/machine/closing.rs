@@ -10,6 +10,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
 use crate::base::ids::CallId;
 use crate::base::log_record::LogRecord;
+use crate::base::planted_bug::{self, PlantedBug};
 
 /// How long closing waits for the server after the grace period, or after its last release.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,7 +104,7 @@ impl Machine {
         match self.closing.as_ref().map(|closing| closing.stage) {
             Some(CloseStage::Releasing { .. }) => !self.background_jobs.has_stray_attempt(),
             Some(CloseStage::Disconnecting { keeps_unsent_bytes }) => keeps_unsent_bytes,
-            _ => false,
+            _ => planted_bug::is_active(PlantedBug::ResetOmitted),
         }
     }
 
@@ -126,6 +127,9 @@ impl Machine {
 
     /// Whether a lease is held, or the server has yet to confirm a release.
     fn has_unreleased_locks(&self) -> bool {
+        if planted_bug::is_active(PlantedBug::GraceEndsEarly) {
+            return !self.leases.held().is_empty();
+        }
         self.leases.any_unreleased()
             || self.background_jobs.unreleased().next().is_some()
             || self.token_calls.values().any(TokenCall::is_release)

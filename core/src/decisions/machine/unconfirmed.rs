@@ -61,6 +61,10 @@ pub(super) fn has_cancelled_acquire(undos: &Undos) -> bool {
 
 impl Unconfirmed {
     pub(super) fn add(&mut self, lock: &Arc<str>, undo: Undo) {
+        if planted_bug::is_active(PlantedBug::CancelOvertaken) && !matches!(undo, Undo::Release(_))
+        {
+            return;
+        }
         self.by_lock.entry(lock.clone()).or_default().insert(undo);
     }
 

@@ -107,6 +107,7 @@ impl RedisLane {
             .and_then(|reply| is_same_server(&reply).ok_or_else(|| unparsable_reply("a login")))
         {
             Ok(true) => {}
+            Ok(false) if planted_bug::is_active(PlantedBug::LaneOnOtherServer) => {}
             Ok(false) => {
                 self.report(LaneReport::OtherServer);
                 self.connection.end(moved().why);
