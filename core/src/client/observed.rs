@@ -29,9 +29,10 @@ impl Client {
     pub(crate) fn knows(&self, token: &Token) -> bool {
         let mut on_lanes = self.requests.all().filter(|request| request.lane.is_some());
         let is_on_lane = on_lanes.any(|request| match &request.receiver {
-            Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. }, _) => {
-                claim.token == *token
-            }
+            Receiver::Machine(
+                ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. },
+                _,
+            ) => claim.token == *token,
             receiver => matches!(receiver, Receiver::Machine(ReplyTo::Token { .. }, _)),
         });
         is_on_lane || self.protocol.redis().knows(token) || self.machine.knows(token)
