@@ -89,6 +89,9 @@ fn spec(name: &[u8]) -> Option<CommandSpec> {
         b"PTTL" => spec(2, read, |call| Ok(call.pttl())),
         b"PEXPIRE" => spec(-3, write, |call| call.pexpire()),
         b"TIME" => spec(1, read, |call| Ok(call.time())),
+        b"INFO" => {
+            spec(-1, read, |call| Ok(Reply::Text(call.keyspace.info.clone().unwrap_or_default())))
+        }
         b"HGET" => spec(3, read, |call| call.hget()),
         b"HMGET" => spec(-3, read, |call| call.hmget()),
         b"HLEN" => spec(2, read, |call| call.hlen()),

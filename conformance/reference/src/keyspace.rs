@@ -68,6 +68,7 @@ pub struct Keyspace {
     pattern_subscribers: BTreeSet<Connection>,
     out_of_memory: bool,
     pub(crate) is_read_only: bool,
+    pub(crate) info: Option<Bytes>,
 }
 
 impl Keyspace {
@@ -106,6 +107,11 @@ impl Keyspace {
     /// Makes every write of a script fail, as on a replica.
     pub fn set_read_only(&mut self, is_read_only: bool) {
         self.is_read_only = is_read_only;
+    }
+
+    /// Sets the reply to `INFO`, for any section.
+    pub fn set_info(&mut self, info: &str) {
+        self.info = Some(info.as_bytes().into());
     }
 
     /// Whether commands that may allocate currently fail.

@@ -22,7 +22,7 @@ use crate::disturbance::Subject;
 use crate::history::{Access, CallerId, Holding, Waiting};
 use crate::host::Process;
 use crate::ms;
-use crate::plan::WORK_TIME;
+use crate::plan::{Feature, WORK_TIME};
 use crate::rng::Rng;
 use crate::rules::{self, Backing, End, periodic};
 use crate::violation::Rule;
@@ -54,6 +54,8 @@ pub(crate) struct Caller {
     released: Option<Holding>,
     /// The task's extension, once it has begun.
     extension: Option<Extension>,
+    /// The task that the caller has just given up, and now tries once more without waiting.
+    given_up: Option<Task>,
     passing: Passing,
     watch: Watch,
 }
@@ -110,6 +112,7 @@ impl Caller {
             leases: Vec::new(),
             released: None,
             extension: None,
+            given_up: None,
             passing: Passing::default(),
             watch: Watch::default(),
         }
@@ -154,8 +157,10 @@ impl Caller {
         if process.is_closing() || now >= WORK_TIME && self.role != Role::Probe {
             return;
         }
-        let mut task =
-            Task::choose((self.role, self.id), (cx.plan, cx.profile), &mut self.rng, now);
+        let mut task = match self.given_up.take() {
+            Some(task) => Task { wait: Wait::Try, cancel_after: None, ..task },
+            None => Task::choose((self.role, self.id), (cx.plan, cx.profile), &mut self.rng, now),
+        };
         if let Role::Campaigner { outlasts, .. } = self.role {
             Self::plan_campaign(&mut task, outlasts, cx);
         } else if self.role == Role::Adopter && !self.receive_text(&mut task, cx) {
@@ -240,7 +245,12 @@ impl Caller {
         if let Some(call) = self.call.take() {
             process.give_up(call.id, cx.io.now);
         }
+        let tries_again = self.role == Role::Worker && cx.plan.has(Feature::TryAfterCancel);
+        self.given_up = self.task.take().map(|(task, _)| task).filter(|_| tries_again);
         self.end_task(cx);
+        if tries_again {
+            self.next = cx.io.now;
+        }
     }
 
     fn end_task(&mut self, cx: &mut Context<'_>) {
@@ -365,6 +375,7 @@ impl Caller {
         let remaining = process.client.remaining(lease, moment);
         // Callers without `linger` share a lock that lingers in their client.
         let lingers = cx.history.lingering.contains(&(self.id.client, lock.clone()));
+        let ttl = if lingers { cx.profile.longest_ttl() } else { task.ttl };
         Holding {
             caller: self.id,
             shard: cx.deployment.shard_of_lock(&lock),
@@ -372,6 +383,7 @@ impl Caller {
             access,
             fence: process.client.fence(lease),
             lingers,
+            ttl: task.settings.expiry.is_none().then_some(ttl),
             is_adopted: task.settings.adopt.is_some(),
             began,
             returned: cx.io.now,

@@ -64,6 +64,9 @@ pub trait Deployment {
         None
     }
 
+    /// Adds `recovery_pause` to the URL, on Redis.
+    fn enable_recovery_pause(&mut self, _has_older_client: bool) {}
+
     /// Makes the servers require the rotating password.
     fn require_login(&mut self) {}
 
@@ -126,11 +129,20 @@ pub struct Entry {
     pub until: Duration,
     /// The fencing token of the grant. Only Redis reports it.
     pub fence: Option<u64>,
+    /// The holder's slot. Only Redis reports it.
+    pub slot: Option<u16>,
 }
 
 impl Entry {
     pub(crate) fn holder(id: &str, label: &str, until: Duration) -> Self {
-        Self { id: id.to_owned(), label: label.to_owned(), is_holder: true, until, fence: None }
+        Self {
+            id: id.to_owned(),
+            label: label.to_owned(),
+            is_holder: true,
+            until,
+            fence: None,
+            slot: None,
+        }
     }
 
     pub(crate) fn waiter(id: &str, label: &str) -> Self {
@@ -172,4 +184,10 @@ pub struct Profile {
     pub notices_silence_late: bool,
     /// How a waiter learns that it is its turn.
     pub handover: Handover,
+}
+
+impl Profile {
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        crate::ms(self.ttls.iter().copied().max().unwrap_or(0))
+    }
 }

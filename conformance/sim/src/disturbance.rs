@@ -63,6 +63,15 @@ pub struct Disturbance {
     pub forgets_places: bool,
     /// Whether fencing tokens may fall or repeat from now on.
     pub breaks_fencing: bool,
+    /// Whether releases succeed all the same, as on a full Redis.
+    pub spares_releases: bool,
+    /// Whether Redis forgets leases, which their holders restore in a recovery pause. Only a lock
+    /// with a fixed expiry may be lost, or have two holders.
+    pub needs_reclaims: bool,
+    /// Whether this is a client's recovery pause on Redis.
+    pub pauses_grants: bool,
+    /// Whether a lease may not be restorable in that pause. It must still overlap no other.
+    pub hinders_reclaims: bool,
 }
 
 impl Disturbance {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::caller::RESPONSE_TIMEOUT;
 use crate::disturbance::Disturbance;
 use crate::ms;
 use crate::network::{Aim, Direction, Effect, Hit, Hold, HoldKind, NodeId, Socket, SocketId};
@@ -24,6 +25,11 @@ pub(crate) const NAMES: &[&str] = &[
     "force-release",
 ];
 
+/// Cuts a client off, whose requests TCP then sends again with growing pauses.
+pub(crate) const LOST_PACKETS: &str = "lost-packets";
+/// Closes the threads' idle lanes, as a server's idle timeout does. That may cost nothing.
+pub(crate) const CLOSE_IDLE_LANES: &str = "close-idle-lanes";
+
 /// The faults that hit single packets; see [`Effect`].
 pub(crate) const LOSSY_LINKS: &str = "lossy-links";
 pub(crate) const STRANDED_REQUESTS: &str = "stranded-requests";
@@ -44,7 +50,7 @@ impl World<'_> {
         if self.inject_extra(fault) || self.aim(fault) {
             return;
         }
-        if !NAMES.contains(&fault.name) {
+        if !NAMES.contains(&fault.name) && ![LOST_PACKETS, CLOSE_IDLE_LANES].contains(&fault.name) {
             self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
             return self.deployment.inject(&mut self.io, fault);
         }
@@ -85,6 +91,19 @@ impl World<'_> {
                 let node = Some(node).filter(|_| rng.one_in(2));
                 self.io.network.holds.push(hold(Some(client), node, HoldKind::Partition));
                 Disturbance { shard: node.and(shard), outage: length + ms(1_000), ..of_client }
+            }
+            LOST_PACKETS => {
+                self.io.network.holds.push(hold(Some(client), None, HoldKind::Loss));
+                // A connection stays silent for up to as long again, unless its client replaces it.
+                let limit =
+                    if self.profile.notices_silence_late { RESPONSE_TIMEOUT } else { ms(1_000) };
+                Disturbance { outage: length + length.min(limit) + ms(1_000), ..of_client }
+            }
+            CLOSE_IDLE_LANES => {
+                return self
+                    .hosts
+                    .iter_mut()
+                    .for_each(|host| host.lanes_break_until = now + length);
             }
             "no-new-connections" => return self.refuse_connections(&mut rng, node, length),
             "pause-client" => {

@@ -65,6 +65,8 @@ pub(crate) struct Holding {
     pub(crate) access: Access,
     pub(crate) fence: u64,
     pub(crate) lingers: bool,
+    /// The TTL, or a bound for it if the lock lingers; `None` for a fixed expiry.
+    pub(crate) ttl: Option<Duration>,
     /// Whether the lease was adopted, which passes over all waiters.
     pub(crate) is_adopted: bool,
     /// When the acquire was called, and when it returned.
@@ -94,7 +96,16 @@ impl Holding {
 
     /// Whether a fault may have taken the lease from its holder, in one of the documented ways.
     pub(crate) fn may_be_taken(&self, io: &Io) -> bool {
-        self.may_overlap(self, io)
+        let mut faults = io.disturbances.affecting(self.subject(), self.earliest_grant(), io.now);
+        self.may_overlap(self, io) || faults.any(|one| one.hinders_reclaims)
+    }
+
+    /// Whether Redis may have forgotten the lease, and has not renewed it since.
+    pub(crate) fn awaits_reclaim(&self, io: &Io) -> bool {
+        let mut faults = io.disturbances.affecting(self.subject(), self.earliest_grant(), io.now);
+        faults.any(|one| {
+            one.needs_reclaims && self.ttl.is_some_and(|ttl| self.until <= one.from + ttl)
+        })
     }
 
     /// Whether the servers may say that they don't have the lease.
@@ -105,7 +116,9 @@ impl Holding {
     /// Whether a documented way to two holders has happened since either lease was requested.
     pub(crate) fn may_overlap(&self, other: &Self, io: &Io) -> bool {
         let from = self.earliest_grant().min(other.earliest_grant());
-        io.disturbances.affecting(self.subject(), from, io.now).any(|one| one.breaks_exclusion)
+        let has_fixed_expiry = self.ttl.and(other.ttl).is_none();
+        let mut faults = io.disturbances.affecting(self.subject(), from, io.now);
+        faults.any(|one| one.breaks_exclusion || one.needs_reclaims && has_fixed_expiry)
     }
 }
 

@@ -32,6 +32,8 @@ const CLOSE_TIME: Duration = ms(1_500);
 const MAX_RELEASE_TIME: Duration = ms(20_000);
 /// How long a process that has crashed in a job takes to start again.
 const RESTART_TIME: Duration = ms(500);
+/// After how long without a packet a lane counts as idle.
+const LANE_IDLE_TIME: Duration = ms(50);
 
 thread_local! {
     /// The randomness and the time of day for the clients, which take plain functions for both.
@@ -79,6 +81,10 @@ pub(crate) struct Host {
     paused_until: Duration,
     /// Until when the callers don't run, while the engine does.
     blocked_until: Duration,
+    /// Whether the process has not run since its last pause.
+    was_paused: bool,
+    /// Until when the threads' lanes break as soon as they are idle.
+    pub(crate) lanes_break_until: Duration,
     has_probed: bool,
     /// The locks to release by force at the next turn.
     to_force: Vec<&'static str>,
@@ -157,6 +163,19 @@ impl Process {
         }
     }
 
+    /// Breaks the idle lanes that no thread reads, so that the client notices at their next use.
+    fn break_idle_lanes(&mut self, cx: &mut Context<'_>) {
+        self.sockets.retain(|&connection, &mut socket| {
+            let is_idle = cx.io.network.last_arrival(socket) + LANE_IDLE_TIME < cx.io.now;
+            let breaks = is_idle && self.client.break_unread_lane(connection);
+            if breaks {
+                cx.io.note_on(socket, || "the idle lane breaks".to_owned());
+                cx.io.network.abort(socket, cx.io.now);
+            }
+            !breaks
+        });
+    }
+
     fn connect(&mut self, number: usize, connection: u32, to: &Address, cx: &mut Context<'_>) {
         let node = match to {
             Address::Host((host, port)) => cx.deployment.resolve(host, *port),
@@ -180,6 +199,8 @@ impl Host {
             callers: Vec::new(),
             paused_until: Duration::ZERO,
             blocked_until: Duration::ZERO,
+            was_paused: false,
+            lanes_break_until: Duration::ZERO,
             has_probed: false,
             to_force: Vec::new(),
         }
@@ -257,6 +278,7 @@ impl Host {
     pub(crate) fn pause(&mut self, until: Duration) {
         self.paused_until = self.paused_until.max(until);
         self.next = self.next.max(until);
+        self.was_paused = true;
         for call in self.callers.iter_mut().filter_map(|caller| caller.call.as_mut()) {
             // A request that is retried after the pause gets a new response timeout.
             call.deadline = call.deadline.max(until + ms(11_000));
@@ -299,11 +321,26 @@ impl Host {
         self.callers.iter().find(|caller| !caller.is_idle()).map(Caller::lock_name)
     }
 
+    /// After half of the pauses, lets the callers run before the client's timers and sockets do.
+    fn resume(&mut self, cx: &mut Context<'_>) {
+        let callers_are_first = std::mem::take(&mut self.was_paused)
+            && self.blocked_until <= cx.io.now
+            && self.rng.one_in(2);
+        let Some(mut process) = self.process.take_if(|_| callers_are_first) else { return };
+        // `is_held` makes the client notice a loss, which would hide a stale clock in other calls.
+        if self.rng.one_in(2) {
+            self.callers.iter().for_each(|caller| caller.check_leases(&mut process, cx));
+        }
+        self.run_callers(&mut process, cx);
+        self.process = Some(process);
+    }
+
     /// Passes a packet to the client, if its connection is still open.
     pub(crate) fn receive(&mut self, socket: SocketId, payload: &Payload, cx: &mut Context<'_>) {
+        let mut sockets = self.process.iter().flat_map(|process| &process.sockets);
+        let Some((&connection, _)) = sockets.find(|(_, known)| **known == socket) else { return };
+        self.resume(cx);
         let Some(process) = &mut self.process else { return };
-        let found = process.sockets.iter().find(|(_, known)| **known == socket);
-        let Some((&connection, _)) = found else { return };
         let moment = process.moment(cx.io.now);
         process.client.block_loops(cx.io.now < self.blocked_until, moment);
         match payload {
@@ -321,7 +358,9 @@ impl Host {
             Payload::Close => {
                 cx.io.note_on(socket, || "the client sees the connection end".to_owned());
                 process.sockets.remove(&connection);
-                process.client.broken(connection, 0, "connection reset", moment);
+                if !process.client.break_unread_lane(connection) {
+                    process.client.broken(connection, 0, "connection reset", moment);
+                }
             }
         }
         self.run(cx);
@@ -334,6 +373,7 @@ impl Host {
             cx.io.note(|| format!("FAULT client {} crashes in its job", self.number));
             return self.stop(cx, now + RESTART_TIME);
         }
+        self.resume(cx);
         if self.process.is_none() {
             self.start(cx);
         }
@@ -343,6 +383,9 @@ impl Host {
         let Some(mut process) = self.process.take() else { return };
         let moment = process.moment(now);
         process.client.block_loops(now < self.blocked_until, moment);
+        if now < self.lanes_break_until {
+            process.break_idle_lanes(cx);
+        }
         for Answer { call, result, .. } in process.answers.extract_if(.., |it| it.at <= now) {
             process.client.credentials(call, result, moment);
         }
@@ -407,12 +450,13 @@ impl Host {
             process.client.force_release(call, lock, moment);
         }
         if process.close_at <= now {
-            let (call, grace) = (process.next_call(), ms(self.rng.pick(&[0, 0, 2_000])));
+            let (call, grace) = (process.next_call(), ms(self.rng.pick(&[0, 10_000, 2_000])));
             cx.io.note(|| format!("client {} closes, with a grace of {grace:?}", self.number));
             process.close_at = Duration::MAX;
             process.closing = Some((call, now + grace + CLOSE_TIME));
             process.grace_end = now + grace * 98 / 100;
             cx.history.closing(self.number);
+            cx.history.acquires.begin_grace(self.number, process.grace_end);
             process.client.close(call, grace, moment);
         }
     }
@@ -450,7 +494,13 @@ impl Host {
                     cx.io.note(|| format!("client {number} asks for credentials: {answer:?}"));
                     process.answers.extend(answer);
                 }
-                Event::Close(connection) | Event::Reset(connection) => {
+                Event::Reset(connection) => {
+                    if let Some(socket) = process.sockets.remove(&connection) {
+                        cx.io.note_on(socket, || "the client resets the connection".to_owned());
+                        cx.io.network.abort(socket, cx.io.now);
+                    }
+                }
+                Event::Close(connection) => {
                     if let Some(socket) = process.sockets.remove(&connection) {
                         cx.io.note_on(socket, || "the client closes the connection".to_owned());
                         cx.io.network.send(socket, Direction::ToNode, Payload::Close, cx.io.now);

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use fencelock::model::{PlantedBug, with_planted_bug};
-use fencelock_sim::{BACKENDS, Backend, Failure, Plan, Search, Tally, run_with_timeline, shrink};
+use fencelock_sim::{
+    BACKENDS, Backend, Failure, Feature, Plan, Search, Tally, run_with_timeline, shrink,
+};
 
 // The system's allocator would take a large part of each run, as Lua also allocates through it.
 #[global_allocator]
@@ -18,11 +20,12 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --keep-going  does not shrink a failure, and continues the search
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
 --periodic    runs only the seeds with a periodic job
+--pause       runs only the seeds with recovery_pause
 --threads N   searches on this many threads
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const BUGS: [PlantedBug; 8] = [
+const BUGS: [PlantedBug; 17] = [
     PlantedBug::OpenedDespiteLoading,
     PlantedBug::UnsubscribedInStall,
     PlantedBug::SilentNodeBlocksAll,
@@ -31,10 +34,18 @@ const BUGS: [PlantedBug; 8] = [
     PlantedBug::WatermarkOmitted,
     PlantedBug::WithdrawnAttemptLeased,
     PlantedBug::DueTimeFromStart,
+    PlantedBug::ResetOmitted,
+    PlantedBug::CancelOvertaken,
+    PlantedBug::GraceEndsEarly,
+    PlantedBug::StaleClock,
+    PlantedBug::LaneNotChecked,
+    PlantedBug::LaneOnOtherServer,
+    PlantedBug::ReleaseGivenUp,
+    PlantedBug::ReleaseNotRepeated,
+    PlantedBug::GrantInPause,
 ];
 
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 struct Options {
     seed: Option<u64>,
     from: Option<u64>,
@@ -47,7 +58,7 @@ struct Options {
     /// Whether to list failing seeds without shrinking them, until the time is over.
     keep_going: bool,
     needs_extras: bool,
-    needs_periodic_job: bool,
+    needed_feature: Option<Feature>,
 }
 
 fn parse() -> Result<Options, String> {
@@ -65,7 +76,8 @@ fn parse() -> Result<Options, String> {
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
             "--extras" => options.needs_extras = true,
-            "--periodic" => options.needs_periodic_job = true,
+            "--periodic" => options.needed_feature = Some(Feature::Periodic),
+            "--pause" => options.needed_feature = Some(Feature::RecoveryPause),
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),
         }
@@ -150,7 +162,7 @@ fn search(options: &Options) -> bool {
     let work = |offset| {
         let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };
         search.needs_extras = options.needs_extras;
-        search.needs_periodic_job = options.needs_periodic_job;
+        search.needed_feature = options.needed_feature;
         let mut failures = 0_u64;
         while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
             failures += 1;

@@ -2,6 +2,7 @@
 //! delay them, split them, hold them back or drop them all.
 
 mod aimed;
+mod losses;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -53,6 +54,8 @@ pub(crate) struct Socket {
     last_arrival: [Duration; 2],
     /// How much later than others this connection resumes after a hold.
     lag: Duration,
+    /// The first packet to the node that was lost, and when the client's kernel sends it again.
+    lost: Option<(u64, Duration)>,
 }
 
 /// A rule that delays packets for a time.
@@ -68,6 +71,8 @@ pub(crate) struct Hold {
 pub(crate) enum HoldKind {
     /// No packet passes. TCP sends them again afterwards.
     Partition,
+    /// As `Partition`, but a request is sent again only after TCP's growing pauses.
+    Loss,
     /// The node reads nothing, but its kernel accepts connections.
     NodeStalled,
     ClientPaused,
@@ -93,7 +98,7 @@ impl Hold {
         let (is_to_node, is_open) =
             (packet.direction == Direction::ToNode, packet.payload == Payload::Open);
         match self.kind {
-            HoldKind::Partition => true,
+            HoldKind::Partition | HoldKind::Loss => true,
             HoldKind::NodeStalled => is_to_node && !is_open,
             HoldKind::ClientPaused => !is_to_node,
             // The end of a connection must not overtake its start.
@@ -149,6 +154,7 @@ impl Network {
             last_sent: [Duration::MAX; 2],
             last_arrival: [now; 2],
             lag: self.rng.millis(0..2),
+            lost: None,
         };
         for hold in self.holds.iter().filter(|hold| hold.until > now) {
             let opens_at = match hold.kind {
@@ -192,6 +198,9 @@ impl Network {
         let hit = matches!(payload, Payload::Data(_)).then(|| self.find_hit(id, to, now)).flatten();
         let delay = hit.filter(|hit| !matches!(hit.effect, Effect::Cut(_))).map(|hit| hit.length);
         let arrival = arrival + delay.unwrap_or_default();
+        if is_request {
+            self.note_loss(id, hit, arrival, now);
+        }
         match payload {
             Payload::Data(bytes) if splits => {
                 let (mut rest, mut arrival) = (&bytes[..], arrival);
@@ -233,6 +242,12 @@ impl Network {
             self.socket(id).drops[direction as usize] = false;
             self.send(id, direction, Payload::Close, now);
         }
+    }
+
+    /// When the last packet of a connection has arrived, or will arrive unless it is held back.
+    pub(crate) fn last_arrival(&self, id: SocketId) -> Duration {
+        let [to_node, to_client] = self.sockets[id as usize].last_arrival;
+        to_node.max(to_client)
     }
 
     pub(crate) fn next_arrival(&self) -> Duration {

@@ -1,11 +1,14 @@
 //! What a seed chooses before its run: the backend, the clients, the features and the faults.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::defect::Defect;
 use crate::deployment::Deployment;
-use crate::faults::{AIMING_TIME, CUT_AFTER_REQUEST, LOSSY_LINKS, STRANDED_REQUESTS};
+use crate::faults::{
+    AIMING_TIME, CLOSE_IDLE_LANES, CUT_AFTER_REQUEST, LOSSY_LINKS, LOST_PACKETS, STRANDED_REQUESTS,
+};
 use crate::kubernetes::Kubernetes;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
@@ -101,6 +104,12 @@ pub enum Feature {
     OutlastOutage,
     /// A job that each client's timer calls, and that runs once in each period.
     Periodic,
+    /// Callers that try their lock once more, right after they have given up their acquire.
+    TryAfterCancel,
+    /// Clients of Redis with `recovery_pause`.
+    RecoveryPause,
+    /// A further client without that option, whose cancels hand locks over in the pause.
+    OlderClient,
 }
 
 const FEATURES: [Feature; 17] = {
@@ -208,6 +217,62 @@ impl Plan {
         .with_aimed_faults(profile.ttls)
         .with_extras(deployment.extras())
         .with_periodic_job(profile.unsupported)
+        .with_connection_faults()
+        .with_recovery_pause()
+    }
+
+    /// Adds a fault at a random time, and returns it.
+    fn add_fault(&mut self, name: &'static str, lengths: Range<u64>, rng: &mut Rng) -> Fault {
+        let length = rng.millis(lengths);
+        let at = rng.millis(0..60_000).min(WORK_TIME.saturating_sub(length));
+        let fault = Fault { name, at, length, seed: rng.bits() };
+        self.insert_fault(fault);
+        fault
+    }
+
+    fn insert_fault(&mut self, fault: Fault) {
+        self.faults.insert(self.faults.partition_point(|other| other.at <= fault.at), fault);
+    }
+
+    /// Lets some plans lose packets, break idle lanes, move an address, or overtake cancels.
+    fn with_connection_faults(mut self) -> Self {
+        let mut rng = Rng::new(self.seed, 10);
+        self.features.extend(rng.one_in(2).then_some(Feature::TryAfterCancel));
+        for _ in 0..rng.pick(&[0, 0, 0, 3]) {
+            self.add_fault(LOST_PACKETS, 1_000..9_000, &mut rng);
+        }
+        if rng.one_in(3) && self.has(Feature::Lanes) {
+            self.add_fault(CLOSE_IDLE_LANES, 20_000..60_000, &mut rng);
+        }
+        if rng.one_in(5) && self.backend.name == "redis" {
+            self.add_fault("move-address", 1_000..15_000, &mut rng);
+        }
+        self
+    }
+
+    /// Gives a third of the plans for Redis the option `recovery_pause`, and faults that lose leases.
+    fn with_recovery_pause(mut self) -> Self {
+        let names: &[&str] = match self.backend.name {
+            "redis" => &["restart-empty", "restart-stale"],
+            "sentinel" => &["restart-empty", "restart-stale", "fail-over-crashed", "fail-back"],
+            "cluster" => &["restart-empty", "restart-stale", "fail-over-crashed"],
+            _ => return self,
+        };
+        let mut rng = Rng::new(self.seed, 11);
+        if !rng.one_in(3) {
+            return self;
+        }
+        self.features.push(Feature::RecoveryPause);
+        self.features.extend(rng.one_in(3).then_some(Feature::OlderClient));
+        for _ in 0..rng.number(1..4) {
+            let fault = self.add_fault(rng.pick(names), 20..rng.pick(&[300, 3_000]), &mut rng);
+            let name = if fault.name.starts_with("restart") { "snapshot" } else { "cut-replica" };
+            let at = fault.at.saturating_sub(rng.millis(500..4_000));
+            // A fault with the same seed has the same victim.
+            let length = fault.at.saturating_sub(at);
+            self.insert_fault(Fault { name, at, length, seed: fault.seed });
+        }
+        self
     }
 
     /// Lets some plans have a split or a move of a slot that outlasts the TTLs, and dropped leases.

@@ -22,8 +22,8 @@ pub struct Search {
     pub backend: Option<Backend>,
     /// Whether to skip the seeds without [extras](crate::extras).
     pub needs_extras: bool,
-    /// Whether to skip the seeds without the periodic job.
-    pub needs_periodic_job: bool,
+    /// A feature without which a seed is skipped.
+    pub needed_feature: Option<Feature>,
     /// The number of runs so far.
     pub runs: u64,
     /// The number of leases in those runs.
@@ -40,7 +40,7 @@ impl Search {
             step: 1,
             backend,
             needs_extras: false,
-            needs_periodic_job: false,
+            needed_feature: None,
             runs: 0,
             leases: 0,
             tally: Tally::default(),
@@ -53,7 +53,7 @@ impl Search {
             let plan = Plan::new(self.seed, self.backend);
             self.seed = self.seed.wrapping_add(self.step);
             if self.needs_extras && !plan.has_extras()
-                || self.needs_periodic_job && !plan.has(Feature::Periodic)
+                || self.needed_feature.is_some_and(|feature| !plan.has(feature))
             {
                 continue;
             }

@@ -17,7 +17,7 @@ pub enum Rule {
     JobRate,
     /// A periodic job is skipped only while it runs, or is not due.
     SkipHasCause,
-    /// After a success, the servers have the marker of that run, and no other.
+    /// After a success, the servers have the marker of that run, and no other. They never lack one.
     JobIsRecorded,
     /// Waiters are served first come, first served.
     Order,
@@ -45,6 +45,8 @@ pub enum Rule {
     Passing,
     /// A watch reports true changes of the leader, and in time.
     Watch,
+    /// A client uses one server at a time, even if its address moves.
+    OneServer,
     /// No error and no log line shows a password, or the token of a detached lease.
     Secrecy,
     /// The client neither panics nor spins.

@@ -158,6 +158,10 @@ impl Task {
             task.names[0] = EXCLUSIVE_LOCKS[0].into();
             (task.wait, task.hold) = (Wait::Forever, rng.millis(200..1_500));
         }
+        if plan.has(Feature::RecoveryPause) && rng.one_in(8) {
+            // Only a lease that outlasts the pause shows whether it was restored correctly.
+            task.hold = rng.millis(12_000..20_000);
+        }
         let uses = |rng: &mut Rng, feature, one_in| rng.one_in(one_in) && plan.has(feature);
         if uses(rng, Feature::Cancel, 5) {
             let longest = rng.pick(&[2, 20, 2_000]);

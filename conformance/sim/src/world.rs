@@ -90,6 +90,9 @@ impl<'a> World<'a> {
         if plan.has(Feature::Credentials) {
             deployment.require_login();
         }
+        if plan.has(Feature::RecoveryPause) {
+            deployment.enable_recovery_pause(plan.has(Feature::OlderClient));
+        }
         Self {
             plan,
             profile: deployment.profile(),

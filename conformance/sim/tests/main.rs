@@ -4,6 +4,8 @@
 
 mod directed;
 mod kubernetes;
+mod pause;
+mod planted;
 mod postgres;
 mod redis;
 mod releases;

@@ -35,7 +35,8 @@ impl Caller {
         // An acquire of a job's lock or of several locks may need any shard.
         let subject = Subject { client: self.id.client, lock: &lock, shard: None };
         let since = if self.step == Step::Acquire { *began } else { self.called };
-        let is_disturbed = cx.io.disturbances.affecting(subject, since, cx.io.now).count() > 0;
+        let is_disturbed = (cx.io.disturbances.affecting(subject, since, cx.io.now))
+            .any(|one| !(one.spares_releases && self.step == Step::Release));
         // A request that is sent just before the time limit can't get its response in time.
         let has_more = task.has_requests_after_wait(cx.profile);
         let is_hasty = self.step == Step::Acquire
@@ -81,8 +82,29 @@ impl Caller {
             let message = format!("{:?} of {} failed without a cause: {error}", self.step, self.id);
             cx.io.fail(Rule::ErrorHasCause, Some(&lock), message);
         }
+        if error.kind() == ErrorKind::AcquireTimeout && !is_disturbed {
+            self.check_named_holder(error, cx);
+        }
         if self.step == Step::Acquire && self.role != Role::Adopter {
             self.check_patience(error, (task, *began), cx);
+        }
+    }
+
+    /// Checks that a timeout without a fault names the holder, if that has had the lock for a while.
+    fn check_named_holder(&self, error: &Error, cx: &mut Context<'_>) {
+        let (lock, now) = (error.lock().unwrap_or_default(), cx.io.now);
+        let is_steady = |it: &&Holding| {
+            *it.lock == *lock
+                && it.returned + PROMPT < now
+                && now < it.until
+                && !it.may_be_taken(cx.io)
+        };
+        let Some(holding) = cx.history.holdings.iter().find(is_steady) else { return };
+        let mut named = error.inspection().into_iter().flat_map(|seen| &seen.holders);
+        // A lingering lock has other fences, and an evicted record has none.
+        if !named.any(|it| holding.lingers || it.fence.is_none_or(|fence| fence == holding.fence)) {
+            let message = format!("the timeout of {} omits {}: {error}", self.id, holding.caller);
+            cx.io.fail(Rule::ErrorHasCause, Some(lock), message);
         }
     }
 
@@ -162,8 +184,9 @@ impl Caller {
         let faults = cx.io.disturbances.affecting(subject, self.called, now);
         let (is_calm, has_old_primary) =
             (faults.clone().count() == 0, faults.clone().any(|one| one.undoes_writes));
-        // A retry finds its token spent if the first request's lease has ended early.
-        let may_be_spent = faults.clone().any(|one| one.breaks_exclusion);
+        // A retry finds its token spent if the first request got a lease, which a fault has ended.
+        let may_be_spent = cx.history.acquires.placed_at(self.id).is_some()
+            && faults.clone().any(|one| one.breaks_exclusion && self.called <= one.until);
         drop(faults);
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
@@ -206,15 +229,24 @@ impl Caller {
             && faults.all(|one| one.ends_leases && one.outage.is_zero())
     }
 
-    /// Checks that a lease that is about to end is held unless its loss was reported.
+    /// Asks for each lease whether it is held, as a holder does before a write.
+    pub(crate) fn check_leases(&self, process: &mut Process, cx: &mut Context<'_>) {
+        self.leases.iter().for_each(|lease| self.check_is_held(lease, process, cx));
+    }
+
+    /// Checks that a lease is held until it runs out or its loss is reported, and no longer.
     pub(super) fn check_is_held(&self, lease: &Lease, process: &mut Process, cx: &mut Context<'_>) {
         let (Handle::Lease(id), moment) = (&lease.handle, process.moment(cx.io.now)) else {
             return;
         };
         let until = cx.history.holding(self.id, &lease.lock).map(|holding| holding.until);
         let is_held = process.client.is_held(*id, moment);
-        // A lease that has just run out is reported after this check.
-        if is_held != until.is_some_and(|until| cx.io.now < until) && (is_held == lease.is_lost) {
+        let is_wrong = if is_held {
+            lease.is_lost || process.client.lease(*id).is_none_or(|held| held.until <= moment)
+        } else {
+            until.is_some_and(|until| cx.io.now < until)
+        };
+        if is_wrong {
             let message = format!("is_held is {is_held} for the lease of {}", self.id);
             cx.io.fail(Rule::LossIsReported, Some(&lease.lock), message);
         }
@@ -285,7 +317,10 @@ fn is_loss_explained(
     if holding.may_be_taken(cx.io) && (is_gone || is_granted_again(holding, cx)) {
         return true;
     }
-    if !is_gone && matches!(reason, LossReason::Refused | LossReason::FailedOver) {
+    // With a recovery pause, a holder that reaches the new server in time keeps its lease.
+    let is_restorable = now < holding.until && recent.clone().any(|one| one.needs_reclaims);
+    if (!is_gone || is_restorable) && matches!(reason, LossReason::Refused | LossReason::FailedOver)
+    {
         return false;
     }
     // A lease counts from its request, so a slow response can leave no time to renew it.

@@ -34,6 +34,7 @@ impl Locks {
             until: changed
                 + Duration::from_secs(spec["leaseDurationSeconds"].as_u64().unwrap_or(0)),
             fence: None,
+            slot: None,
         });
         let mut queue: Vec<_> = notes.as_object().into_iter().flatten().filter_map(place).collect();
         queue.sort_unstable();

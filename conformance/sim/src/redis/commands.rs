@@ -1,5 +1,7 @@
 //! The commands of a Redis 7 that clients send outside of scripts.
 
+use std::time::Duration;
+
 use fencelock_reference::Published;
 
 use super::resp::{Reply, number};
@@ -45,7 +47,7 @@ impl Redis {
                 self.session(id).is_resp3 |= !version.is_empty();
                 self.hello(node)
             }
-            [b"INFO", ..] => self.info(node),
+            [b"INFO", ..] => Reply::text(self.info(node, io.now)),
             [b"CLIENT", b"INFO"] => Reply::text(format!("id={id} addr={}\n", client_address(id))),
             [b"CLIENT", b"TRACKING", ..] => {
                 self.session(id).is_tracking = true;
@@ -75,12 +77,14 @@ impl Redis {
         Reply::Map(fields.map(Reply::text).into())
     }
 
-    fn info(&self, node: NodeId) -> Reply {
+    pub(super) fn info(&self, node: NodeId, now: Duration) -> String {
         let (mode, replicas) = (self.mode(), usize::from(self.replica_of(node).is_some()));
-        Reply::text(format!(
+        let role = if self.servers[node].is_primary { "master" } else { "slave" };
+        format!(
             "redis_mode:{mode}\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
-             connected_slaves:{replicas}\r\n"
-        ))
+             role:{role}\r\nconnected_slaves:{replicas}\r\n{}",
+            self.servers[node].history.info(node, now)
+        )
     }
 
     fn pub_sub(&mut self, io: &mut Io, id: SocketId, node: NodeId, words: &[&[u8]]) -> Reply {
@@ -94,6 +98,7 @@ impl Redis {
         };
         match *words {
             [b"SUBSCRIBE", channel] => {
+                self.servers[node].clients.insert(io.network.socket(id).client);
                 self.servers[node].keyspace.subscribe(id, channel);
                 self.session(id).channels.insert(channel.to_vec());
                 confirmation("subscribe", channel, self.session(id).channels.len())

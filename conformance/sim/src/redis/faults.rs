@@ -37,7 +37,7 @@ const NAMES: [&str; 19] = [
     "move-slot",
 ];
 /// The locks that are evicted, and whose slots move.
-const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
+pub(super) const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
 /// How long a client may take to go on after an error: its longest pause between retries.
 const BACKOFF: Duration = ms(1_200);
 /// How long after a take-over all Sentinels have announced it.
@@ -63,29 +63,42 @@ impl Redis {
         let (node, until) = (self.shards[shard].primary, now + length);
         let lasting = Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
         let lasting = Disturbance { shard: self.shard_of_node(node), ..lasting };
-        let needs_shard = fault.name.starts_with("restart") || fault.name.starts_with("fail-over");
+        let needs_shard =
+            ["restart", "fail-", "move-address"].iter().any(|it| fault.name.starts_with(it));
         if needs_shard && !self.reserve(shard, now, until) {
             return;
         }
         let disturbance = match fault.name {
             "stall" | "short-stall" => {
-                io.stall(if self.proxy.is_some() { 0 } else { node }, until);
+                let has_one_address = matches!(self.topology, Topology::Single | Topology::Proxy);
+                io.stall(if has_one_address { 0 } else { node }, until);
                 Disturbance { outage: length + ms(100), reorders: false, ..lasting }
             }
-            "restart" | "restart-empty" => {
+            "snapshot" => {
+                self.servers[node].snapshot = self.keyspace(node, now).clone();
+                return;
+            }
+            "restart" | "restart-empty" | "restart-stale" => {
                 self.restart(io, node, length * rng.pick(&[0, 1, 2, 4]) / 4, length);
-                let loses_data = fault.name == "restart-empty";
-                if loses_data {
-                    self.servers[node].keyspace.flush();
-                }
+                self.load_data(node, fault.name, lasting)
+            }
+            "move-address" => {
+                self.move_address(until);
                 Disturbance {
-                    loses_data,
-                    breaks_exclusion: loses_data,
-                    ends_leases: true,
-                    is_announced: self.proxy.is_none(),
-                    forgets_places: loses_data,
+                    loses_data: true,
+                    breaks_exclusion: true,
+                    undoes_writes: true,
                     ..lasting
                 }
+            }
+            "fail-back" => {
+                // The primary gets its lagging replica's data, and is promoted again without a restart.
+                for _ in 0..2 {
+                    let old = self.shards[shard].primary;
+                    self.promote(io, shard);
+                    self.demote(io, old);
+                }
+                self.cost_of_fail_over(lasting)
             }
             "flush" => self.flush(io, node),
             "flush-scripts" => return self.servers[node].scripts.clear(),
@@ -97,7 +110,7 @@ impl Redis {
             "full-memory" => {
                 self.servers[node].keyspace.set_out_of_memory(true);
                 self.timers.push((until, Timer::MemoryIsFree(node)));
-                lasting
+                Disturbance { spares_releases: true, ..lasting }
             }
             "evict" => self.evict(io, &mut rng),
             "clock-back" => self.step_clock(now, Duration::ZERO, length),
@@ -116,11 +129,32 @@ impl Redis {
                 self.cost_of_fail_over(lasting)
             }
         };
+        let disturbance = self.apply_pause(fault.name, disturbance);
         self.has_lost_data |= disturbance.loses_data;
         self.has_lost_records |= fault.name == "clock-jumps";
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Gives a server its data after the restart `name`, and adds what that may cost to the outage.
+    fn load_data(&mut self, node: NodeId, name: &str, lasting: Disturbance) -> Disturbance {
+        let server = &mut self.servers[node];
+        let (loses_data, is_stale) = (name != "restart", name == "restart-stale");
+        if is_stale {
+            server.keyspace.go_back_to(&server.snapshot);
+        } else if loses_data {
+            server.keyspace.flush();
+        }
+        Disturbance {
+            loses_data,
+            breaks_exclusion: loses_data,
+            ends_leases: !is_stale,
+            is_announced: self.proxy.is_none(),
+            undoes_writes: is_stale,
+            forgets_places: loses_data,
+            ..lasting
+        }
     }
 
     /// Adds what a fail-over may cost to the outage that it is.
@@ -175,13 +209,18 @@ impl Redis {
         is_free
     }
 
-    /// Kills a server. It starts to load its data after `downtime`, and serves after `length`.
-    pub fn restart(&mut self, io: &mut Io, node: NodeId, downtime: Duration, length: Duration) {
+    pub(super) fn kill(&mut self, io: &mut Io, node: NodeId) {
+        self.servers[node].history.restart(io.now);
         self.servers[node].state = State::Down;
         self.servers[node].scripts.clear();
         if self.proxy.is_none() {
             self.sockets_of(node).into_iter().for_each(|socket| self.close(io, socket));
         }
+    }
+
+    /// Kills a server. It starts to load its data after `downtime`, and serves after `length`.
+    pub fn restart(&mut self, io: &mut Io, node: NodeId, downtime: Duration, length: Duration) {
+        self.kill(io, node);
         self.timers.push((io.now + downtime, Timer::Enter(node, State::Loading)));
         self.timers.push((io.now + length, Timer::Enter(node, State::Up)));
     }
@@ -193,10 +232,10 @@ impl Redis {
         self.timers.push((io.now + fault.length / 2, Timer::Promote { shard }));
         match fault.name {
             "fail-over-crashed" => {
-                self.servers[node].state = State::Down;
-                self.servers[node].scripts.clear();
-                self.sockets_of(node).into_iter().for_each(|socket| self.close(io, socket));
-                self.timers.push((until, Timer::Enter(node, State::Up)));
+                self.kill(io, node);
+                // The promise of the pause needs an old primary that returns only as a replica.
+                let back = if self.pause.is_some() { until + ms(6) } else { until };
+                self.timers.push((back, Timer::Enter(node, State::Up)));
             }
             "fail-over-stalled" => io.stall(node, until),
             // A client may be on the old primary's side of the split.
@@ -227,6 +266,16 @@ impl Redis {
         self.timers.push((until, Timer::EndMove));
         // Any request may wait for the new map. Only exclusive leases are renewed during the move.
         io.disturb(Disturbance { outage: ms(300), ..Disturbance::outage(now, length) });
+        // The slot's new server makes no pause for the leases that the old one has forgotten.
+        if self.pause.as_ref().is_some_and(|pause| pause.has_forgotten_leases(now)) {
+            let (lock, outage) = (Some(lock.to_owned()), Duration::ZERO);
+            io.disturb(Disturbance {
+                lock,
+                outage,
+                breaks_exclusion: true,
+                ..Disturbance::outage(now, length)
+            });
+        }
         if self.settings.has_min_replicas || matches!(lock, "catalog" | "pool") {
             let lasting =
                 Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };

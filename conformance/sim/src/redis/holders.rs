@@ -51,6 +51,7 @@ impl Redis {
         // A note on a grant begins with its fencing token.
         let holder = |id, note: &str, words, until| Entry {
             fence: note.split(' ').next().and_then(|fence| fence.parse().ok()),
+            slot: Some(0),
             ..Entry::holder(id, label_after(words, note), until)
         };
         let mut entries = Vec::new();
@@ -65,7 +66,8 @@ impl Redis {
                 };
                 entries.extend(sharers.iter().filter_map(|(score, token)| {
                     let note = field(notes, token, 0).unwrap_or_default();
-                    Some(holder(text(token), &note, 2, end(score / SLOT_RANGE)?.min(until)))
+                    let entry = holder(text(token), &note, 2, end(score / SLOT_RANGE)?.min(until));
+                    Some(Entry { slot: u16::try_from(score % SLOT_RANGE).ok(), ..entry })
                 }));
             }
             Some((Data::Text(value), until)) => {

@@ -1,11 +1,13 @@
 //! Simulated Redis: one server, a primary behind Sentinels, a cluster, or two servers behind a
 //! proxy. Each server runs the shipped scripts on the fake of `conformance/reference`.
 
+mod address;
 mod cluster;
 mod commands;
 mod faults;
 mod holders;
 mod logins;
+mod pause;
 mod proxy;
 mod replication;
 mod resp;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use fencelock_reference::Keyspace;
 
 use self::cluster::Slots;
+use self::pause::{History, PAUSE, Pause};
 pub use self::proxy::Proxy;
 use self::replication::Shard;
 use self::resp::Reply;
@@ -90,6 +93,8 @@ pub struct Redis {
     writes: u64,
     /// Until when some replies are replaced by an error, after their script has run.
     late_errors_until: Duration,
+    /// Set if the clients have `recovery_pause`.
+    pause: Option<Pause>,
 }
 
 #[derive(Debug)]
@@ -101,6 +106,26 @@ struct Server {
     is_primary: bool,
     /// The hashes of the scripts that the server has seen since its start.
     scripts: BTreeSet<String>,
+    history: History,
+    /// The data that a restart from an old snapshot loads.
+    snapshot: Keyspace,
+    /// The clients that have opened a shared connection to the server.
+    clients: BTreeSet<usize>,
+}
+
+impl Server {
+    fn new(shard: usize, is_primary: bool) -> Self {
+        Self {
+            keyspace: Keyspace::new(0),
+            state: State::Up,
+            shard,
+            is_primary,
+            scripts: BTreeSet::new(),
+            history: History::default(),
+            snapshot: Keyspace::new(0),
+            clients: BTreeSet::new(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +166,7 @@ enum Timer {
     SentinelLearns(usize),
     MoveKey,
     EndMove,
+    ShutDown(NodeId),
 }
 
 impl Redis {
@@ -165,13 +191,7 @@ impl Redis {
             Topology::Cluster => (3, true),
             Topology::Proxy => (2, false),
         };
-        let server = |node| Server {
-            keyspace: Keyspace::new(0),
-            state: State::Up,
-            shard: node % shards,
-            is_primary: node < shards,
-            scripts: BTreeSet::new(),
-        };
+        let server = |node| Server::new(node % shards, node < shards);
         let shard = |node| Shard::new(node, has_replicas.then_some(node + shards));
         Self {
             topology,
@@ -193,6 +213,7 @@ impl Redis {
             has_lost_records: false,
             writes: 0,
             late_errors_until: Duration::ZERO,
+            pause: None,
         }
     }
 
@@ -239,6 +260,9 @@ impl Redis {
             if let Some(reply) = reply {
                 self.send(io, socket, &reply);
             }
+            if words[0].ends_with(b"SUBSCRIBE") {
+                self.run_older_client(io, socket);
+            }
         }
     }
 
@@ -258,6 +282,7 @@ impl Redis {
             Timer::Demote(node) => self.demote(io, node),
             Timer::SentinelLearns(index) => self.announce_primary(io, index),
             Timer::MoveKey => _ = self.move_key(io),
+            Timer::ShutDown(node) => self.shut_down(io, node),
             Timer::EndMove => self.end_move(io),
         }
     }
@@ -277,7 +302,11 @@ impl Deployment for Redis {
         let hosts: Vec<_> = nodes.map(|node| format!("{HOST}:{}", port_of(node))).collect();
         let login =
             if self.settings.has_password { format!(":{PASSWORD}@") } else { String::new() };
-        let query = if self.settings.has_min_replicas { "?min_replicas=1" } else { "" };
+        let replicas = self.settings.has_min_replicas.then(|| "min_replicas=1".to_owned());
+        let pause = self.pause.as_ref().map(|_| format!("recovery_pause={PAUSE:?}"));
+        let options: Vec<_> = replicas.into_iter().chain(pause).collect();
+        let query =
+            if options.is_empty() { String::new() } else { format!("?{}", options.join("&")) };
         format!("redis://{login}{}{query}", hosts.join(","))
     }
 
@@ -289,7 +318,7 @@ impl Deployment for Redis {
             ttls: &[600, 2_000, 4_000, 10_000],
             // A renewal begins with two thirds of the TTL left.
             tolerated_outage: |ttl| ttl / 2,
-            recovery: ms(8_000),
+            recovery: ms(8_000) + PAUSE * u32::from(self.pause.is_some()),
             waits_for_replicas: self.settings.has_min_replicas,
             notices_silence_late: false,
             handover: if self.proxy.is_some() { Handover::Poll } else { Handover::Message },
@@ -325,6 +354,10 @@ impl Deployment for Redis {
         self.shards.iter().find_map(|shard| self.holder_on(shard.primary, lock, now))
     }
 
+    fn enable_recovery_pause(&mut self, has_older_client: bool) {
+        self.pause = Some(Pause::new(has_older_client));
+    }
+
     fn require_login(&mut self) {
         self.settings.has_password = true;
     }
@@ -334,6 +367,8 @@ impl Deployment for Redis {
     }
 
     fn accept(&mut self, _: &mut Io, node: NodeId, socket: SocketId) -> bool {
+        // The address of a single server may have moved.
+        let node = if self.topology == Topology::Single { self.shards[0].primary } else { node };
         let is_down = self.servers.get(node).is_some_and(|server| server.state == State::Down);
         if is_down && self.proxy.is_none() {
             return false;
@@ -374,6 +409,7 @@ impl Deployment for Redis {
         let mut leftovers = Vec::new();
         let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
         let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
+        let has_pause = self.pause.is_some();
         let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
         for node in 0..self.servers.len() {
             let keyspace = self.keyspace(node, io.now);
@@ -384,7 +420,8 @@ impl Deployment for Redis {
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life
                     }
-                    _ => false,
+                    None => has_pause && key.ends_with(b"history:fl:w"),
+                    Some(_) => false,
                 };
                 if !may_stay {
                     leftovers.push(format!("{} on node {node}", key.escape_ascii()));

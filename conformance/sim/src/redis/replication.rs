@@ -115,6 +115,7 @@ impl Redis {
         (self.shards[shard].primary, self.shards[shard].synced) = (replica, 0);
         self.shards[shard].epoch += 1;
         self.servers[replica].is_primary = true;
+        self.servers[replica].history.promote();
         self.disconnect_for_new_role(io, replica);
         for index in 0..self.sentinels.len() {
             self.timers.push((io.now + io.rng.millis(0..300), Timer::SentinelLearns(index)));

@@ -2,12 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
 use fencelock_reference::Scripts;
 
 use super::Redis;
 use super::resp::{Reply, abbreviate, number};
 use crate::defect::Defect;
+use crate::disturbance::Disturbance;
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
 use crate::workload::ELECTION;
@@ -17,6 +20,8 @@ thread_local! {
     static SCRIPTS: RefCell<Scripts> = RefCell::new(Scripts::empty());
     /// The hash of each script's source. Comparing a source is quicker than hashing it.
     static HASHES: RefCell<BTreeMap<Vec<u8>, String>> = RefCell::default();
+    /// The name of each script, by its hash.
+    static NAMES: RefCell<BTreeMap<String, Rc<str>>> = RefCell::default();
 }
 
 /// Compiles a script unless it is known, and returns its hash.
@@ -27,9 +32,14 @@ fn load(source: &[u8]) -> String {
         }
         let hash =
             SCRIPTS.with_borrow_mut(|scripts| scripts.load(&String::from_utf8_lossy(source)));
+        NAMES.with_borrow_mut(|names| names.insert(hash.clone(), name_in(source).into()));
         hashes.insert(source.to_vec(), hash.clone());
         hash
     })
+}
+
+fn name_of(hash: &str) -> Rc<str> {
+    NAMES.with_borrow(|names| names.get(hash).cloned().unwrap_or_default())
 }
 
 /// Returns the hash of the script that runs in place of this one, which differs if it has a defect.
@@ -42,13 +52,33 @@ fn with_defect(hash: String, defect: Option<Defect>) -> String {
     changed.map_or(hash, |source| load(source.as_bytes()))
 }
 
-fn is_bundle(hash: &str) -> bool {
-    HASHES.with_borrow(|hashes| {
-        hashes.iter().any(|(source, known)| known == hash && name_in(source).ends_with("_bundle"))
-    })
-}
-
 impl Redis {
+    /// Hands a free lock to its next waiters, as any cancel of a client does outside of its pause.
+    pub(super) fn hand_over(&mut self, io: &mut Io, node: NodeId, lock: &str) {
+        let mut scripts = fencelock::model::scripts().into_iter();
+        let Some(admit) = scripts.find(|script| script.name == "admit") else { return };
+        let mut keys = vec![lock.to_owned()];
+        keys.extend("fqwhi".chars().map(|suffix| format!("{{{lock}}}:fl:{suffix}")));
+        let keys: Vec<_> = keys.iter().map(String::as_bytes).collect();
+        if self.redirect(node, &keys, false, io.now).is_some() {
+            return;
+        }
+        let (hash, keyspace) = (load(admit.source.as_bytes()), self.keyspace(node, io.now));
+        let retention: [&[u8]; 1] = [b"120000"];
+        let (_, published) =
+            SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, &keys, &retention));
+        if !published.is_empty() {
+            io.note(|| format!("FAULT an older client hands {lock} over"));
+            let instant = Disturbance::outage(io.now, Duration::ZERO);
+            io.disturb(Disturbance {
+                lock: Some(lock.to_owned()),
+                hinders_reclaims: true,
+                ..instant
+            });
+        }
+        self.publish(io, node, published);
+    }
+
     /// Executes `EVAL` or `EVALSHA` on a server.
     pub(super) fn run_script(
         &mut self,
@@ -73,20 +103,36 @@ impl Redis {
         if keys.contains(&ELECTION.as_bytes()) {
             io.observe_leader(|| self.holder_on(node, ELECTION, now));
         }
+        let name = name_of(&hash);
+        match &*name {
+            "history" => {
+                let info = self.info(node, now);
+                self.servers[node].keyspace.set_info(&info);
+            }
+            "acquire" => self.check_one_server(io, id, node),
+            _ => {}
+        }
+        let holder = keys.first().and_then(|key| self.servers[node].keyspace.get(key));
         let is_primary = self.servers[node].is_primary;
         let keyspace = self.keyspace(node, io.now);
         keyspace.set_read_only(!is_primary);
         let (reply, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
         self.publish(io, node, published);
+        let reply = Reply::from(reply);
+        match &*name {
+            "history" => self.note_pause(io, id, node, &reply),
+            "force_release" | "reclaim" => self.check_forced(io, node, (&name, keys[0]), holder),
+            _ => {}
+        }
         self.writes += 1;
         self.session(id).last_write = self.writes;
         self.schedule_sync(io, self.servers[node].shard);
         // Such an error comes from a proxy, and no client sends bundles through one.
-        if io.now < self.late_errors_until && io.rng.one_in(3) && !is_bundle(&hash) {
+        if io.now < self.late_errors_until && io.rng.one_in(3) && !name.ends_with("_bundle") {
             return Reply::error("ERR upstream failure");
         }
-        reply.into()
+        reply
     }
 }
 

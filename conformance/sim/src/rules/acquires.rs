@@ -54,6 +54,8 @@ pub(crate) struct Acquire {
     pub(super) end: Option<(Duration, End)>,
     /// When the caller's process ended, and whether it had closed its client.
     pub(super) exit: Option<(Duration, bool)>,
+    /// Until when its client, which is closing, has to retry releases.
+    pub(super) grace_end: Duration,
     pub(super) progress: Progress,
 }
 
@@ -124,6 +126,7 @@ impl Acquires {
             is_pending: true,
             end: None,
             exit: None,
+            grace_end: Duration::ZERO,
             progress: Progress::default(),
         });
         format!("#{label}")
@@ -153,6 +156,15 @@ impl Acquires {
         if let Some(number) = self.current.remove(&caller) {
             self.all[number].is_pending = false;
             self.all[number].end.get_or_insert((now, End::NotAcquired));
+        }
+    }
+
+    /// Records that a client begins to close, with a grace period until `end`.
+    pub(crate) fn begin_grace(&mut self, client: usize, end: Duration) {
+        for acquire in
+            self.all.iter_mut().filter(|it| it.caller.client == client && it.exit.is_none())
+        {
+            acquire.grace_end = end;
         }
     }
 

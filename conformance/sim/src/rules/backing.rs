@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::PROMPT;
 use crate::deployment::{Entry, LockState};
-use crate::history::Holding;
+use crate::history::{Access, Holding};
 use crate::io::Io;
 use crate::ms;
 use crate::violation::Rule;
@@ -59,10 +59,22 @@ pub(super) fn check(lock: &str, state: &LockState, cx: &mut Context<'_>) {
     check_lengths(lock, state, cx);
     let holdings = cx.history.holdings.iter_mut();
     for holding in holdings.filter(|holding| *holding.lock == *lock && now < holding.until) {
-        let ends = find(holding, state, now).map(|entry| entry.until);
+        let entry = find(holding, state, now);
+        let ends = entry.map(|entry| entry.until);
         let since = holding.backing.missing_since.unwrap_or(now);
         holding.backing.missing_since = ends.is_none().then_some(since);
         let Holding { caller, until, .. } = *holding;
+        if holding.awaits_reclaim(cx.io) {
+            check_renewal(holding, cx.io);
+            continue;
+        }
+        if let (Access::Slot(own), Some(slot)) = (holding.access, entry.and_then(|it| it.slot))
+            && own != slot
+            && !holding.may_overlap(holding, cx.io)
+        {
+            let message = format!("{caller} relies on slot {own} of {lock}, but has slot {slot}");
+            cx.io.fail(Rule::LeaseIsBacked, Some(lock), message);
+        }
         if ends.is_some_and(|ends| until <= ends) {
             check_renewal(holding, cx.io);
             continue;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use super::PROMPT;
 use super::acquires::{Acquire, End};
 use super::bounds::MAX_LINGER;
-use super::{LOOK_INTERVAL, PROMPT};
 use crate::caller::RESPONSE_TIMEOUT;
 use crate::deployment::{Entry, Handover, LockState};
 use crate::disturbance::RETRY_TIME;
@@ -117,8 +117,11 @@ fn deadline(
     let fail_overs = recent.clone().filter(|one| one.repeats_releases && is_repeated);
     let repeated_at = fail_overs.map(|one| one.from).max();
     let has_dead_connections = recent.clone().any(|one| one.leaves_dead_connections);
-    // A closed client retries nothing, and no client retries beyond the end of a lease.
-    if owner.exit.is_some() && (is_disturbed || frozen_at.is_some_and(|at| owner.began <= at))
+    // A closed client retries only releases, and only in its grace period.
+    let may_give_up =
+        owner.exit.is_some() && (is_disturbed || frozen_at.is_some_and(|at| owner.began <= at));
+    // No client retries beyond the end of a lease.
+    if may_give_up && (!was_released || may_be_late || repeated_at.is_some())
         || entry.is_holder && recent.clone().any(|one| one.steps_clock_back)
         || recent.any(|one| one.undoes_writes && !(one.repeats_releases && is_repeated))
     {
@@ -136,7 +139,7 @@ fn deadline(
     let bound = if is_orphaned { bound + owner.ttl.max(MIN_SESSION_TIMEOUT) } else { bound };
     // A delayed request can arrive after its cancel, which is repeated a second and a TTL later.
     // A place that is taken after that is cancelled at its turn.
-    if may_be_late || is_disturbed && repeated_at.is_none() && seen > since + LOOK_INTERVAL {
+    if may_be_late {
         // On PostgreSQL, a cancel would also free the lock that a fixed expiry keeps, so none is sent.
         let is_never_cancelled = owner.is_fixed
             && was_released
@@ -144,12 +147,13 @@ fn deadline(
         let further = match entry.is_holder {
             _ if is_never_cancelled => owner.ttl,
             _ if seen < owner.began + CANCEL_PAUSE * 98 / 100 => Duration::ZERO,
-            false if may_be_late && cx.profile.handover != Handover::Session => {
+            false if cx.profile.handover != Handover::Session => {
                 return Duration::MAX;
             }
             _ => owner.ttl,
         };
         return faults.deadline(subject, seen.max(since), CANCEL_PAUSE + further + bound);
     }
-    faults.deadline(subject, since, bound)
+    let deadline = faults.deadline(subject, since, bound);
+    if may_give_up && owner.grace_end < deadline { Duration::MAX } else { deadline }
 }

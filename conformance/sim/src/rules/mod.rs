@@ -25,6 +25,7 @@ pub(crate) fn look(cx: &mut Context<'_>) {
     for lock in cx.history.acquires.take_due_locks(cx.io.now) {
         look_at(&lock, cx);
     }
+    periodic::check_last_success(cx);
 }
 
 /// Checks one lock.
@@ -42,4 +43,7 @@ pub(crate) fn look_at(lock: &Rc<str>, cx: &mut Context<'_>) {
 pub(crate) fn glance(cx: &mut Context<'_>) {
     progress::note_rivals_and_places(cx);
     periodic::note_holders(cx);
+    if periodic::is_marking(cx) {
+        periodic::check_last_success(cx);
+    }
 }

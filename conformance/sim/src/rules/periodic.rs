@@ -53,6 +53,8 @@ pub(crate) struct Periodic {
     latest_due: Option<Duration>,
     /// When a call last failed. Its claim and its cancel can reach a server together, unseen.
     failed_at: Option<Duration>,
+    /// When the servers were last seen with a marker.
+    marker_seen_at: Option<Duration>,
 }
 
 impl Periodic {
@@ -108,6 +110,27 @@ pub(super) fn note_holders(cx: &mut Context<'_>) {
         for call in cx.history.periodic.calls.values_mut() {
             call.has_met_holder |= holder.is_holder && holder.label != call.label;
         }
+    }
+}
+
+/// Whether the marker may be being replaced.
+pub(super) fn is_marking(cx: &Context<'_>) -> bool {
+    let last = cx.history.periodic.runs.last();
+    last.is_some_and(|run| !run.is_recorded && cx.io.now < run.marked_at + super::PROMPT)
+}
+
+/// Checks that the servers always have a marker once they have had one, unless they lose data.
+pub(super) fn check_last_success(cx: &mut Context<'_>) {
+    if cx.history.periodic.runs.is_empty() {
+        return;
+    }
+    let Some(found) = markers(cx) else { return };
+    if !found.is_empty() {
+        cx.history.periodic.marker_seen_at = Some(cx.io.now);
+    } else if let Some(seen) = cx.history.periodic.marker_seen_at.take()
+        && !has_fault(seen, cx, |one| one.loses_data || one.undoes_writes)
+    {
+        cx.io.fail(Rule::JobIsRecorded, Some(JOB), format!("the last success of {JOB} is gone"));
     }
 }
 

@@ -105,7 +105,16 @@ impl Acquires {
                 && !(own.lingers || owner.lingers)
                 && io.disturbances.affecting(own.subject(lock), owner.began, io.now).count() == 0
         });
-        owner != Some(number) && !is_left
+        // A single attempt also waits for its client's earlier cancels.
+        let is_cancelled = owner.map(|owner| &self.all[owner]).is_some_and(|owner| {
+            let mut faults = io.disturbances.affecting(own.subject(lock), owner.began, io.now);
+            own.is_try
+                && (owner.caller.client, owner.exit) == (own.caller.client, None)
+                && matches!(owner.end, Some((at, End::NotAcquired)) if at < own.began || owner.caller == own.caller)
+                && !(own.lingers || owner.lingers)
+                && !faults.any(|one| one.delays_requests || one.undoes_writes)
+        });
+        owner != Some(number) && !is_left && !is_cancelled
     }
 
     fn note(&mut self, number: usize, lock: &str, state: Option<&LockState>, io: &Io) {
@@ -238,7 +247,7 @@ fn way(number: usize, lock: &str, state: &LockState, cx: &Context<'_>) -> Way {
 fn dead_waiter_end(owner: &Acquire, lock: &str, exit: Duration, cx: &Context<'_>) -> Duration {
     let (subject, faults) = (owner.subject(lock), &cx.io.disturbances);
     let is_disturbed = faults.affecting(subject, owner.began, cx.io.now).count() > 0;
-    let longest_ttl = ms(cx.profile.ttls.iter().copied().max().unwrap_or(0));
+    let longest_ttl = cx.profile.longest_ttl();
     let life = match cx.profile.handover {
         Handover::Message if !is_disturbed => return exit,
         Handover::Watch => return exit,
@@ -272,7 +281,7 @@ fn check_delay(number: usize, lock: &str, since: Duration, cx: &mut Context<'_>)
         Some(_) if knows_the_end => Some(PROMPT + watch_time / 20),
         Some(_) => None,
     };
-    let longest_ttl = ms(cx.profile.ttls.iter().copied().max().unwrap_or(0));
+    let longest_ttl = cx.profile.longest_ttl();
     let slowest = match handover {
         Handover::Watch if silent_end.is_some() || !is_calm || own.locks.len() > 1 => {
             longest_ttl * 104 / 100 + GRACE
@@ -284,6 +293,13 @@ fn check_delay(number: usize, lock: &str, since: Duration, cx: &mut Context<'_>)
     // A client waits for a response for no longer than the TTL, so slower calls never succeed.
     let too_slow = faults.0.iter().filter(|one| one.response_time >= own.ttl);
     let start = too_slow.map(|one| one.until).fold(since, Duration::max);
+    // A client counts a recovery pause from the server's reply, which a fault may delay.
+    let pauses =
+        faults.0.iter().filter(|one| one.pauses_grants && one.client == Some(own.caller.client));
+    let ends = pauses.map(|one| {
+        faults.deadline(own.subject(lock), one.from, PROMPT) + one.until.saturating_sub(one.from)
+    });
+    let start = ends.fold(start, Duration::max);
     // On ZooKeeper, a slot's node outlasts its place in the queue until its client can delete it.
     let has_slot_nodes = handover == Handover::Session && matches!(own.access, Access::Slot(_));
     let slot_owners = acquires.of_lock(lock).filter(|_| has_slot_nodes);

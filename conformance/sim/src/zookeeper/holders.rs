@@ -19,6 +19,7 @@ impl Tree {
             is_holder: true,
             until: Duration::MAX,
             fence: None,
+            slot: None,
         };
         let entries = self.children(&format!("/{lock}")).into_iter().map(entry).collect();
         LockState { entries, is_frozen: false }

@@ -90,6 +90,15 @@ impl<'a> Transaction<'a> {
                 let is_meant = token.is_some_and(|token| holder_id(token) == text(1));
                 boolean(is_meant && self.force_release(text(0))?)
             }
+            // The client has this as a statement of its own, around `adopt` and `acquire`.
+            "supersede" => {
+                let old = self.tables.locks.get(text(0)).filter(|lock| lock.until > self.now);
+                let old = old.and_then(|lock| Some((lock.token.clone()?, lock.fence)));
+                match old.filter(|(token, _)| holder_id(token) == text(4)) {
+                    Some((token, fence)) => self.adopt(text(0), &claim(2, 3), &token, fence)?,
+                    None => self.acquire(text(0), &claim(2, 3), 0, None)?,
+                }
+            }
             "use" => boolean(self.record_use(integer(0))),
             "tidy" => boolean(self.tidy()?),
             "inspect" => return Ok(self.inspect(text(0))),

@@ -1,0 +1,87 @@
+//! Removes each rule of `recovery_pause` in turn, and checks that the simulator notices.
+
+use fencelock::model::PlantedBug;
+use fencelock_sim::Feature::{Election, OlderClient, RecoveryPause, Slots};
+use fencelock_sim::{Plan, Rule, ms};
+
+use crate::directed::plans;
+use crate::planted::{Bug, assert_finds, each_second};
+
+/// A restart with data that is some seconds old, and then time for the pause.
+const STALE_RESTART: &[(&str, u64)] =
+    &[("snapshot", 2), ("restart-stale", 0), ("flush-scripts", 8)];
+
+/// Begins each partition just before the fault that precedes it, so that a holder misses that fault.
+fn with_early_partitions(mut plan: Plan) -> Plan {
+    for fault in plan.faults.iter_mut().filter(|fault| fault.name == "partition") {
+        fault.at = fault.at.saturating_sub(ms(1));
+    }
+    plan.faults.sort_by_key(|fault| fault.at);
+    plan
+}
+
+fn forced_releases() -> impl Iterator<Item = Plan> {
+    plans("redis", &[RecoveryPause], STALE_RESTART).map(|plan| each_second("force-release", plan))
+}
+
+#[test]
+fn finds_a_pause_of_half_its_length() {
+    let plans =
+        plans("redis", &[RecoveryPause, Election], &[("restart-empty", 0), ("partition", 10)])
+            .map(with_early_partitions);
+    let bug = Bug::Script("history", "tonumber(ARGV[1])", "ARGV[1] / 2");
+    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+}
+
+#[test]
+fn finds_a_history_that_misses_a_fail_over_there_and_back() {
+    let plans = plans(
+        "sentinel",
+        &[RecoveryPause, Election],
+        &[("cut-replica", 3), ("fail-back", 0), ("partition", 5)],
+    )
+    .map(with_early_partitions);
+    let bug = Bug::Script("history", "master_replid:", "run_id:");
+    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+}
+
+#[test]
+fn finds_a_restored_slot_that_is_given_out_again() {
+    let plans =
+        plans("redis", &[RecoveryPause, Slots], &[("restart-empty", 0), ("flush-scripts", 10)]);
+    let bug = Bug::Script("reclaim", "for gap = 0, top do", "for gap = 0, -1 do");
+    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+}
+
+#[test]
+fn finds_an_older_lease_that_displaces_a_later_grant() {
+    let plans = forced_releases();
+    let bug = Bug::Script("reclaim", "return tonumber(other) > tonumber(fence)", "return false");
+    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+}
+
+#[test]
+fn finds_a_forced_release_that_leaves_no_record() {
+    let plans = forced_releases();
+    let bug = Bug::Script("force_release", "if ARGV[3] then", "if false then");
+    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+}
+
+#[test]
+fn finds_a_renewal_that_keeps_the_slot_of_a_stale_hand_over() {
+    let plans = plans("redis", &[RecoveryPause, OlderClient, Slots], STALE_RESTART);
+    let bug = Bug::Script(
+        "reclaim",
+        "if not is_held then return 0 end",
+        "if not is_held then return 0 elseif confirm_holder(token, ttl, label) then return 1 end",
+    );
+    assert_finds(bug, Rule::LeaseIsBacked, plans.skip(0));
+}
+
+#[test]
+fn finds_a_waiter_that_accepts_a_hand_over_in_the_pause() {
+    let plans = plans("redis", &[RecoveryPause, OlderClient], STALE_RESTART)
+        .map(|plan| Plan { is_crowded: true, ..plan });
+    let bug = Bug::Client(PlantedBug::GrantInPause);
+    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+}
