@@ -27,8 +27,12 @@ pub(super) fn no_history_error(why: &str) -> Error {
 }
 
 /// Names the option in the error of a request for the history, unless that is an outage.
-fn explain(error: Error) -> Error {
+fn explain(error: Error, sent: Sent) -> Error {
     match error.kind() {
+        // The server has shown its history to a plain INFO, so the script's error may pass.
+        ErrorKind::Backend if sent != Sent::Replication && error.is_retryable() => {
+            error.advise("try again; recovery_pause needs a server that lets scripts run INFO")
+        }
         ErrorKind::Backend => no_history_error(error.what()),
         ErrorKind::Denied if error.detail().is_some() => error.advise(
             "recovery_pause needs +info, and the key that ends in history:fl:w; grant them by ACL \
@@ -85,7 +89,7 @@ impl Servers {
             self.send_history_script(server, false, now);
             return Ok(());
         }
-        let reply = reply.map_err(explain)?;
+        let reply = reply.map_err(|error| explain(error, sent))?;
         let missing = || no_history_error("the server or a proxy shows no master_replid");
         if sent == Sent::Replication {
             return reply
