@@ -78,6 +78,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 1_006_044_183, "the checks missed the slot's node of a client on a flaky link"),
     ("pooler", 1_006_045_013, "the checks missed that a slow call can arrive after its cancel"),
     ("cluster", 271, "a passing error of the history script ended the waits"),
+    ("redis", 552, "a renewal restored a lease after its release"),
 ];
 
 #[test]

@@ -51,7 +51,11 @@ local is_held = is_known or may_restore()
 -- Start with a write that a full server allows: it then allows the others, too.
 remove_waiters({token})
 if action == 'release' then
-  if holder == token then
+  if is_held and is_paused and not sharing and fence ~= '0' then
+    -- Any other holder is an earlier one. The record keeps a late renewal from restoring this lease.
+    call('DEL', L, H, I)
+    record_grant(string.format('%.0f', math.max(fence + 1, last and last.fence or 0)), 0, '-', '')
+  elseif holder == token then
     call('DEL', L)
     pcall(trim_record, F)
   elseif score then
