@@ -1,7 +1,7 @@
 //! Removes each rule of `recovery_pause` in turn, and checks that the simulator notices.
 
 use fencelock::model::PlantedBug;
-use fencelock_sim::Feature::{Election, OlderClient, RecoveryPause, Slots};
+use fencelock_sim::Feature::{Election, FixedExpiry, OlderClient, RecoveryPause, Slots};
 use fencelock_sim::{Plan, Rule, ms};
 
 use crate::directed::plans;
@@ -84,4 +84,11 @@ fn finds_a_waiter_that_accepts_a_hand_over_in_the_pause() {
         .map(|plan| Plan { is_crowded: true, ..plan });
     let bug = Bug::Client(PlantedBug::GrantInPause);
     assert_finds(bug, Rule::Exclusion, plans.skip(0));
+}
+
+#[test]
+fn finds_a_lease_that_gives_way_to_an_earlier_fixed_expiry() {
+    let plans = plans("redis", &[RecoveryPause, FixedExpiry], STALE_RESTART);
+    let bug = Bug::Script("reclaim", "holder or is_fixed(last, holder)", "holder");
+    assert_finds(bug, Rule::LeaseIsKept, plans.skip(0));
 }

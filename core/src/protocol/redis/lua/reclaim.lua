@@ -24,7 +24,7 @@ local function may_share(other) return sharing and sharing_mode(other) == sharin
 -- An earlier grant has ended, or this lease would not exist. A later one wins, and so does another library.
 local function may_restore()
   if not is_paused or fence == '0' then return false end
-  if holder and not (last and last.token == holder) then return false end
+  if holder and not (last and last.token == holder or is_fixed(last, holder)) then return false end
   return not last or last.token == token or may_share(last.token) or not is_later(last.fence)
 end
 
