@@ -28,7 +28,7 @@ fn queued(sent: Moment, poll_at: Moment) -> Answer {
         ticket: Some(7),
         poll_at,
         granted_until,
-        obstacle: crate::protocol::Obstacle::Lease,
+        obstacle: Obstacle::Lease,
     }
 }
 

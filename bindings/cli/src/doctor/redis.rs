@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn settings_that_may_lose_locks_get_a_warning_with_a_remedy() {
         let warned = |info: &str| {
-            let findings = check_server("x", &Info(info));
+            let findings = check_server("x", &Info(info), None);
             findings
                 .iter()
                 .filter(|found| found.level == Level::Warning && !found.remedy.is_empty())
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn kvrocks_is_not_called_redis() {
         let findings =
-            check_server("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"));
+            check_server("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"), None);
         assert_eq!(findings[0].what, "x is a Kvrocks 2.14.0");
     }
 }
