@@ -175,9 +175,11 @@ impl Task {
             }
             return task;
         }
+        // A stale queue gives a holder another slot only if the semaphore is crowded.
+        let slots_one_in = if plan.is_crowded && plan.has(Feature::OlderClient) { 1 } else { 4 };
         if uses(rng, Feature::Readers, 4) {
             (task.names[0], task.settings.shared) = ("catalog".into(), !rng.one_in(3));
-        } else if uses(rng, Feature::Slots, 4) {
+        } else if uses(rng, Feature::Slots, slots_one_in) {
             (task.names[0], task.settings.slots) = ("pool".into(), Some(SLOTS.into()));
         } else if uses(rng, Feature::Once, 5) {
             (task.names[0], task.tick) = ("report".into(), Some((now.as_secs() / 8).to_string()));

@@ -20,8 +20,10 @@ fn with_early_partitions(mut plan: Plan) -> Plan {
     plan
 }
 
+/// Releases locks by force in a pause, while a holder is cut off and so misses the message.
 fn forced_releases() -> impl Iterator<Item = Plan> {
-    plans("redis", &[RecoveryPause], STALE_RESTART).map(|plan| each_second("force-release", plan))
+    plans("redis", &[RecoveryPause], &[("restart", 0), ("partition", 3), ("flush-scripts", 5)])
+        .map(|plan| each_second("force-release", plan))
 }
 
 #[test]
@@ -69,7 +71,8 @@ fn finds_a_forced_release_that_leaves_no_record() {
 
 #[test]
 fn finds_a_renewal_that_keeps_the_slot_of_a_stale_hand_over() {
-    let plans = plans("redis", &[RecoveryPause, OlderClient, Slots], STALE_RESTART);
+    let plans = plans("redis", &[RecoveryPause, OlderClient, Slots], STALE_RESTART)
+        .map(|plan| Plan { is_crowded: true, ..plan });
     let bug = Bug::Script(
         "reclaim",
         "if not is_held then return 0 end",
@@ -80,8 +83,13 @@ fn finds_a_renewal_that_keeps_the_slot_of_a_stale_hand_over() {
 
 #[test]
 fn finds_a_waiter_that_accepts_a_hand_over_in_the_pause() {
-    let plans = plans("redis", &[RecoveryPause, OlderClient], STALE_RESTART)
-        .map(|plan| Plan { is_crowded: true, ..plan });
+    let plans = plans(
+        "redis",
+        &[RecoveryPause, OlderClient],
+        &[("snapshot", 2), ("restart-stale", 0), ("partition", 2), ("reset", 6)],
+    )
+    .map(with_early_partitions)
+    .map(|plan| Plan { is_crowded: true, ..plan });
     let bug = Bug::Client(PlantedBug::GrantInPause);
     assert_finds(bug, Rule::Exclusion, plans.skip(0));
 }

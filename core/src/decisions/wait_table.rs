@@ -287,7 +287,12 @@ impl<C> WaitTable<C> {
     /// Ends a wait by a grant message. `None` if the waiter has to poll first.
     fn accept_grant(&mut self, id: u64, grant: Granted, now: Moment) -> Option<WaitEffect<C>> {
         let waiter = self.waiters.get_mut(&id)?;
-        let valid_until = waiter.granted_until(now);
+        let mut valid_until = waiter.granted_until(now);
+        if planted_bug::is_active(PlantedBug::GrantInPause)
+            && matches!(waiter.obstacle(), Obstacle::Pause(_))
+        {
+            (valid_until, waiter.spans_suspicion) = (now + waiter.claim.ttl() / 2, false);
+        }
         if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
             // full TTL.

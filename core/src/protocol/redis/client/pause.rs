@@ -10,7 +10,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Redirect, Result};
 use crate::base::ids::ServerId;
 use crate::base::log::log;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{Answer, Obstacle, Request, Response, pause_error};
@@ -131,12 +130,7 @@ impl RedisProtocol {
         let Some(pending) = self.pending.get(&number) else { return false };
         // With no time left for a lease, a message about a grant only leads to another poll.
         let obstacle = Obstacle::Pause(ends);
-        let granted_until = if planted_bug::is_active(PlantedBug::GrantInPause) {
-            now + Duration::from_millis(500)
-        } else {
-            now
-        };
-        let queued = Answer::Queued { ticket: None, poll_at: ends, granted_until, obstacle };
+        let queued = Answer::Queued { ticket: None, poll_at: ends, granted_until: now, obstacle };
         let response = match &pending.operation {
             Operation::Request(Request::Attempt { claim, queue }) if !claim.is_marker => queue
                 .then_some(Response::Attempt(queued))
