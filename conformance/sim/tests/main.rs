@@ -191,7 +191,7 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_
 #[test]
 fn finds_a_client_that_is_dead_after_loading() {
     let rules = [Rule::Recovery, Rule::ErrorHasCause, Rule::NothingLeft, Rule::Progress];
-    find(PlantedBug::OpenedDespiteLoading, "redis", 40, &rules);
+    find(PlantedBug::OpenedDespiteLoading, "redis", 60, &rules);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn finds_records_that_expire_without_a_watermark() {
 
 #[test]
 fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
-    find(PlantedBug::WithdrawnAttemptLeased, "redis", 220, &[Rule::LeaseIsBacked, Rule::Exclusion]);
+    find(PlantedBug::WithdrawnAttemptLeased, "redis", 281, &[Rule::LeaseIsBacked, Rule::Exclusion]);
 }
 
 #[test]

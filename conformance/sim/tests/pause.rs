@@ -32,7 +32,7 @@ fn finds_a_pause_of_half_its_length() {
         plans("redis", &[RecoveryPause, Election], &[("restart-empty", 0), ("partition", 10)])
             .map(with_early_partitions);
     let bug = Bug::Script("history", "tonumber(ARGV[1])", "ARGV[1] / 2");
-    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+    assert_finds(bug, Rule::Exclusion, plans.skip(1));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn finds_a_history_that_misses_a_fail_over_there_and_back() {
     )
     .map(with_early_partitions);
     let bug = Bug::Script("history", "master_replid:", "run_id:");
-    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+    assert_finds(bug, Rule::Exclusion, plans.skip(1));
 }
 
 #[test]
@@ -52,21 +52,21 @@ fn finds_a_restored_slot_that_is_given_out_again() {
     let plans =
         plans("redis", &[RecoveryPause, Slots], &[("restart-empty", 0), ("flush-scripts", 10)]);
     let bug = Bug::Script("reclaim", "for gap = 0, top do", "for gap = 0, -1 do");
-    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+    assert_finds(bug, Rule::Exclusion, plans);
 }
 
 #[test]
 fn finds_an_older_lease_that_displaces_a_later_grant() {
     let plans = forced_releases();
     let bug = Bug::Script("reclaim", "return tonumber(other) > tonumber(fence)", "return false");
-    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+    assert_finds(bug, Rule::LossIsReported, plans.skip(4));
 }
 
 #[test]
 fn finds_a_forced_release_that_leaves_no_record() {
     let plans = forced_releases();
     let bug = Bug::Script("force_release", "if ARGV[3] then", "if false then");
-    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+    assert_finds(bug, Rule::LossIsReported, plans.skip(6));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn finds_a_renewal_that_keeps_the_slot_of_a_stale_hand_over() {
         "if not is_held then return 0 end",
         "if not is_held then return 0 elseif confirm_holder(token, ttl, label) then return 1 end",
     );
-    assert_finds(bug, Rule::LeaseIsBacked, plans.skip(0));
+    assert_finds(bug, Rule::LeaseIsBacked, plans);
 }
 
 #[test]
@@ -91,12 +91,12 @@ fn finds_a_waiter_that_accepts_a_hand_over_in_the_pause() {
     .map(with_early_partitions)
     .map(|plan| Plan { is_crowded: true, ..plan });
     let bug = Bug::Client(PlantedBug::GrantInPause);
-    assert_finds(bug, Rule::Exclusion, plans.skip(0));
+    assert_finds(bug, Rule::Exclusion, plans);
 }
 
 #[test]
 fn finds_a_lease_that_gives_way_to_an_earlier_fixed_expiry() {
     let plans = plans("redis", &[RecoveryPause, FixedExpiry], STALE_RESTART);
     let bug = Bug::Script("reclaim", "holder or is_fixed(last, holder)", "holder");
-    assert_finds(bug, Rule::LeaseIsKept, plans.skip(0));
+    assert_finds(bug, Rule::LeaseIsKept, plans.skip(10));
 }

@@ -52,7 +52,7 @@ pub(crate) fn each_second(name: &'static str, mut plan: Plan) -> Plan {
 fn finds_an_acquire_that_the_kernel_sends_after_its_cancel() {
     let plans = plans("redis", &[], &[("lost-packets", 8)]);
     let bug = Bug::Client(PlantedBug::ResetOmitted);
-    assert_finds(bug, Rule::NothingLeft, plans.skip(0));
+    assert_finds(bug, Rule::NothingLeft, plans);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn finds_a_try_that_meets_its_own_cancelled_wait() {
         &[("slow-network", 6)],
     );
     let bug = Bug::Client(PlantedBug::CancelOvertaken);
-    assert_finds(bug, Rule::ErrorHasCause, plans.skip(0));
+    assert_finds(bug, Rule::ErrorHasCause, plans.skip(2));
 }
 
 #[test]
@@ -74,21 +74,21 @@ fn finds_a_slot_that_a_full_server_does_not_release() {
         "call('ZREM', H, token)",
         "call('ZADD', H, score, token) call('ZREM', H, token)",
     );
-    assert_finds(bug, Rule::ErrorHasCause, plans.skip(0));
+    assert_finds(bug, Rule::ErrorHasCause, plans);
 }
 
 #[test]
 fn finds_a_close_that_gives_up_in_its_grace_period() {
     let plans = plans("redis", &[Feature::Close], &[("restart", 3)]);
     let bug = Bug::Client(PlantedBug::GraceEndsEarly);
-    assert_finds(bug, Rule::NothingLeft, plans.skip(0));
+    assert_finds(bug, Rule::NothingLeft, plans.skip(9));
 }
 
 #[test]
 fn finds_an_is_held_that_reads_a_stale_clock() {
     let plans = plans("redis", &[Feature::LongHolds], &[("pause-client", 5)]);
     let bug = Bug::Client(PlantedBug::StaleClock);
-    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+    assert_finds(bug, Rule::LossIsReported, plans);
 }
 
 #[test]
@@ -96,28 +96,28 @@ fn finds_a_release_on_a_lane_that_has_broken_unnoticed() {
     let plans = plans("redis", &[Feature::Lanes], &[("close-idle-lanes", 50)])
         .map(|plan| each_second("evict", plan));
     let bug = Bug::Client(PlantedBug::LaneNotChecked);
-    assert_finds(bug, Rule::LossIsReported, plans.skip(0));
+    assert_finds(bug, Rule::LossIsReported, plans);
 }
 
 #[test]
 fn finds_a_lane_that_follows_a_moved_address_alone() {
     let plans = plans("redis", &[Feature::Lanes], &[("move-address", 8)]);
     let bug = Bug::Client(PlantedBug::LaneOnOtherServer);
-    assert_finds(bug, Rule::OneServer, plans.skip(0));
+    assert_finds(bug, Rule::OneServer, plans);
 }
 
 #[test]
 fn finds_a_release_whose_retries_end_too_soon() {
     let plans = plans("redis", &[Feature::LongHolds], &[("cut-after-request", 7)]);
     let bug = Bug::Client(PlantedBug::ReleaseGivenUp);
-    assert_finds(bug, Rule::NothingLeft, plans.skip(0));
+    assert_finds(bug, Rule::NothingLeft, plans);
 }
 
 #[test]
 fn finds_a_release_that_is_not_repeated_after_a_fail_over() {
     let plans = plans("sentinel", &[], &[("cut-replica", 2), ("fail-over-crashed", 1)]);
     let bug = Bug::Client(PlantedBug::ReleaseNotRepeated);
-    assert_finds(bug, Rule::NothingLeft, plans.skip(0));
+    assert_finds(bug, Rule::NothingLeft, plans);
 }
 
 #[test]
@@ -128,5 +128,5 @@ fn finds_a_last_success_that_is_removed_before_the_next_is_stored() {
         "call('ZREM', Q, token)",
         "if call('DEL', L) == 1 then return redis.error_reply('OOM') end",
     );
-    assert_finds(bug, Rule::JobIsRecorded, plans.skip(0));
+    assert_finds(bug, Rule::JobIsRecorded, plans);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::faults::VICTIMS;
 use super::resp::Reply;
 use super::{Redis, State};
+use crate::deployment::Deployment;
 use crate::disturbance::Disturbance;
 use crate::io::Io;
 use crate::ms;
@@ -96,6 +97,32 @@ impl Redis {
                 spares_releases: true,
                 forgets_places: true,
                 ..Disturbance::outage(io.now, length)
+            });
+        }
+    }
+
+    /// A cluster's node keeps its connections when its role changes. A client that has left one
+    /// unused since the node's last time as a primary doesn't ask for its history again.
+    pub(super) fn note_unseen_promotion(&self, io: &mut Io, node: NodeId) {
+        let mut sessions = self.sessions.values();
+        if self.pause.is_some()
+            && sessions.any(|it| it.node == node && !it.shard_channels.is_empty())
+        {
+            let (shard, instant) =
+                (self.shard_of_node(node), Disturbance::outage(io.now, Duration::ZERO));
+            io.disturb(Disturbance { shard, breaks_exclusion: true, ..instant });
+        }
+    }
+
+    /// Records a grant from a queue that may be stale. It counts as later than a forgotten lease.
+    pub(super) fn note_hand_over(&self, io: &mut Io, lock: &str) {
+        if self.pause.as_ref().is_some_and(|pause| pause.has_forgotten_leases(io.now)) {
+            io.note(|| format!("FAULT {lock} is handed over in the pause"));
+            let instant = Disturbance::outage(io.now, Duration::ZERO);
+            io.disturb(Disturbance {
+                lock: Some(lock.to_owned()),
+                hinders_reclaims: true,
+                ..instant
             });
         }
     }

@@ -117,6 +117,7 @@ impl Redis {
         self.servers[replica].is_primary = true;
         self.servers[replica].history.promote();
         self.disconnect_for_new_role(io, replica);
+        self.note_unseen_promotion(io, replica);
         for index in 0..self.sentinels.len() {
             self.timers.push((io.now + io.rng.millis(0..300), Timer::SentinelLearns(index)));
         }

@@ -3,14 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use fencelock_reference::Scripts;
 
 use super::Redis;
 use super::resp::{Reply, abbreviate, number};
 use crate::defect::Defect;
-use crate::disturbance::Disturbance;
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
 use crate::workload::ELECTION;
@@ -68,13 +66,7 @@ impl Redis {
         let (_, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, &keys, &retention));
         if !published.is_empty() {
-            io.note(|| format!("FAULT an older client hands {lock} over"));
-            let instant = Disturbance::outage(io.now, Duration::ZERO);
-            io.disturb(Disturbance {
-                lock: Some(lock.to_owned()),
-                hinders_reclaims: true,
-                ..instant
-            });
+            self.note_hand_over(io, lock);
         }
         self.publish(io, node, published);
     }
@@ -118,6 +110,11 @@ impl Redis {
         keyspace.set_read_only(!is_primary);
         let (reply, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
+        // The scripts for a fixed expiry know nothing of a recovery pause.
+        let ends_fixed_expiry = &*name == "expire" || &*name == "cancel" && arguments.len() > 2;
+        if ends_fixed_expiry && !published.is_empty() {
+            self.note_hand_over(io, &String::from_utf8_lossy(keys[0]));
+        }
         self.publish(io, node, published);
         let reply = Reply::from(reply);
         match &*name {
