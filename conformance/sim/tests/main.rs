@@ -79,6 +79,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 1_006_045_013, "the checks missed that a slow call can arrive after its cancel"),
     ("cluster", 271, "a passing error of the history script ended the waits"),
     ("redis", 552, "a renewal restored a lease after its release"),
+    ("redis", 601, "a server whose address moved during a reconnect passed for a proxy"),
 ];
 
 #[test]

@@ -312,8 +312,14 @@ impl Servers {
             }
             None if opening.messages_arrive => server.commands.mode,
             None if url.recovery_pause_ms.is_some() && server_id == ServerId::ONLY => {
-                let error =
-                    no_history_error("the server delivers no messages, so it seems to be a proxy");
+                // A second connection may have broken unnoticed, or have reached another server.
+                let may_pass =
+                    opening.messages.is_some() && (opening.is_reconnect || !opening.is_second_try);
+                let error = if may_pass {
+                    broken("its test message did not arrive, which recovery_pause requires")
+                } else {
+                    no_history_error("the server delivers no messages, so it seems to be a proxy")
+                };
                 return self.close_connection(opening.requests, error, now);
             }
             None => {
@@ -381,7 +387,8 @@ impl Servers {
         let was_slow = opening.deadline <= now && !opening.is_subscribed;
         server.is_tracking_unanswered &=
             opening.has_sent_tracking && !why.is_refusal() && !was_slow;
-        let has_second_try = opening.is_reconnect || server.is_tracking_unanswered;
+        let has_second_try =
+            opening.is_reconnect || server.is_tracking_unanswered || !opening.messages_arrive;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.
         if let HelloHangUp::Probing(count) = server.hello_hang_up {
             server.hello_hang_up = HelloHangUp::Suspected(count);
