@@ -80,6 +80,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 271, "a passing error of the history script ended the waits"),
     ("redis", 552, "a renewal restored a lease after its release"),
     ("redis", 601, "a server whose address moved during a reconnect passed for a proxy"),
+    ("sentinel", 10_365, "a cancelled attempt kept a silent connection open for a late acquire"),
 ];
 
 #[test]

@@ -670,11 +670,11 @@ impl<T> ConnectionState<T> {
     }
 
     /// Returns when the connection counts as dead if the server stays silent. That applies only if
-    /// it has served before and the oldest request may be retried, which leaves time for that
-    /// retry.
+    /// it has served before and the oldest request that is still wanted may be retried, which
+    /// leaves time for that retry.
     pub fn silence_limit(&self) -> Moment {
         let mut kinds = self.outstanding.iter().map(|request| &request.kind);
-        match kinds.find(|kind| !kind.serves_bundles()) {
+        match kinds.find(|kind| !kind.serves_bundles() && !matches!(kind, Kind::Abandoned)) {
             Some(Kind::Script(call, _)) if self.has_served && !call.once => {
                 self.alive_at + self.silence_limit
             }
