@@ -16,11 +16,12 @@ mod zookeeper;
 
 use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
-    BACKENDS, Backend, Feature, Plan, Rule, Search, run, run_with_timeline, shrink,
+    BACKENDS, Backend, Feature, Plan, Rule, Search, Violation, run, run_with_timeline, shrink,
 };
 use fencelock_testserver::report::{BROKEN_PROMISE, seed};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
+use crate::planted::{Bug, assert_finds};
 
 /// The number of random seeds, which take about a minute in an unoptimised build.
 const RANDOM_RUNS: u64 = 150;
@@ -175,9 +176,9 @@ fn one_seed_gives_one_digest() {
     }
 }
 
-/// Searches from a seed on, until the bug breaks one of the rules, and returns the shrunk failure.
+/// Searches from a seed on, until the bug breaks one of the rules, and returns that failure.
 /// Starting at a seed that is known to find the bug keeps the test quick.
-fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_sim::Failure {
+fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> (Plan, Violation) {
     let mut search = Search::new(seed, Some(Backend::named(backend).unwrap()));
     with_planted_bug(Some(bug), || {
         let Some((plan, violation)) = search.next_failure(|search| search.runs < MAX_RUNS_PER_BUG)
@@ -186,7 +187,7 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_
         };
         println!("seed {} finds {bug:?}: {violation}", plan.seed);
         assert!(rules.contains(&violation.rule), "{}", shrink(plan, violation));
-        shrink(plan, violation)
+        (plan, violation)
     })
 }
 
@@ -198,7 +199,9 @@ fn finds_a_client_that_is_dead_after_loading() {
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 588, &[Rule::Order]);
+    let plans =
+        plans("redis", &[], &[("short-stall", 2)]).map(|plan| Plan { is_crowded: true, ..plan });
+    assert_finds(Bug::Client(PlantedBug::UnsubscribedInStall), Rule::Order, plans);
 }
 
 #[test]
@@ -237,7 +240,9 @@ fn finds_a_periodic_job_that_runs_too_often() {
 
 #[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
-    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 68, &[Rule::LeaseIsHeld]);
+    let bug = PlantedBug::EndedLeaseAccepted;
+    let (plan, violation) = find(bug, "redis", 79, &[Rule::LeaseIsHeld]);
+    let failure = with_planted_bug(Some(bug), || shrink(plan, violation));
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
     for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {

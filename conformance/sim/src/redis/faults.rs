@@ -98,7 +98,8 @@ impl Redis {
                     self.promote(io, shard);
                     self.demote(io, old);
                 }
-                self.cost_of_fail_over(lasting)
+                // To the clients, the primary has stayed the same.
+                Disturbance { repeats_releases: false, ..self.cost_of_fail_over(lasting) }
             }
             "flush" => self.flush(io, node),
             "flush-scripts" => return self.servers[node].scripts.clear(),
