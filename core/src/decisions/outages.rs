@@ -38,6 +38,8 @@ struct Outage {
 pub(crate) struct Contact<'a> {
     error: Option<&'a Error>,
     is_acquire: bool,
+    /// When the request was sent, if its failure is to count from then.
+    pub(crate) sent: Option<Moment>,
 }
 
 impl<'a> Contact<'a> {
@@ -51,7 +53,7 @@ impl<'a> Contact<'a> {
             Ok(Response::Done) => return None,
             response => response.as_ref().err().filter(|error| !error.is_pause()),
         };
-        error.is_none_or(is_outage).then_some(Self { error, is_acquire })
+        error.is_none_or(is_outage).then_some(Self { error, is_acquire, sent: None })
     }
 }
 
@@ -93,7 +95,7 @@ impl Outages {
             return Some(LogRecord::warning(text));
         };
         let at = self.failing.iter().position(is_same_server).unwrap_or_else(|| {
-            let (lock, since) = (lock.into(), now);
+            let (lock, since) = (lock.into(), contact.sent.unwrap_or(now));
             self.failing.push(Outage { lock, since, is_logged: false, refuses_acquires: false });
             self.failing.len() - 1
         });
@@ -180,6 +182,15 @@ mod tests {
         assert_eq!(log.note("a", &lost, !ACQUIRE, 5000), "");
         assert_eq!(log.note("a", &lost, !ACQUIRE, 5999), "");
         assert!(log.note("a", &lost, !ACQUIRE, 6000).contains("is unavailable: cut"));
+    }
+
+    #[test]
+    fn one_request_that_gets_no_response_for_a_second_is_an_outage() {
+        let (lost, sent) = (Err(Error::unavailable("late").maybe_done()), Moment::from_nanos(0));
+        let contact = Contact { sent: Some(sent), ..Contact::of(&lost, !ACQUIRE).unwrap() };
+        let is_logged =
+            |after| Log::new().0.note("a", &contact, |_| ServerId::ONLY, sent + after).is_some();
+        assert_eq!([MIN_DURATION / 2, MIN_DURATION].map(is_logged), [false, true]);
     }
 
     #[test]

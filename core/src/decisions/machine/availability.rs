@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::jobs::MarkerStage;
+use super::pending_acquires::AcquireStage;
 use super::{Machine, ReplyTo, Response, Servers};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
@@ -39,10 +41,17 @@ impl Machine {
             reply_to,
             ReplyTo::Attempt { .. } | ReplyTo::Wait { task: WaitTask::Join { .. }, .. }
         );
-        if let Some(contact) = Contact::of(response, is_acquire)
+        if let Some(mut contact) = Contact::of(response, is_acquire)
             && !self.outages.0.ignores(&contact)
             && let Some(lock) = self.lock_of(reply_to, response)
         {
+            // A periodic job does not retry its first request, so no second failure follows soon.
+            if let ReplyTo::DoneMarker { caller, .. } = reply_to
+                && let Some(acquire) = self.pending_acquires.get(caller)
+                && acquire.stage == AcquireStage::Marker(MarkerStage::BeforeAttempt)
+            {
+                contact.sent = Some(acquire.since);
+            }
             let server_of = |lock: &str| servers.number_of(lock);
             self.log_records.extend(self.outages.0.note(&lock, &contact, server_of, self.now));
         }
