@@ -30,7 +30,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// The short hash that observers see in place of the token, on Redis and in a ledger.
+    /// The short hash that observers see in place of the token, on all stores but PostgreSQL.
     pub(crate) fn holder_id(&self) -> String {
         sha1_smol::Sha1::from(self.as_bytes()).digest().to_string()[..8].to_owned()
     }

@@ -24,12 +24,7 @@ fn broken() -> Result<Answer> {
 
 fn queued(sent: Moment, poll_at: Moment) -> Answer {
     let granted_until = valid_until(sent, TTL);
-    Answer::Queued {
-        ticket: Some(7),
-        poll_at,
-        granted_until,
-        obstacle: Obstacle::Lease,
-    }
+    Answer::Queued { ticket: Some(7), poll_at, granted_until, obstacle: Obstacle::Lease }
 }
 
 fn plan(table: &mut WaitTable<&'static str>, now: Moment) -> Plan<&'static str> {

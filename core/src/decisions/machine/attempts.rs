@@ -32,7 +32,7 @@ pub(super) struct Attempt {
     pub(super) lock: Arc<Lock>,
     wait_limit: WaitLimit,
     since: Moment,
-    claim: Arc<Claim>,
+    pub(super) claim: Arc<Claim>,
     /// The id in the wait table. A caller that may queue enters the table at the start, since the
     /// grant message may arrive before the response.
     waiter: Option<u64>,

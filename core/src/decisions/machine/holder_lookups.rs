@@ -14,7 +14,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::decisions::timeouts::name_holder;
 use crate::decisions::waiter::CANCEL_TIMEOUT;
-use crate::protocol::Inspection;
+use crate::protocol::{Holder, Inspection};
 
 /// The callers that want the result of each lookup in flight, by the lock's name.
 pub(super) type HolderLookups = BTreeMap<Arc<str>, Vec<Caller>>;
@@ -38,6 +38,17 @@ impl PendingAcquire {
         !is_try && options.every.is_none() && options.adopt.is_none()
     }
 
+    /// Removes the grant that this acquire got after its timeout, and that its cancel undoes.
+    fn without_own_grant(&self, seen: &Arc<Inspection>) -> Arc<Inspection> {
+        let own = self.cancelled_token.map(|token| token.holder_id());
+        let is_other = |holder: &&Holder| Some(&holder.id) != own.as_ref();
+        if seen.holders.iter().all(|holder| is_other(&holder)) {
+            return seen.clone();
+        }
+        let others = seen.holders.iter().filter(is_other).cloned().collect();
+        Arc::new(Inspection::new(seen.name.clone(), others, seen.waiters))
+    }
+
     /// Adds the current lock's name to an error, and to a timeout also its holder.
     pub(super) fn describe(&self, error: Error) -> Error {
         let lock = self.current_lock();
@@ -45,7 +56,7 @@ impl PendingAcquire {
             HolderLookup::Found(seen)
                 if error.kind() == ErrorKind::AcquireTimeout && *seen.name == *lock.name =>
             {
-                name_holder(error, seen).at(&lock.name)
+                name_holder(error, &self.without_own_grant(seen)).at(&lock.name)
             }
             _ => error.at(&lock.name),
         }

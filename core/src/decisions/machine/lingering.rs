@@ -360,9 +360,11 @@ impl Machine {
                 }
                 LingerEffect::TimedOut(caller) => {
                     let caller = Caller::Call(caller);
-                    let Some(acquire) = self.pending_acquires.get(&caller) else { continue };
+                    let obstacle = self.obstacle_of(Caller::Outer(lock_id));
+                    let Some(acquire) = self.pending_acquires.get_mut(&caller) else { continue };
+                    acquire.cancelled_token =
+                        self.attempts.get(&Caller::Outer(lock_id)).map(|outer| outer.claim.token);
                     let error = if acquire.wait_limit.waits() {
-                        let obstacle = self.obstacle_of(Caller::Outer(lock_id));
                         obstacle_error(obstacle, self.now.since(acquire.since), self.now)
                     } else {
                         Error::unavailable("the server did not answer in time")

@@ -276,7 +276,7 @@ impl Machine {
                 self.handle_attempt_response(caller, &claim, response);
             }
             ReplyTo::Cancel { claim, request_id } => {
-                self.handle_attempt_cancelled(claim, request_id, &response)
+                self.handle_attempt_cancelled(claim, request_id, &response);
             }
             ReplyTo::Wait { name, task } => self.handle_wait_response(&name, task, response),
             ReplyTo::Replicate { caller, lease } => {

@@ -16,6 +16,7 @@ use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, JobId, LeaseId, LingerId};
 use crate::base::options::LockOptions;
+use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::MarkerRetries;
@@ -64,6 +65,8 @@ pub(super) struct PendingAcquire {
     /// Why the last request about the done marker failed, or the wait for the lock.
     pub(super) error: Option<Error>,
     pub(super) holder_lookup: HolderLookup,
+    /// The token of the wait that has timed out. The lookup may see a last grant to it.
+    pub(super) cancelled_token: Option<Token>,
     /// Set while the requests about the current lock's done marker fail.
     pub(super) marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
@@ -104,6 +107,7 @@ impl PendingAcquire {
             replica_backoff: ReplicaBackoff::default(),
             error: None,
             holder_lookup: HolderLookup::NotSent,
+            cancelled_token: None,
             marker_retries: None,
             wait: Unhashed(None),
         }

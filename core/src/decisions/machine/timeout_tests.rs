@@ -28,15 +28,19 @@ impl Stage {
         let mut stage = Self { machine, now };
         for call in 1..=count {
             let attempt = stage.acquire(call, WaitLimit::For(TIMEOUT), false);
-            let queued = Answer::Queued {
-                ticket: Some(1),
-                poll_at: Moment::NEVER,
-                granted_until: now,
-                obstacle: Obstacle::Lease,
-            };
-            stage.respond(attempt, Response::Attempt(queued));
+            stage.queue(attempt);
         }
         stage
+    }
+
+    fn queue(&mut self, attempt: ReplyTo) {
+        let queued = Answer::Queued {
+            ticket: Some(1),
+            poll_at: Moment::NEVER,
+            granted_until: self.now,
+            obstacle: Obstacle::Lease,
+        };
+        self.respond(attempt, Response::Attempt(queued));
     }
 
     fn acquire(&mut self, call: u32, limit: WaitLimit, is_try: bool) -> ReplyTo {
@@ -115,6 +119,21 @@ fn waiters_that_time_out_together_share_one_lookup() {
         );
         assert_eq!(error.holder().unwrap().label, "web-1 pid=4711");
     }
+}
+
+#[test]
+fn a_timeout_does_not_name_its_own_late_grant() {
+    let mut stage = Stage::with_waiters(0);
+    let attempt = stage.acquire(1, WaitLimit::For(TIMEOUT), false);
+    let ReplyTo::Attempt { claim, .. } = &attempt else { panic!("no attempt") };
+    let Response::Inspection(mut seen) = held_by("me", 1, 0) else { panic!("no inspection") };
+    seen.holders[0].id = claim.token.holder_id();
+    stage.queue(attempt);
+    stage.advance(TIMEOUT);
+    let [cancel, lookup] = stage.requests();
+    stage.respond(lookup, Response::Inspection(seen));
+    stage.respond(cancel, Response::Done);
+    assert_eq!(stage.error().what(), "not acquired in 8 s");
 }
 
 #[test]

@@ -240,7 +240,12 @@ impl Machine {
     }
 
     /// Cancels the claim of a waiter that timed out. The caller is notified after the response.
-    fn cancel_on_timeout(&mut self, waiter: Waiter<Caller>) {
+    fn cancel_on_timeout(&mut self, mut waiter: Waiter<Caller>) {
+        if let Some(acquire) = self.pending_acquires.get_mut(&waiter.caller) {
+            acquire.cancelled_token = Some(waiter.claim.token);
+            // The timeout of several locks counts from the first one.
+            waiter.since = waiter.since.min(acquire.since);
+        }
         let has_releases = self.release_earlier_locks(waiter.caller);
         self.unconfirmed.add(&waiter.claim.name, Undo::Withdrawal(self.background_jobs.next_id()));
         let job = BackgroundJob::CancelOnTimeout(Box::new(waiter));
