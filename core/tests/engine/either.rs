@@ -454,7 +454,7 @@ impl Host {
             Event::Connect { place, .. } => panic!("this host can't connect to {place:?}"),
             Event::StartTls { .. } => panic!("this host has no TLS"),
             Event::Close(connection) | Event::Reset(connection) => {
-                drop(self.sockets.remove(&connection))
+                drop(self.sockets.remove(&connection));
             }
             Event::Lost { .. } => {}
             Event::Acquired { call, .. }

@@ -22,3 +22,18 @@ fn every_kind_of_lease_is_released() {
     }
     assert!(leases.iter().all(|lease| stage.is_clean(lease.name())));
 }
+
+/// Redis 8 refuses subscriptions while it is full.
+#[test]
+fn a_new_client_can_release_and_subscribes_once_there_is_memory() {
+    let stage = Stage::new();
+    stage.query::<()>("SET stuck x");
+    stage.query::<()>("CONFIG SET maxmemory 1");
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    client.force_release("stuck").unwrap();
+    assert!(!stage.query::<bool>("EXISTS stuck"));
+    stage.query::<()>("CONFIG SET maxmemory 0");
+    let lock = client.lock("next").ttl(LONG_TTL);
+    lock.acquire().unwrap().release().unwrap();
+    assert!(!stage.query::<Vec<String>>("PUBSUB CHANNELS").is_empty());
+}

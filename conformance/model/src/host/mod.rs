@@ -198,7 +198,7 @@ impl World {
             }
             Event::StartTls { .. } => unreachable!("Redis starts no TLS on an open connection"),
             Event::Close(connection) | Event::Reset(connection) => {
-                self.close(Conn::new(c, connection))
+                self.close(Conn::new(c, connection));
             }
             Event::Acquired { call, lease, fence, .. } => {
                 self.handle_acquired(c, call, lease, fence, ctx);

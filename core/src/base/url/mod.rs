@@ -156,12 +156,8 @@ impl Url {
 
     /// The recovery pause that the client makes by itself.
     pub(crate) fn recovery_pause(&self) -> Option<Duration> {
-        match self {
-            Self::Redis(RedisUrl { recovery_pause_ms: Some(ms), .. }) => {
-                Some(Duration::from_millis(*ms))
-            }
-            _ => None,
-        }
+        let Self::Redis(RedisUrl { recovery_pause_ms: Some(ms), .. }) = self else { return None };
+        Some(Duration::from_millis(*ms))
     }
 
     /// How many replicas must have a lock, unless the lock's options override this.

@@ -369,6 +369,11 @@ pub(super) fn expired_login(error: &ServerError) -> Error {
     .retryable()
 }
 
+/// Whether [`read`] has made this error from the refusal of a server at its `maxmemory`.
+pub(super) fn is_out_of_memory(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable && error.what().contains("OOM ")
+}
+
 pub(super) fn unexpected_cluster() -> Error {
     Error::unavailable("the server is one of a cluster").with_redirect(Redirect::InCluster)
 }

@@ -274,7 +274,12 @@ pub fn read_extend(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<O
         Some(0) => Ok(None),
         Some(1) => Ok(Some(exchange.valid_until(claim.ttl()))),
         Some(2) if claim.grant.is_some() => {
-            log!(warn, "lock {:?}: the server had lost this lease, and has it back", claim.name);
+            log!(
+                warn,
+                target: "fencelock::recovery",
+                "lock {:?}: the server had lost this lease, and has it back",
+                claim.name
+            );
             Ok(Some(exchange.valid_until(claim.ttl())))
         }
         _ => Err(unparsable_reply("extend")),

@@ -30,8 +30,8 @@ fn a_later_grant_wins_and_an_earlier_one_gives_way() {
 #[test]
 fn a_release_in_the_pause_hands_nothing_on() {
     let stage = Stage::new();
-    let stale = stage.acquire(&non_waiting("stale")).fence();
+    let fence = stage.acquire(&non_waiting("stale")).fence();
     let _waiter = stage.queued(&request("waiter"));
-    assert_eq!((reclaim(&stage, "stale", stale, DAY, "release"), stage.holder()), (1, None));
-    assert_eq!(reclaim(&stage, "a", stale + 1, DAY, "extend"), 2);
+    assert_eq!((reclaim(&stage, "stale", fence, DAY, "release"), stage.holder()), (1, None));
+    assert_eq!(reclaim(&stage, "a", fence + 1, DAY, "extend"), 2);
 }

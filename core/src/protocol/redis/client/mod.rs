@@ -52,7 +52,7 @@ use crate::base::ids::ServerId;
 use crate::base::numbered::Numbered;
 use crate::protocol::release::Tries;
 use crate::protocol::{
-    Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, Signal,
+    Answer, Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, Signal,
 };
 
 /// Only the native client has listings. The constant keeps their code out of the WebAssembly
@@ -435,7 +435,17 @@ impl RedisProtocol {
             }
             Some(ReplyTo::Caller(id)) => {
                 let response = self.read(id, &pending, connection, reply, now);
+                let is_grant = match &response {
+                    Ok(Response::Attempt(answer)) => matches!(answer, Answer::Granted { .. }),
+                    Ok(Response::Poll(answers)) => {
+                        matches!(answers.first(), Some(Answer::Granted { .. }))
+                    }
+                    _ => false,
+                };
                 self.respond(id, response);
+                if is_grant {
+                    self.servers.resubscribe_after_grant(connection, now);
+                }
             }
             Some(ReplyTo::StaleLeases(claims)) => self.release_if_stale(&claims, reply, now),
             Some(ReplyTo::Listing(..)) | None => {}

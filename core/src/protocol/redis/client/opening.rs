@@ -13,6 +13,7 @@ use crate::base::log::log;
 use crate::protocol::ENGINE;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{Times, broken};
+use crate::protocol::redis::errors::is_out_of_memory;
 use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
 use crate::protocol::redis::protocol::{PushMode, channel};
 use crate::protocol::redis::resp::Reply;
@@ -306,6 +307,8 @@ impl Servers {
                 log!(warn, "no messages come from {url}, so waiters poll: {error}");
                 PushMode::None
             }
+            // A full Redis 8 refuses subscriptions, but still renews and releases.
+            Some(error) if is_out_of_memory(error) => PushMode::None,
             Some(error) => {
                 let (number, error) = (opening.requests, error.clone());
                 return self.close_connection(number, error, now);
@@ -335,12 +338,20 @@ impl Servers {
 
     fn opened(&mut self, server_id: ServerId, mode: PushMode, now: Moment) {
         let Some(server) = self.all.get_mut(&server_id) else { return };
-        let Some(Opening { requests, messages, is_reconnect, proofs, is_recognizable, .. }) =
-            server.opening.take()
+        let Some(Opening {
+            requests,
+            messages,
+            is_reconnect,
+            proofs,
+            is_recognizable,
+            refused,
+            ..
+        }) = server.opening.take()
         else {
             return;
         };
-        server.link = Some(Link { requests, messages, mode, is_recognizable });
+        let was_full = refused.as_ref().is_some_and(is_out_of_memory);
+        server.link = Some(Link { requests, messages, mode, is_recognizable, was_full });
         (server.was_open, server.idle_checks) = (true, 0);
         server.mode = mode;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
@@ -354,6 +365,18 @@ impl Servers {
         self.events.push_back(ServerEvent::Opened { server: server_id, is_reconnect });
         if !is_eviction_known {
             self.send_info(requests, None, Sent::Memory, now);
+        }
+    }
+
+    /// Handles a grant, which shows that the server has memory again. An idle connection that could
+    /// not subscribe for lack of it is replaced.
+    pub(super) fn resubscribe_after_grant(&mut self, number: ConnectionId, now: Moment) {
+        let Some(connection) = self.connections.get(&number) else { return };
+        let link = self.all.get(&connection.server).and_then(|server| server.link);
+        if link.is_some_and(|link| link.was_full && link.requests == number)
+            && connection.state.as_ref().is_some_and(|state| !state.is_busy())
+        {
+            self.close_connection(number, broken("it had no subscription"), now);
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::servers::{HelloHangUp, Sent, Servers};
+use super::servers::{HelloHangUp, KnownScripts, Sent, Servers};
 use super::{Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Redirect, Result};
@@ -62,7 +62,7 @@ impl Servers {
         script.arg(HISTORY_SCRIPT);
         match self.all.get(&server).and_then(|of| of.memo_tag.as_deref()).filter(|_| has_memo) {
             Some(tag) => {
-                script.arg("1").joined_arg(&[&self.config.prefix, "{", tag, "}history:fl:w"])
+                script.arg("1").joined_arg(&[&self.config.prefix, "{", tag, "}history:fl:w"]);
             }
             None => {
                 script.arg("0");
@@ -101,8 +101,11 @@ impl Servers {
         let (ends_ms, left_ms) = number(0).zip(number(1)).ok_or_else(missing)?;
         let Some(server) = self.all.get_mut(&server) else { return Ok(()) };
         if left_ms > 0 && server.commands.pause_ends_ms != Some(ends_ms) {
+            // The server has probably lost its scripts, and each reclaim would be sent twice.
+            server.scripts = KnownScripts::default();
             log!(
                 warn,
+                target: "fencelock::recovery",
                 "{} has started or taken over recently, so a recovery pause begins: for {left_ms} \
                  ms no lock is granted, and holders claim their leases back",
                 server.name

@@ -202,6 +202,8 @@ pub(super) struct Link {
     pub(super) mode: PushMode,
     /// Whether the identity check works here, so that further connections can rely on it.
     pub(super) is_recognizable: bool,
+    /// Whether the server has refused the subscription because its memory was full.
+    pub(super) was_full: bool,
 }
 
 #[derive(Debug)]
@@ -654,6 +656,13 @@ impl Servers {
         if let Some(server) = self.all.get_mut(&server) {
             server.note_unusable(reason);
         }
+        self.remove_if_unawaited(number);
+        self.handle_replication_break(number, &why, now);
+        self.handle_opening_break(server, number, &why, now);
+    }
+
+    /// Removes an unusable connection once no caller waits for a reply on it.
+    fn remove_if_unawaited(&mut self, number: ConnectionId) {
         let is_over = |connection: &Connection| {
             connection.state.as_ref().is_none_or(|state| !state.is_awaited())
         };
@@ -668,8 +677,6 @@ impl Servers {
                 });
             }
         }
-        self.handle_replication_break(number, &why, now);
-        self.handle_opening_break(server, number, &why, now);
     }
 
     /// Keeps a retired connection for the replies to requests that must run only once, as the server

@@ -77,7 +77,7 @@ impl TestDriver {
                     self.client.handle(Input::Connected { connection, local: None }, self.now);
                 }
                 Some(Event::Close(connection) | Event::Reset(connection)) => {
-                    self.open.retain(|open| *open != connection)
+                    self.open.retain(|open| *open != connection);
                 }
                 Some(event) => self.events.push(event),
                 None => match self.client.poll_transmit(&mut bytes) {
