@@ -13,6 +13,8 @@ use crate::output;
 
 /// The target of warnings about encryption: a fallback to plain text must not pass unnoticed.
 const TRUST: &str = "fencelock::trust";
+/// The target of the lines about a recovery pause, which explain why no lock is granted.
+const RECOVERY: &str = "fencelock::recovery";
 /// The target of the engine's lines about its locks, and about outages.
 const ENGINE: &str = "fencelock::base::log_record";
 
@@ -37,7 +39,7 @@ pub(crate) fn start(shown: Shown) {
 impl<S: Subscriber> Layer<S> for Shown {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         match (self, event.metadata().target()) {
-            (Self::Everything, _) | (_, TRUST) => true,
+            (Self::Everything, _) | (_, TRUST | RECOVERY) => true,
             (Self::Outages, ENGINE) => !names_a_lock(event),
             _ => false,
         }

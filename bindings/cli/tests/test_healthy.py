@@ -17,7 +17,7 @@ def test_a_command_outlasts_the_renewal_of_its_lease(store, start, workdir):
         times = ["18s", "18s --grace 0", "18s --grace 6s", "1h", "1h --grace 20m"]
         runs = [start(*run, each, "--ttl", *each.split(), "--", "sleep", "7") for each in times]
         assert [each.wait(HANG_LIMIT) for each in runs] == [0] * len(times)
-        assert ("grace time is cut to 3 s" in runs[2].stderr.read()) == (store == "zookeeper")
+        assert ("grace time is cut to 3.0 s" in runs[2].stderr.read()) == (store == "zookeeper")
 
 
 def test_a_tiny_ttl_counts_as_a_second(start):
@@ -39,5 +39,8 @@ def test_doctor_recommends_a_recovery_pause_and_names_its_price():
     with server() as url:
         without = fencelock("doctor", "--url", url).stdout
         paused = fencelock("doctor", "--url", f"{url}?recovery_pause=30s").stdout
+        short = fencelock("doctor", "--url", f"{url}?recovery_pause=30s", "--ttl", "1m")
+    assert "--ttl is longer than recovery_pause" in short.stdout
+    assert "a recovery pause begins" in short.stderr
     assert "?recovery_pause=" in without and "no lock is granted" in without
     assert "forgets locks" not in paused and "no lock is granted for 30 s" in paused

@@ -78,7 +78,9 @@ pub(crate) struct Run {
     /// 75, and with --every 0
     #[arg(short = 'E', long, value_name = "CODE")]
     conflict_exit_code: Option<u8>,
-    /// How long a host that dies blocks the lock for the others. Less than 1s counts as 1s
+    /// How long a host that dies blocks the lock for the others. Less than 1s counts as 1s; on
+    /// ZooKeeper and Kubernetes, the least is 3s
+    #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
     ttl: Duration,
     /// How long the command may take to end when the lock is lost, before it is killed. By default 5s, or a
@@ -114,6 +116,8 @@ pub(crate) struct Run {
 
 /// With a shorter TTL, the usual delay of a renewal on a healthy server would end the command.
 const SHORTEST_TTL: Duration = Duration::from_secs(1);
+/// The same for `ZooKeeper` and Kubernetes, where a renewal waits for the servers' disks.
+const SHORTEST_TTL_ON_DISK: Duration = Duration::from_secs(3);
 
 /// The terminating signal that was received, which cancels the wait for the lock; 0 for none.
 static TERMINATION_SIGNAL: AtomicI32 = AtomicI32::new(0);
@@ -209,10 +213,10 @@ impl Run {
         let limits = Limits::new(lease.term(), self.grace, self.max_hold);
         if self.grace.is_some_and(|grace| grace > limits.grace) {
             print_notice(&format!(
-                "the grace time is cut to {}, as a lease on this server lasts only {} without a \
-                 renewal; give a longer --ttl or a shorter --grace",
-                duration::format_duration(limits.grace),
-                duration::format_exact(limits.term)
+                "the grace time is cut to {:.1} s, as a lease on this server lasts only {:.1} s \
+                 without a renewal; give a longer --ttl or a shorter --grace",
+                limits.grace.as_secs_f64(),
+                limits.term.as_secs_f64()
             ));
         }
         limits
@@ -342,8 +346,11 @@ impl Run {
 
     fn lock(&self, client: &Client) -> Result<Lock, Error> {
         let label = self.label.clone().unwrap_or_else(system::host);
+        let is_on_disk =
+            ["zookeeper", "kubernetes"].iter().any(|store| client.server().starts_with(store));
+        let shortest = if is_on_disk { SHORTEST_TTL_ON_DISK } else { SHORTEST_TTL };
         // A TTL that no lock may have stays as it is, so that it is refused.
-        let ttl = if self.ttl < MIN_TTL { self.ttl } else { self.ttl.max(SHORTEST_TTL) };
+        let ttl = if self.ttl < MIN_TTL { self.ttl } else { self.ttl.max(shortest) };
         let mut lock = client.lock(&self.name).ttl(ttl).label(label).shared(self.shared);
         if let Some(count) = self.slots {
             lock = lock.slots(count);

@@ -166,7 +166,7 @@ impl Supervisor<'_> {
         let what = match self.lease.loss() {
             None if is_max_hold => format!("{name:?} was held for --max-hold"),
             None | Some(LossReason::Expired) => {
-                format!("{name:?} could not be renewed (-v shows why)")
+                format!("{name:?} could not be renewed in time (-v shows any errors)")
             }
             Some(LossReason::FailedOver) => {
                 format!("another server took over, and does not know of {name:?}")
