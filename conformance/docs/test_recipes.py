@@ -232,6 +232,15 @@ def test_oauth_token_survives_sparse_and_failed_responses(stage: Stage) -> None:
     assert stored_refresh_token(stage) == "r3"
 
 
+def test_oauth_token_with_an_invalid_lifetime_is_stored_and_used(stage: Stage) -> None:
+    host = stage.start("oauth")
+    for lifetime in (-1, "3600s"):
+        log_in(stage, "r1")
+        assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
+        assert host.answer({**issued(2), "expires_in": lifetime}) == ["returned", "a2"]
+        assert host.call(*ACCESS_TOKEN) == ["returned", "a2"]
+
+
 def test_oauth_token_outlasts_an_outage(stage: Stage) -> None:
     log_in(stage, "r1")
     holder, other = (stage.start("oauth", behind_network=True) for _ in range(2))
