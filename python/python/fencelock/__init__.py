@@ -17,8 +17,8 @@ the resource, and have the resource reject smaller ones.
 - A second release raises `NotHeldError`, and never frees another holder's lock.
 - After a crash of the holder, the next waiter gets the lock when the lease ends.
 - A lease is lost at its deadline at the latest, and never comes back.
-- The holder is notified of a loss before another client gets the lock. The exceptions are a
-  deleted key, a forced release, a fail-over that lost writes, and a step of the server's clock.
+- The holder is notified of a loss before another client gets the lock. The usual exceptions are a
+  restart of Redis, an eviction, a fail-over and a forced release. The manual's guarantees list all.
 
 The logger `fencelock` gets warnings of lost leases, failed renewals and long holds. Passwords and
 owner tokens are never logged.

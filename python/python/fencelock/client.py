@@ -484,11 +484,12 @@ class Client(ClientBase):
     ) -> bool | Decorator:
         """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
 
-        This starts no timer: call it on each host at its start, and then from a timer with this
-        period. For a job at a fixed hour, call it only at that hour. The job then runs
-        once in each period, and runs never overlap. A caller may come up to half a period early, so
-        timers that jitter by less than that skip no tick. Missed periods are not made up. If the
-        job raises, or its host dies, the next caller runs it.
+        This starts no timer: call it on each host at its start, and then once in each period, or
+        every few minutes if the period is longer. For a job at a fixed hour, call it only at that
+        hour and in the next two, which make up for a failed run. The job then runs once in each
+        period, and runs never overlap. A caller may come up to half a period early, so timers that
+        jitter by less than that skip no tick. Missed periods are not made up. If the job raises, or
+        its host dies, the next caller runs it.
 
         A decorated function keeps its arguments, and returns whether it ran. A parameter named
         `lease` gets the lease.
