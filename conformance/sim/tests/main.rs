@@ -201,7 +201,7 @@ fn finds_a_client_that_is_dead_after_loading() {
 fn finds_a_stall_that_skips_the_first_waiter() {
     let plans =
         plans("redis", &[], &[("short-stall", 2)]).map(|plan| Plan { is_crowded: true, ..plan });
-    assert_finds(Bug::Client(PlantedBug::UnsubscribedInStall), Rule::Order, plans);
+    assert_finds(Bug::Client(PlantedBug::UnsubscribedInStall), Rule::Order, plans.skip(15));
 }
 
 #[test]
@@ -215,7 +215,8 @@ fn a_forced_release_explains_a_loss_even_if_a_late_acquire_follows() {
 
 #[test]
 fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
-    find(PlantedBug::SilentNodeBlocksAll, "cluster", 114, &[Rule::LeaseIsKept]);
+    let plans = plans("cluster", &[Feature::LongHolds], &[("no-new-connections", 8)]);
+    assert_finds(Bug::Client(PlantedBug::SilentNodeBlocksAll), Rule::LeaseIsKept, plans);
 }
 
 #[test]
@@ -225,12 +226,14 @@ fn finds_an_attempt_that_follows_its_own_withdrawal() {
 
 #[test]
 fn finds_records_that_expire_without_a_watermark() {
-    find(PlantedBug::WatermarkOmitted, "redis", 64, &[Rule::Fencing]);
+    find(PlantedBug::WatermarkOmitted, "redis", 70, &[Rule::Fencing]);
 }
 
 #[test]
 fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
-    find(PlantedBug::WithdrawnAttemptLeased, "redis", 281, &[Rule::LeaseIsBacked, Rule::Exclusion]);
+    // A quick holder finds its lease gone at the release, before a rule has looked.
+    let rules = [Rule::LeaseIsBacked, Rule::Exclusion, Rule::ErrorHasCause];
+    find(PlantedBug::WithdrawnAttemptLeased, "redis", 396, &rules);
 }
 
 #[test]

@@ -108,7 +108,10 @@ impl Acquires {
         // A single attempt also waits for its client's earlier cancels.
         let is_cancelled = owner.map(|owner| &self.all[owner]).is_some_and(|owner| {
             let mut faults = io.disturbances.affecting(own.subject(lock), owner.began, io.now);
-            own.is_try
+            // A request that got stuck in an outage can run after its cancel, as on a stalled server.
+            let may_be_late = owner.progress.placed_at.is_none()
+                && faults.clone().any(|one| !one.outage.is_zero() && Some(one.from) <= owner.ended_at());
+            own.is_try && !may_be_late
                 && (owner.caller.client, owner.exit) == (own.caller.client, None)
                 && matches!(owner.end, Some((at, End::NotAcquired)) if at < own.began || owner.caller == own.caller)
                 && !(own.lingers || owner.lingers)
