@@ -91,16 +91,7 @@ impl Redis {
                     ..lasting
                 }
             }
-            "fail-back" => {
-                // The primary gets its lagging replica's data, and is promoted again without a restart.
-                for _ in 0..2 {
-                    let old = self.shards[shard].primary;
-                    self.promote(io, shard);
-                    self.demote(io, old);
-                }
-                // To the clients, the primary has stayed the same.
-                Disturbance { repeats_releases: false, ..self.cost_of_fail_over(lasting) }
-            }
+            "fail-back" => self.fail_back(io, shard, lasting),
             "flush" => self.flush(io, node),
             "flush-scripts" => return self.servers[node].scripts.clear(),
             "expire-logins" => self.expire_logins(now),
@@ -136,6 +127,17 @@ impl Redis {
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Gives the primary its lagging replica's data, and promotes it again without a restart.
+    fn fail_back(&mut self, io: &mut Io, shard: usize, lasting: Disturbance) -> Disturbance {
+        for _ in 0..2 {
+            let old = self.shards[shard].primary;
+            self.promote(io, shard);
+            self.demote(io, old);
+        }
+        // To the clients, the primary has stayed the same.
+        Disturbance { repeats_releases: false, ..self.cost_of_fail_over(lasting) }
     }
 
     /// Gives a server its data after the restart `name`, and adds what that may cost to the outage.
