@@ -141,7 +141,7 @@ fn a_wait_names_the_pause_or_outlasts_it() {
     }
     let brief = Client::connect(&format!("{}?recovery_pause=3s", stage.url())).unwrap();
     let lease = brief.lock("a").ttl(Duration::from_secs(3)).acquire_timeout(HANG_LIMIT).unwrap();
-assert!(lease.is_held());
+    assert!(lease.is_held());
 }
 
 #[test]
