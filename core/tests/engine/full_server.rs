@@ -3,7 +3,7 @@
 use fencelock::blocking::Client;
 use fencelock::{Expiry, LockSettings};
 
-use crate::common::{LONG_TTL, Stage, patient};
+use crate::common::{LONG_TTL, Stage, eventually, patient};
 
 #[test]
 fn every_kind_of_lease_is_released() {
@@ -33,7 +33,14 @@ fn a_new_client_can_release_and_subscribes_once_there_is_memory() {
     client.force_release("stuck").unwrap();
     assert!(!stage.query::<bool>("EXISTS stuck"));
     stage.query::<()>("CONFIG SET maxmemory 0");
-    let lock = client.lock("next").ttl(LONG_TTL);
-    lock.acquire().unwrap().release().unwrap();
-    assert!(!stage.query::<Vec<String>>("PUBSUB CHANNELS").is_empty());
+    stage.query::<()>("SET taken x");
+    let taken = client.lock("taken").ttl(LONG_TTL);
+    let waiter = std::thread::spawn(move || taken.acquire().map(drop));
+    eventually("the waiter is queued", || stage.waiters("taken") == 1);
+    eventually("the waiter asks for a message", || {
+        client.lock("next").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+        stage.query::<Vec<String>>("HVALS {taken}:fl:w").iter().any(|entry| entry.contains(" P "))
+    });
+    stage.query::<()>("DEL taken");
+    waiter.join().unwrap().unwrap();
 }

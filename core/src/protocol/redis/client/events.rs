@@ -11,8 +11,8 @@ use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::LaneSource;
 use crate::protocol::redis::connection::Times;
 use crate::protocol::{
-    Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, Scope, ServerStatus,
-    Signal,
+    Capabilities, ConnectionId, ENGINE, Event, Input, Protocol, Request, RequestId, Scope,
+    ServerStatus, Signal,
 };
 
 impl Protocol for RedisProtocol {
@@ -135,6 +135,8 @@ impl RedisProtocol {
                     self.signal(Signal::Suspect(Scope::Server(server)));
                 }
             }
+            // Waiters that joined without a subscription are never handed a lock, so they join again.
+            ServerEvent::Resubscribed => self.signal(Signal::ListenerLost(ENGINE)),
             ServerEvent::Reopen { server } => {
                 self.topology.suspect_primary();
                 self.open(server, now);

@@ -350,8 +350,11 @@ impl Servers {
         else {
             return;
         };
-        let was_full = refused.as_ref().is_some_and(is_out_of_memory);
-        server.link = Some(Link { requests, messages, mode, is_recognizable, was_full });
+        let is_full = refused.as_ref().is_some_and(is_out_of_memory);
+        if std::mem::replace(&mut server.was_full, is_full) && !is_full {
+            self.events.push_back(ServerEvent::Resubscribed);
+        }
+        server.link = Some(Link { requests, messages, mode, is_recognizable });
         (server.was_open, server.idle_checks) = (true, 0);
         server.mode = mode;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
@@ -372,8 +375,8 @@ impl Servers {
     /// not subscribe for lack of it is replaced.
     pub(super) fn resubscribe_after_grant(&mut self, number: ConnectionId, now: Moment) {
         let Some(connection) = self.connections.get(&number) else { return };
-        let link = self.all.get(&connection.server).and_then(|server| server.link);
-        if link.is_some_and(|link| link.was_full && link.requests == number)
+        let server = self.all.get(&connection.server).filter(|server| server.was_full);
+        if server.and_then(|server| server.link).is_some_and(|link| link.requests == number)
             && connection.state.as_ref().is_some_and(|state| !state.is_busy())
         {
             self.close_connection(number, broken("it had no subscription"), now);

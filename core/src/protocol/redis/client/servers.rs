@@ -56,6 +56,8 @@ pub(super) enum ServerEvent {
         server: ServerId,
         is_reconnect: bool,
     },
+    /// A server that was full has accepted the subscription.
+    Resubscribed,
     /// Open the server again, after looking up its address.
     Reopen {
         server: ServerId,
@@ -174,6 +176,8 @@ pub(super) struct Server {
     is_sentinel: bool,
     /// Whether the server's eviction policy was checked.
     pub(super) is_eviction_known: bool,
+    /// Whether the server has refused the last subscription because its memory was full.
+    pub(super) was_full: bool,
     /// Whether the last `CLIENT TRACKING` got no reply. A proxy may hang up at it.
     pub(super) is_tracking_unanswered: bool,
     /// The time of the server's last fail-over; [`Moment::PAST`] if there was none.
@@ -202,8 +206,6 @@ pub(super) struct Link {
     pub(super) mode: PushMode,
     /// Whether the identity check works here, so that further connections can rely on it.
     pub(super) is_recognizable: bool,
-    /// Whether the server has refused the subscription because its memory was full.
-    pub(super) was_full: bool,
 }
 
 #[derive(Debug)]
@@ -265,6 +267,7 @@ impl Server {
             should_retry_opening: false,
             is_sentinel: false,
             is_eviction_known: false,
+            was_full: false,
             is_tracking_unanswered: false,
             failed_over_at: Moment::PAST,
             retry: None,
