@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fencelock::Client;
 
-use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually};
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, patient};
 
 /// Drops the inner future after the given number of polls.
 struct DropAfter<F>(Option<F>, usize);
@@ -205,4 +205,15 @@ fn a_runtime_that_ends_leaves_nothing() {
     let other = tokio::runtime::Runtime::new().unwrap();
     other.block_on(lease.release()).unwrap();
     await_clean(&stage, "held");
+}
+
+/// A cancel whose script the server lacks would run after the lookup of the holder.
+#[test]
+fn the_first_timeout_on_a_server_does_not_count_itself_as_a_waiter() {
+    let stage = Stage::new();
+    let client = fencelock::blocking::Client::connect_with(&stage.url(), patient()).unwrap();
+    stage.query::<()>("SET taken x");
+    let error = client.lock("taken").acquire_timeout(Duration::from_millis(200)).unwrap_err();
+    assert!(!error.to_string().contains("1 waiter"), "{error}");
+    assert!(!stage.query::<String>("INFO errorstats").contains("NOSCRIPT"));
 }

@@ -95,11 +95,9 @@ impl Call {
         self.command.arg(claim.token.as_bytes())
     }
 
-    /// Returns the script's bit in a 64-bit set. A collision is harmless: a server that lacks a
-    /// script replies NOSCRIPT, and then gets the source.
-    pub(crate) fn script_bit(&self) -> u64 {
-        let [first, second, ..] = self.script.marked.sha1.as_bytes() else { return 1 };
-        1 << ((u64::from(*first) * 31 + u64::from(*second)) % 64)
+    /// Identifies the script by the beginning of its hash.
+    pub(crate) fn script_id(&self) -> u64 {
+        self.script.marked.sha1.as_bytes().first_chunk().map_or(0, |id| u64::from_be_bytes(*id))
     }
 
     /// The command that asks which commands the user may not run in scripts on this lock.

@@ -808,16 +808,16 @@ pub(super) fn why_broken<T>(
     }
 }
 
-/// The set of scripts whose source was sent to a server, with one bit for each.
+/// The sorted ids of the scripts whose source was sent to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct KnownScripts(u64);
+pub(super) struct KnownScripts(Vec<u64>);
 
 impl KnownScripts {
     /// Switches the first call of each script to `EVAL` with the source. Trying the hash first
-    /// could cost a round trip.
+    /// could cost a round trip, in which later requests would overtake the call.
     pub(super) fn with_source_once(&mut self, mut call: Call) -> Call {
-        if self.0 & call.script_bit() == 0 {
-            self.0 |= call.script_bit();
+        if let Err(at) = self.0.binary_search(&call.script_id()) {
+            self.0.insert(at, call.script_id());
             call.command = call.with_source();
         }
         call
