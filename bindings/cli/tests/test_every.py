@@ -59,7 +59,7 @@ def test_show_has_the_last_success_and_its_host() -> None:
     after = time.time()
     free, success = fencelock("show", "report").stdout.splitlines()
     assert free == "nobody holds the lock"
-    assert success.startswith("the job last succeeded on web 1\\") and "every 60 min" in success
+    assert success.startswith("the job last succeeded on web 1\\") and "every 1 h" in success
     last = json.loads(fencelock("show", "report", "--json").stdout)["last_success"]
     assert (last["label"], last["period"]) == ("web 1\x1b", 3600)
     assert before - 0.01 <= last["time"] <= after + 0.01
