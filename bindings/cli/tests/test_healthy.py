@@ -17,7 +17,7 @@ def test_a_command_outlasts_the_renewal_of_its_lease(store, start, workdir):
         times = ["18s", "18s --grace 0", "18s --grace 6s", "1h", "1h --grace 20m"]
         runs = [start(*run, each, "--ttl", *each.split(), "--", "sleep", "7") for each in times]
         assert [each.wait(HANG_LIMIT) for each in runs] == [0] * len(times)
-        assert ("grace time is cut to 3.0 s" in runs[2].stderr.read()) == (store == "zookeeper")
+        assert ("grace time is cut to 2.8 s" in runs[2].stderr.read()) == (store == "zookeeper")
 
 
 def test_a_tiny_ttl_counts_as_a_second(start):
