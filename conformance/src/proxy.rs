@@ -460,9 +460,8 @@ fn pump(
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let Some(chunk) = forward(&buffer[..count]) else { break };
-        if to.write_all(&chunk).is_err() {
-            break;
-        }
+        // If `to` was reset, its own pump closes both sides, after any request that it holds back.
+        let _ = to.write_all(&chunk);
     }
     for stream in [&from, to] {
         let _ = stream.shutdown(Shutdown::Both);
