@@ -122,7 +122,7 @@ public:
   bool retryable() const noexcept { return retryable_; }
   /// Whether the server may have executed the command, although no response arrived.
   bool ambiguous() const noexcept { return ambiguous_; }
-  /// Who held the lock, if the code is errc::acquire_timeout; the first holder if there were
+  /// The lock's holder, if the code is errc::acquire_timeout; the first holder if there were
   /// several. Nothing if the lock had just become free, or the server did not name it in 200 ms.
   const std::optional<LockHolder> &holder() const noexcept { return holder_; }
 

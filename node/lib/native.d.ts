@@ -234,7 +234,7 @@ export interface Failure {
   reason?: string
   /** What sets the error apart from others of its kind. */
   detail?: string
-  /** Who held the lock at a timeout. */
+  /** The lock's holder at a timeout. */
   holder?: HolderParts
 }
 

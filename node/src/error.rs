@@ -26,7 +26,7 @@ pub struct Failure {
     pub reason: Option<String>,
     /// What sets the error apart from others of its kind.
     pub detail: Option<String>,
-    /// Who held the lock at a timeout.
+    /// The lock's holder at a timeout.
     pub holder: Option<HolderParts>,
 }
 

@@ -22,7 +22,7 @@ pub struct ErrorDetails {
     pub retryable: bool,
     /// Whether the server may have executed the command, although no response arrived.
     pub ambiguous: bool,
-    /// Who held the lock at a timeout.
+    /// The lock's holder at a timeout.
     #[uniffi(default = None)]
     pub holder: Option<HolderDetails>,
 }

@@ -404,7 +404,7 @@ impl Error {
         self.0.lock.as_deref()
     }
 
-    /// Who held the lock when an acquire timed out; the first holder if there were several.
+    /// The lock's holder when an acquire timed out; the first holder if there were several.
     ///
     /// `None` unless the kind is [`ErrorKind::AcquireTimeout`]. Also `None` if the lock had just become
     /// free, or the server did not name the holder within 200 ms.

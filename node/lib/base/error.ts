@@ -44,7 +44,7 @@ export interface ErrorDetails {
     detail?: ErrorDetail | undefined;
     /** Why the lease was lost. */
     reason?: LossReason | undefined;
-    /** Who held the lock at a timeout. */
+    /** The lock's holder at a timeout. */
     holder?: Holder | null | undefined;
     /** The underlying error. */
     cause?: unknown;
@@ -97,7 +97,7 @@ export class AcquireTimeoutError extends FencelockError {
     readonly kind = "acquire_timeout";
     readonly number = 1;
     /**
-     * Who held the lock at the timeout; the first holder if there were several. `null` if the lock had just become free, or the server
+     * The lock's holder at the timeout; the first holder if there were several. `null` if the lock had just become free, or the server
      * did not name the holder within 200 ms. Like `message`, it is left out of the error's JSON.
      */
     declare readonly holder: Holder | null;

@@ -95,7 +95,7 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
 
     @cached_property
     def holder(self) -> Holder | None:
-        """Who held the lock at the timeout; the first holder if there were several.
+        """The lock's holder at the timeout; the first holder if there were several.
 
         None if the lock had just become free, or the server did not name the holder within 200 ms.
         Also None for a `WouldDeadlockError`, where the caller is the holder.

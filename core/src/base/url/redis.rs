@@ -525,7 +525,7 @@ fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
         which,
         "known parameters are db, prefix, min_replicas, fence_retention, recovery_pause, \
          protocol, username, password, password_file, master, announced, sentinel_… and tls_…; \
-         docs/reference/urls.md has other clients' names",
+         see docs/reference/urls.md",
     )
 }
 

@@ -27,7 +27,7 @@ public sealed class FencelockException(
 /** The timeout expired while another client still held the lock. */
 public class AcquireTimeoutException internal constructor(message: String) : FencelockException(message, 1) {
     /**
-     * Who held the lock at the timeout; the first holder if there were several. Null if the lock had just become free,
+     * The lock's holder at the timeout; the first holder if there were several. Null if the lock had just become free,
      * or the server did not name the holder within 200 ms. Java's serialization keeps only the message's label.
      */
     @Transient

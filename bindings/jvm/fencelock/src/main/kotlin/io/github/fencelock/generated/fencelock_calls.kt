@@ -1397,7 +1397,7 @@ data class ErrorDetails (
     val `ambiguous`: kotlin.Boolean
     ,
     /**
-     * Who held the lock at a timeout.
+     * The lock's holder at a timeout.
      */
     val `holder`: HolderDetails? = null
 
