@@ -100,19 +100,11 @@ module Fencelock
     # Prefer {#synchronize}, which releases even if an asynchronous exception arrives right after the grant.
     #
     # `timeout` and the errors are those of {#synchronize}.
-    def acquire(timeout: nil)
-      raise ArgumentError, "acquire takes no block; use synchronize, which also releases the lock" if block_given?
-
-      leases = []
-      acquire_into(leases, timeout)
-      leases.pop
-    ensure
-      leases&.first&.release_nowait
-    end
+    def acquire(timeout: nil, &block) = acquire_lease(timeout, &block)
 
     # Acquires the lock if it is free at this moment. Returns nil if another client holds it or waits for it.
     def try_acquire(&)
-      acquire(timeout: TRY, &)
+      acquire_lease(TRY, &)
     rescue AcquireTimeoutError
       nil
     end
@@ -131,6 +123,16 @@ module Fencelock
 
     # Returns this lock with more options, which the block sets as in {Options#configured}.
     def configured(&) = Lock.new(@client, @name, @options.configured(&))
+
+    def acquire_lease(timeout)
+      raise ArgumentError, "acquire takes no block; use synchronize, which also releases the lock" if block_given?
+
+      leases = []
+      acquire_into(leases, timeout)
+      leases.pop
+    ensure
+      leases&.first&.release_nowait
+    end
 
     def release(lease)
       lease.leave
