@@ -80,6 +80,11 @@ fn error_finding(what: String, remedy: &str) -> Finding {
     Finding { level: Level::Error, what, remedy: remedy.to_owned() }
 }
 
+fn check_pause(ttl: Option<Duration>, pause: Option<Duration>) -> Option<Finding> {
+    let what = "--ttl is longer than recovery_pause, so such locks are refused";
+    (ttl? > pause?).then(|| error_finding(what.to_owned(), "raise recovery_pause for all clients"))
+}
+
 impl Doctor {
     pub(crate) fn execute(self) -> Result<u8, Failure> {
         let begun = Instant::now();
@@ -93,10 +98,7 @@ impl Doctor {
         let is_kubernetes = client.server().starts_with("kubernetes");
         let pause = client.recovery_pause();
         let (mut ttl, mut has_store) = (pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL), true);
-        if self.ttl.zip(pause).is_some_and(|(ttl, pause)| ttl > pause) {
-            let what = "--ttl is longer than recovery_pause, so such locks are refused".to_owned();
-            findings.push(error_finding(what, "raise recovery_pause for all clients"));
-        }
+        findings.extend(check_pause(self.ttl, pause));
         if let Some(path) = crate::store::missing_file(&client.server()) {
             let remedy = "check the URL; the first client creates the file";
             findings.push(warning(format!("{path} does not exist yet"), remedy));
