@@ -244,7 +244,7 @@ fn finds_a_periodic_job_that_runs_too_often() {
 #[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
     let bug = PlantedBug::EndedLeaseAccepted;
-    let (plan, violation) = find(bug, "redis", 79, &[Rule::LeaseIsHeld]);
+    let (plan, violation) = find(bug, "redis", 213, &[Rule::LeaseIsHeld]);
     let failure = with_planted_bug(Some(bug), || shrink(plan, violation));
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
