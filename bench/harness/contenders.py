@@ -49,10 +49,6 @@ class Contender:
     warm_pairs: int = 0
     """The length of its warm-up. 0 if its language has no JIT compiler."""
 
-    @property
-    def is_fencelock(self) -> bool:
-        return self.name.startswith("fencelock")
-
 
 CC = shlex.split("cc -O2 -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror")
 

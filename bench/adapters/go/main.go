@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
@@ -24,18 +23,6 @@ func main() {
 	}
 }
 
-// connect returns a client for one server, or for a cluster if the URL's scheme names one.
-func connect(url string) (redis.UniversalClient, error) {
-	if host, isCluster := strings.CutPrefix(url, "redis+cluster://"); isCluster {
-		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{host}}), nil
-	}
-	options, err := redis.ParseURL(url)
-	if err != nil {
-		return nil, err
-	}
-	return redis.NewClient(options), nil
-}
-
 func run(arguments []string) error {
 	if len(arguments) != 2 {
 		return errors.New("usage: go-peers CONTENDER URL")
@@ -48,10 +35,11 @@ func run(arguments []string) error {
 		defer client.Close()
 		return serve(newFencelock(client))
 	}
-	client, err := connect(arguments[1])
+	options, err := redis.ParseURL(arguments[1])
 	if err != nil {
 		return err
 	}
+	client := redis.NewClient(options)
 	defer client.Close()
 	switch arguments[0] {
 	case "redsync":

@@ -39,11 +39,7 @@ final class RedissonPeer implements Peer {
     // The TTL of a lock that the watchdog renews.
     config.setLockWatchdogTimeout(ttlMs);
     // The default timeout of 3 s would fail a process that is starved of CPU during the warm-up.
-    if (url.startsWith("redis+cluster:")) {
-      config.useClusterServers().addNodeAddress(url.replace("+cluster", "")).setTimeout(60_000);
-    } else {
-      config.useSingleServer().setAddress(url).setTimeout(60_000);
-    }
+    config.useSingleServer().setAddress(url).setTimeout(60_000);
     client = Redisson.create(config);
   }
 
