@@ -42,9 +42,12 @@ build() {
 if [[ "${1:-}" == lib ]]; then
     :
 elif [[ -n "${FENCELOCK_PREBUILT:-}" ]]; then
-    host="$(rustc --print host-tuple)"
+    host="$(rustc --print host-tuple)" cpu="$(node -p process.arch)"
     rm -f build/.native-stamp fencelock.*.node
-    cp "$FENCELOCK_PREBUILT/libfencelock_node.so" "fencelock.linux-$(node -p process.arch)-${host##*-}.node"
+    case "$host" in
+    *-darwin) cp "$FENCELOCK_PREBUILT/libfencelock_node.dylib" "fencelock.darwin-$cpu.node" ;;
+    *) cp "$FENCELOCK_PREBUILT/libfencelock_node.so" "fencelock.linux-$cpu-${host##*-}.node" ;;
+    esac
 else
     build native "fencelock.*.node" src lib/native.d.ts build.rs Cargo.toml ../Cargo.toml ../Cargo.lock \
         ../core/Cargo.toml ../core/src ../bindings/bridge

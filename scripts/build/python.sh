@@ -20,7 +20,8 @@ fingerprint() {
 scripts/setup/setup.sh rust venv
 if [[ -n "${FENCELOCK_PREBUILT:-}" ]]; then
     rm -f "$stamp"
-    exec "$VENV/bin/python" scripts/build/copy_python.py "$FENCELOCK_PREBUILT/lib_native.so"
+    if [[ "$(uname -s)" == Darwin ]]; then library=lib_native.dylib; else library=lib_native.so; fi
+    exec "$VENV/bin/python" scripts/build/copy_python.py "$FENCELOCK_PREBUILT/$library"
 fi
 now="$(fingerprint)"
 # `maturin develop` removes the installed module. A release build also serves the other profiles.

@@ -28,6 +28,8 @@ def _packages(names: str) -> list[str]:
 
 TIERS = {
     "quick": ["--package=fencelock", *_packages(_QUICK)],
+    # The part of `quick` that `make test-portable` needs. The other tests compile only on Linux.
+    "portable": _packages("c node python testserver"),
     "all": ["--package=fencelock", *_packages(f"{_QUICK} {_REST}")],
     # These spend their time in the core, so an optimised build of it pays for itself.
     "searches": ["--profile=sim", *_packages("model reference sim")],
