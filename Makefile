@@ -1,11 +1,12 @@
 # Each target is a line or two; the longer work is in scripts/.
 PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby test-kubernetes
-.PHONY: help check demo setup test test-rest $(PARTS) test-all search release-check generated model sim torture fuzz lint fmt bench docs install dist build-node gem clean
+.PHONY: help check demo setup test test-portable test-rest $(PARTS) test-all search release-check generated model sim torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:
 	@echo "make check       the core's format, clippy and unit tests, in less than a minute"
 	@echo "make demo        eight processes share one counter file, without a server; one is killed"
 	@echo "make test        the core, Python, Node, C and the command, on Redis and a file"
+	@echo "make test-portable  the part of make test that also runs on macOS: Python, Node and C"
 	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
 	@echo "make test-all    both, and other versions, the last release and torture; resumes where it stopped"
 	@echo "make search      new seeds, the long model, fuzzing, the newest dependencies: SEED= SECONDS=600"
@@ -45,6 +46,10 @@ RUN = scripts/test/run.sh $(if $(SEED),--seed $(SEED))
 
 test:
 	@scripts/setup/require.sh linux rust cc python node redis
+	@$(RUN) $@
+
+test-portable:
+	@scripts/setup/require.sh rust cc python node redis
 	@$(RUN) $@
 
 test-rest release-check $(PARTS):

@@ -18,7 +18,7 @@ is_at_least() { [[ "$("${@:3}" 2>/dev/null)" =~ $2([0-9]+) && "${BASH_REMATCH[1]
 check() {
     local python
     case "$1" in
-    linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo does not" ;;
+    linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo and make test-portable do not" ;;
     rust) is_at_least 88 'cargo 1\.' cargo --version || lacks "Rust 1.88 or later, from https://rustup.rs" ;;
     cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
     clone) git ls-files --error-unmatch Makefile >/dev/null 2>&1 || lacks "git, and a clone of the repository" ;;

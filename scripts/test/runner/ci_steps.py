@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
 
 from reports import CARGO
 from steps import ROOT, Pool, Step
@@ -21,6 +22,7 @@ from suites import (
 )
 
 _WORKSPACE = '"$(find_python)" scripts/build/workspace.py'
+_FIRST_TIER = "quick" if sys.platform == "linux" else "portable"
 _PARTS = "rust redis pytest node python go jvm postgres zookeeper kubernetes core c cli runtimes"
 _PARTS += " ruby torture orms rails"
 _TOOLS = "valkey redis-8 redis-6.2 postgres-18 kvrocks python-3.14 node-24 rust-1.88"
@@ -35,7 +37,7 @@ BUILDS = [
     *(Step(f"setup-{t}", f"scripts/setup/tool.sh {t}", Pool.DOWNLOAD) for t in _TOOLS.split()),
     # Suites that load a WebAssembly module need this step, so that none passes on a stale one.
     Step("modules", "scripts/build/wasm.sh --check", Pool.BUILD),
-    Step("build-rust", f"{_WORKSPACE} quick", Pool.CARGO, ["setup-rust"]),
+    Step("build-rust", f"{_WORKSPACE} {_FIRST_TIER}", Pool.CARGO, ["setup-rust"]),
     Step("build-rust-all", f"{_WORKSPACE} all", Pool.CARGO, ["build-rust"]),
     Step("build-searches", f"{_WORKSPACE} searches", Pool.CARGO, ["setup-rust"]),
     Step("build-examples", "cargo build --locked -p fencelock-docs", Pool.CARGO, ["setup-rust"]),
@@ -96,6 +98,13 @@ TEST = [
         scenarios("scenarios-bindings", ",".join(_QUICK_DRIVERS.values()), "redis", "quick"),
     )
 ]
+
+PORTABLE = ["python", "node", "c"]
+"""The suites of `TEST` that also run on macOS, each with all its tests.
+
+The others need Linux. The scenarios read its boot clock and /proc, and set a server's clock by
+LD_PRELOAD. The core's tests also use pidfds and seccomp, and the command's /proc.
+"""
 
 
 def on_server(step: Step, server: str) -> Step:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Iterable
 
-from ci_steps import BUILDS, FORMAT, PACKAGES, REST, TEST
+from ci_steps import BUILDS, FORMAT, PACKAGES, PORTABLE, REST, TEST
 from long_steps import LONG, RELEASE, SEARCH
 from steps import Step
 
@@ -28,6 +28,7 @@ GROUPS = {
     "build": [*PACKAGES.split(), "setup-redis"],
     "format": _names(FORMAT),
     "test": _names(TEST),
+    "test-portable": PORTABLE,
     "test-rest": _names(REST),
     "test-all": _names([*FORMAT, *TEST, *REST, *LONG]),
     "search": _names(SEARCH),

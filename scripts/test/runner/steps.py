@@ -102,7 +102,8 @@ class Process:
             self._let_finish()
             return
         for number in (signal.SIGTERM, signal.SIGKILL):
-            with contextlib.suppress(ProcessLookupError):
+            # macOS refuses to signal a group that has only zombies left.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._child.pid, number)
             # A second Ctrl-C only cuts the wait short.
             with contextlib.suppress(subprocess.TimeoutExpired, KeyboardInterrupt):

@@ -27,6 +27,10 @@ def test_make_test_calls_cargo_once_and_installs_nothing_else():
     assert "modules" not in names("test")
 
 
+def test_the_suites_for_macos_are_part_of_make_test():
+    assert names("test-portable") < names("test")
+
+
 def test_suites_on_a_webassembly_module_check_that_it_is_current():
     suites = [name for name in plan.STEPS if re.search("^go|wasm|node-rest|runtimes-", name)]
     assert len(suites) > 10
