@@ -1,14 +1,10 @@
 //! Starting the server's process so that it can't outlive ours.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{LazyLock, mpsc};
-use std::thread;
-
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+use std::{io, thread};
 
 /// The log's name in the server's directory.
 pub(crate) const LOG: &str = "log";
@@ -68,7 +64,7 @@ pub(crate) fn spawn(
     start(command).map_err(|reason| format!("{} can't be started: {reason}", binary.display()))
 }
 
-/// Starts a program that is killed when this process exits.
+/// Starts a program that, on Linux, is killed when this process exits.
 ///
 /// # Errors
 ///
@@ -81,8 +77,17 @@ pub fn start(mut command: Command) -> Result<Child, String> {
     started.map_err(|error| error.to_string())
 }
 
+/// Only Linux has a death signal. Elsewhere, the test runner kills what a suite leaves behind.
+#[cfg(not(target_os = "linux"))]
+fn kill_on_parent_exit(_command: &mut Command) {}
+
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the death signal can only be asked for by the child itself")]
 fn kill_on_parent_exit(command: &mut Command) {
+    use std::os::unix::process::CommandExt;
+
+    use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+
     let us = getpid();
     // SAFETY: the closure runs between fork and exec; it makes two system calls and allocates
     // nothing.

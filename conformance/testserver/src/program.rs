@@ -1,6 +1,7 @@
 //! Compiles C and C++ programs for tests, against the C library that Cargo built for the running
 //! test.
 
+use std::env::consts::DLL_SUFFIX;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,14 @@ use std::sync::Mutex;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Returns a folder with links to the library, under the names that the linker and loader expect.
+/// The names under which the linker and the loader look for the library.
+const LIBRARY_NAMES: &[&str] = if cfg!(target_os = "macos") {
+    &["libfencelock.dylib"]
+} else {
+    &["libfencelock.so", "libfencelock.so.0"]
+};
+
+/// Returns a folder with a link to the library under each of [`LIBRARY_NAMES`].
 fn library() -> PathBuf {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _guard = ONE_AT_A_TIME.lock();
@@ -17,13 +25,13 @@ fn library() -> PathBuf {
     let beside = test.parent().unwrap_or_else(|| Path::new("."));
     // Cargo puts dependencies into `deps`. Tests run from that folder, and binaries from its
     // parent.
-    let found = ["libfencelock_c.so", "deps/libfencelock_c.so"].map(|name| beside.join(name));
+    let found = ["", "deps/"].map(|dir| beside.join(format!("{dir}libfencelock_c{DLL_SUFFIX}")));
     let [first, second] = found;
     let library = if second.exists() { second } else { first };
     assert!(library.exists(), "{}: is fencelock-c a dependency of this test?", library.display());
     let folder = beside.join("c-programs");
     unwrap_io(fs::create_dir_all(&folder), &folder);
-    for name in ["libfencelock.so", "libfencelock.so.0"] {
+    for name in LIBRARY_NAMES {
         let link = folder.join(name);
         if fs::read_link(&link).ok().as_ref() != Some(&library) {
             // Replace the link in one step, as another process may be using it.
