@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks on Linux that the engine, the command and every binding compile for macOS. Nothing runs.
-# `make release-check` also links them: TARGET=aarch64-apple-darwin scripts/release/dist.sh
+# Checks on Linux that the engine, the command and every binding compile for macOS, as do the tests of `make test-portable`.
+# Nothing runs. `make release-check` also links them: TARGET=aarch64-apple-darwin scripts/release/dist.sh
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -12,5 +12,8 @@ crates=(-p fencelock-cli -p fencelock-c -p fencelock-uniffi -p fencelock-python 
 rustup target add "$target" >/dev/null 2>&1 || export CARGO_TARGET_DIR="$CROSS/check"
 use_rust_for "$target"
 # `cargo check` links nothing, so `true` can stand in for the C compiler.
-CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check --quiet --locked --target "$target" "${crates[@]}"
-say "macOS: the engine, the command and the bindings compile"
+export CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true
+cargo check --quiet --locked --target "$target" "${crates[@]}"
+read -ra tested <<<"$("$(find_python)" scripts/build/workspace.py portable --packages)"
+cargo check --quiet --locked --target "$target" "${tested[@]}" --lib --bins --tests
+say "macOS: the engine, the command, the bindings and their tests compile"
