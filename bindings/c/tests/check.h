@@ -16,6 +16,51 @@
     }                                                                                              \
   } while (0)
 
+#ifdef __APPLE__
+// On macOS, sem_init always fails, so a counter with a condition variable stands in.
+#include <pthread.h>
+#include <semaphore.h>
+
+typedef struct {
+  pthread_mutex_t mutex;
+  pthread_cond_t posted;
+  unsigned count;
+} test_semaphore;
+
+static inline int test_semaphore_init(test_semaphore *self, unsigned count) {
+  self->count = count;
+  return pthread_mutex_init(&self->mutex, NULL) || pthread_cond_init(&self->posted, NULL);
+}
+
+static inline int test_semaphore_destroy(test_semaphore *self) {
+  return pthread_cond_destroy(&self->posted) || pthread_mutex_destroy(&self->mutex);
+}
+
+static inline int test_semaphore_post(test_semaphore *self) {
+  pthread_mutex_lock(&self->mutex);
+  self->count++;
+  pthread_cond_signal(&self->posted);
+  return pthread_mutex_unlock(&self->mutex);
+}
+
+static inline int test_semaphore_take(test_semaphore *self, int may_wait) {
+  pthread_mutex_lock(&self->mutex);
+  while (may_wait && self->count == 0)
+    pthread_cond_wait(&self->posted, &self->mutex);
+  int is_taken = self->count > 0;
+  self->count -= is_taken;
+  pthread_mutex_unlock(&self->mutex);
+  return is_taken ? 0 : -1;
+}
+
+#define sem_t test_semaphore
+#define sem_init(self, is_shared, count) test_semaphore_init(self, count)
+#define sem_destroy test_semaphore_destroy
+#define sem_post test_semaphore_post
+#define sem_wait(self) test_semaphore_take(self, 1)
+#define sem_trywait(self) test_semaphore_take(self, 0)
+#endif
+
 // How long a test waits for an event before it reports a hang.
 enum { HANG_LIMIT_MS = 60000 };
 

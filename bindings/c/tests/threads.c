@@ -9,7 +9,34 @@ static fencelock_client *client;
 static int counters[3];
 static _Atomic(fencelock_lease *) shared;
 static atomic_int freed;
+
+// Waits until all threads have called it. Returns true in one of them.
+#ifdef __APPLE__
+// macOS has no pthread_barrier_t.
+static int meet(void) {
+  static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+  static pthread_cond_t complete = PTHREAD_COND_INITIALIZER;
+  static int arrivals;
+  pthread_mutex_lock(&mutex);
+  int meeting = arrivals++ / THREADS, is_last = arrivals % THREADS == 0;
+  if (is_last)
+    pthread_cond_broadcast(&complete);
+  while (arrivals / THREADS == meeting)
+    pthread_cond_wait(&complete, &mutex);
+  pthread_mutex_unlock(&mutex);
+  return is_last;
+}
+#else
 static pthread_barrier_t line;
+
+static void make_line(void) { CHECK(pthread_barrier_init(&line, NULL, THREADS) == 0); }
+
+static int meet(void) {
+  static pthread_once_t once = PTHREAD_ONCE_INIT;
+  pthread_once(&once, make_line);
+  return pthread_barrier_wait(&line) == PTHREAD_BARRIER_SERIAL_THREAD;
+}
+#endif
 
 // The lock protects a non-atomic counter.
 static void *count(void *unused) {
@@ -33,9 +60,9 @@ static void *share(void *unused) {
   (void)unused;
   for (int i = 0; i < ROUNDS; i++) {
     // One thread acquires the lease that all of them share.
-    if (pthread_barrier_wait(&line) == PTHREAD_BARRIER_SERIAL_THREAD)
+    if (meet())
       atomic_store(&shared, taken(client, "shared"));
-    pthread_barrier_wait(&line);
+    meet();
     fencelock_lease *lease = atomic_load(&shared);
     int32_t held = 0, gone = FENCELOCK_INVALID_ARGUMENT, done = FENCELOCK_NOT_HELD;
     CHECK(one_of(fencelock_lease_is_held(lease, &held, NULL), gone, gone, gone));
@@ -69,10 +96,8 @@ int main(void) {
   run(count, NULL);
   CHECK(counters[0] + counters[1] + counters[2] == THREADS * SECTIONS);
 
-  pthread_barrier_init(&line, NULL, THREADS);
   run(share, NULL);
   CHECK(atomic_load(&freed) == ROUNDS); // each once
-  pthread_barrier_destroy(&line);
 
   // A client is closed and freed while another thread waits on it.
   fencelock_lease *holder = taken(client, "held");
