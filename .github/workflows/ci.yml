@@ -27,4 +27,30 @@ jobs:
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v7
-        with: { name: test-logs, path: target/test-logs }
+        with: { name: test-logs, path: target/test-logs, overwrite: true }
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/languages
+      - run: brew install redis
+      - run: make test-portable
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with: { name: test-logs-macos, path: target/test-logs, overwrite: true }
+
+  # `make test` needs neither root nor user namespaces, which Ubuntu 24.04 restricts. It installs Redis by itself.
+  linux-arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/languages
+      - run: make test
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with: { name: test-logs-linux-arm64, path: target/test-logs, overwrite: true }
