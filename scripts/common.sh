@@ -155,5 +155,8 @@ vet_go() {
     "$GO" vet "$@" "${packages[@]}"
 }
 
+# Prints the folder of our jars in a Maven repository. scripts/release/repository.py can change their group.
+maven_group_folder() { sed -n 's|^  <groupId>\(.*\)</groupId>|\1|p' "$ROOT/bindings/jvm/pom.xml" | tr . /; }
+
 # Maven exits before HotSpot's optimising compiler would pay off.
 export MAVEN_OPTS="${MAVEN_OPTS:--XX:TieredStopAtLevel=1 -XX:+UseSerialGC}"

@@ -9,7 +9,6 @@
   <packaging>pom</packaging>
   <name>fencelock for the JVM</name>
   <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens and renewal</description>
-  <url>https://github.com/fencelock/fencelock</url>
   <licenses>
     <license>
       <name>MIT</name>
@@ -23,15 +22,8 @@
   <developers>
     <developer>
       <name>the fencelock maintainers</name>
-      <url>https://github.com/fencelock/fencelock</url>
     </developer>
   </developers>
-  <scm child.scm.connection.inherit.append.path="false" child.scm.developerConnection.inherit.append.path="false"
-       child.scm.url.inherit.append.path="false">
-    <connection>scm:git:https://github.com/fencelock/fencelock.git</connection>
-    <developerConnection>scm:git:https://github.com/fencelock/fencelock.git</developerConnection>
-    <url>https://github.com/fencelock/fencelock</url>
-  </scm>
 
   <modules>
     <module>fencelock</module>

@@ -9,9 +9,8 @@ Gem::Specification.new do |spec|
   spec.description = "One holder at a time over all processes and hosts, whatever language they are written in."
   spec.authors = ["the fencelock maintainers"]
   spec.licenses = ["MIT", "Apache-2.0", "MPL-2.0"]
-  spec.homepage = "https://github.com/fencelock/fencelock"
   spec.required_ruby_version = ">= 3.1"
-  spec.metadata = {"source_code_uri" => spec.homepage, "rubygems_mfa_required" => "true"}
+  spec.metadata = {"rubygems_mfa_required" => "true"}
   spec.files = Dir["lib/**/*.{rb,so,dylib}", "sig/**/*.{rbs,yaml}", "README.md", "LICENSE-*", "NOTICE-*", base: __dir__]
   # `make gem` names the platform of the native library that it has built. From a git URL, Bundler builds the library.
   if (platform = ENV.fetch("FENCELOCK_GEM_PLATFORM", nil))

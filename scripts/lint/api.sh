@@ -33,10 +33,20 @@ go_export() {
     echo "$ROOT/$released/go/${name//\//-}.export"
 }
 
+go_module() { sed -n 's/^module //p' bindings/go/go.mod; }
+
 go_breaks() {
-    local package changes status=0
+    local package changes status=0 folder=bindings/go path
+    path="$(cat "$released/go/module")"
+    # apidiff tells types apart by their import paths. If the repository's address has changed, it gets a copy with the old one.
+    if [[ "$path" != "$(go_module)" ]]; then
+        folder="$CARGO_TARGET_DIR/go-at-released-path"
+        rm -rf "$folder"
+        cp -RL bindings/go "$folder"
+        find "$folder" -name '*.go' -o -name go.mod | xargs --delimiter='\n' sed -i "s|$(go_module)|$path|g"
+    fi
     for package in "${go_packages[@]}"; do
-        changes="$(cd "bindings/go/$package" && apidiff -incompatible "$(go_export "$package")" .)" || status=1
+        changes="$(cd "$folder/$package" && apidiff -incompatible "$(go_export "$package")" .)" || status=1
         [[ -z "$changes" ]] || { echo "bindings/go/$package: $changes" && status=1; }
     done
     return "$status"
@@ -74,6 +84,7 @@ renew() {
     for name in "${go_packages[@]}"; do
         (cd "bindings/go/$name" && GOFLAGS=-trimpath apidiff -w "$(go_export "$name")" .)
     done
+    go_module >"$released/go/module"
     echo "$commit" >"$released/commit"
 }
 

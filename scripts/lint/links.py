@@ -12,6 +12,7 @@ import posixpath
 import re
 import subprocess
 import sys
+import tomllib
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -19,8 +20,9 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 ROOT = Path(__file__).resolve().parents[2]
+ADDRESS = tomllib.loads((ROOT / "core/Cargo.toml").read_text())["package"].get("repository")
 SUMMARY = "docs/SUMMARY.md"
-# Nothing is published at the address of Go's import path, and a stranger could claim it.
+# Until the repository's address is set, Go's import path is one that a stranger could claim.
 UNOWNED_ADDRESS = re.compile(r"(?://|\bgo (?:get|install) )github\.com/fencelock\b")
 BLOCK = re.compile(r"^( *)```.*?^\1```|<!--.*?-->", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"(`+)[^\n]+?\1")
@@ -49,10 +51,12 @@ def links_of(page: str, markdown: str) -> Iterator[Link]:
     text = CODE.sub("", without_blocks(markdown))
     for found in LINK.finditer(text):
         written = found[1] or found[2] or found[3]
-        url = urlsplit(written)
+        # The READMEs of the packages link by the repository's address.
+        own = re.match(rf"{re.escape(ADDRESS)}/(?:blob|raw)/main/", written) if ADDRESS else None
+        url = urlsplit(written[own.end() :] if own else written)
         if url.scheme or url.netloc:
             continue
-        folder = posixpath.dirname(page)
+        folder = "" if own else posixpath.dirname(page)
         target = posixpath.normpath(posixpath.join(folder, unquote(url.path))) if url.path else page
         line = text.count("\n", 0, found.end()) + 1
         yield Link(page, line, written, target, unquote(url.fragment))
@@ -83,7 +87,7 @@ def find_errors(pages: dict[str, str], files: set[str]) -> Iterator[str]:
     for page, text in pages.items():
         if page.startswith("docs/") and page not in site and page != SUMMARY:
             yield f"{page}: this page is not in {SUMMARY}"
-        if UNOWNED_ADDRESS.search(text):
+        if not ADDRESS and UNOWNED_ADDRESS.search(text):
             yield f"{page}: nothing is published at github.com/fencelock; name the path of a clone"
         is_on_site = page in site
         for link in links_of(page, text):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import links
 import pytest
 from links import SUMMARY, find_errors
 
@@ -52,9 +53,20 @@ def test_page_outside_the_site_may_link_to_any_page_or_folder() -> None:
 
 
 @pytest.mark.parametrize("fetch", ["pip install git+https://", "go get "])
-def test_no_page_fetches_from_the_unpublished_address(fetch: str) -> None:
+def test_no_page_fetches_from_the_unpublished_address(
+    fetch: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(links, "ADDRESS", None)
     (fault,) = errors_with(f"```sh\n{fetch}github.com/fencelock/fencelock\n```")
     assert "name the path of a clone" in fault
+
+
+def test_link_by_our_own_address_is_checked(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(links, "ADDRESS", "https://example.org/a/b")
+    link = "[x](https://example.org/a/b/blob/main/docs/b.md#{})"
+    assert errors_with(link.format("twice"), "d/README.md") == []
+    (fault,) = errors_with(link.format("none"), "d/README.md")
+    assert "no such heading" in fault
 
 
 def test_page_in_docs_must_be_in_the_summary() -> None:

@@ -22,7 +22,11 @@ lib=lib so=so exe='' policy=pypi
 case "$target" in
 *-linux-gnu) policy="manylinux_${GLIBC/./_}" ;;
 *-linux-musl) policy=musllinux_1_2 ;;
-*-apple-darwin) so=dylib ;;
+*-apple-darwin)
+    so=dylib
+    # The C compiler would otherwise build SQLite and ring for the version of macOS that it runs on.
+    export MACOSX_DEPLOYMENT_TARGET="${MACOSX_DEPLOYMENT_TARGET:-11.0}"
+    ;;
 *-windows-*) lib='' so=dll exe=.exe ;;
 esac
 # The MinGW build is only for tests under wine. Node looks for it under the published MSVC name.
@@ -115,7 +119,10 @@ dist_gem() {
     cp -R "$gem/lib/fencelock/native" "$dist"
     cp LICENSE-* "$gem"
     notices fencelock-uniffi "$gem/$notice"
-    (cd "$gem" && FENCELOCK_GEM_PLATFORM="$platform" gem build --quiet --strict fencelock.gemspec >/dev/null)
+    # Until the repository's address is set, the gem has no home page, of which RubyGems warns.
+    local strict=--strict
+    grep -q spec.homepage "$gem/fencelock.gemspec" || strict=--silent
+    (cd "$gem" && FENCELOCK_GEM_PLATFORM="$platform" gem build "$strict" fencelock.gemspec >/dev/null)
     mv "$gem"/*.gem "$dist"
 }
 

@@ -27,7 +27,7 @@ mvn --batch-mode --file "$jvm" --activate-profiles release -Dexec.skip -Dmaven.t
     fail "Maven could not build the jars"
 }
 
-group="$work/bundle/io/github/fencelock"
+group="$work/bundle/$(maven_group_folder)"
 install -D -m 644 "$jvm/pom.xml" "$group/fencelock-parent/$version/fencelock-parent-$version.pom"
 for module in "${modules[@]}"; do
     from="$jvm/$module" name=fencelock

@@ -1,12 +1,14 @@
 """Checks the packages in a folder against what the registries, the licences and the systems demand.
 
 lint_packages.py FOLDER [--complete]: with --complete, no platform's package may be missing.
+FENCELOCK_TARGETS names the platforms of a release that can't build all, separated by spaces.
 """
 
 from __future__ import annotations
 
 import io
 import json
+import os
 import re
 import subprocess
 import sys
@@ -14,12 +16,13 @@ import tarfile
 import tempfile
 import tomllib
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-WORKSPACE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
-VERSION, REPOSITORY = WORKSPACE["version"], WORKSPACE["repository"]
+from repository import ROOT, current_address, maven_group
+
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+REPOSITORY = current_address()
 NEWEST_GLIBC = (2, 28)
 GLIBC_FILES = re.compile(r"lib(c|m|dl|rt|util|pthread)\.so\.\d|ld-linux-.*")
 MACOS_FILES = re.compile(rb"/usr/lib/|/System/Library/Frameworks/|@rpath/")
@@ -32,8 +35,9 @@ PLATFORMS = {
     "aarch64-unknown-linux-musl": ("musllinux*aarch64", "linux-arm64-musl", "aarch64-linux-musl"),
     "x86_64-apple-darwin": ("macosx*x86_64", "darwin-x64", "x86_64-darwin"),
     "aarch64-apple-darwin": ("macosx*arm64", "darwin-arm64", "arm64-darwin"),
-    "x86_64-pc-windows-msvc": ("win_amd64", "win32-x64-msvc", None),
+    "x86_64-pc-windows-msvc": ("win_amd64", "windows-x64", None),
 }
+TARGETS = os.environ.get("FENCELOCK_TARGETS", "").split() or list(PLATFORMS)
 
 Files = dict[str, bytes]
 
@@ -83,7 +87,7 @@ def check_mach_o(data: bytes) -> Iterator[str]:
 
 def check_binary(where: str, data: bytes) -> Iterator[str]:
     """Yields the problems of a binary. `where`, its package and path, names its platform."""
-    is_mac, is_windows = re.search("darwin|macosx", where), re.search(r"win32|win_|windows", where)
+    is_mac, is_windows = re.search("darwin|macosx", where), re.search(r"win_|windows", where)
     if not data.startswith(MACH_O if is_mac else PE if is_windows else ELF):
         yield "is for another system"
         return
@@ -104,7 +108,7 @@ def check_package(name: str, files: Files) -> Iterator[str]:
     compiled = {path: data for path, data in files.items() if data[:4] in (ELF, MACH_O, PE, WASM)}
     if compiled and b"sha1_smol" not in by_name.get("NOTICE-THIRD-PARTY.txt", b""):
         yield "lacks NOTICE-THIRD-PARTY.txt"
-    if not compiled and re.search(r"linux|darwin|macosx|win32|windows|\.whl$", name):
+    if not compiled and re.search(r"linux|darwin|macosx|windows|\.whl$", name):
         yield "has nothing compiled"
     for path, data in compiled.items():
         if not data.startswith(WASM):
@@ -112,7 +116,7 @@ def check_package(name: str, files: Files) -> Iterator[str]:
     if name.endswith(".tgz"):
         # npm compares this URL with the repository in which the workflow runs.
         url = json.loads(files["package/package.json"]).get("repository", {}).get("url")
-        if url != f"git+{REPOSITORY}.git":
+        if url != (REPOSITORY and f"git+{REPOSITORY}.git"):
             yield f"names the repository {url}"
 
 
@@ -120,14 +124,15 @@ def check_bundle(files: Files, complete: bool) -> Iterator[str]:
     """Faults of the bundle for Maven Central: central.sonatype.org/publish/requirements."""
     for module in ("-parent", "", "-shedlock", "-spring-integration", "-spring-boot-starter"):
         artifact = f"fencelock{module}"
-        base = f"io/github/fencelock/{artifact}/{VERSION}/{artifact}-{VERSION}"
+        base = f"{maven_group().replace('.', '/')}/{artifact}/{VERSION}/{artifact}-{VERSION}"
         jars = [] if artifact == "fencelock-parent" else [".jar", "-sources.jar", "-javadoc.jar"]
         for end in (
             kind + sum for kind in [".pom", *jars] for sum in ("", ".asc", ".md5", ".sha1")
         ):
             if not files.get(base + end):
                 yield f"lacks {base}{end}"
-        inherited = [] if jars else ["url", "licenses", "developers", "scm"]
+        address = ["url", "scm"] if REPOSITORY or complete else []
+        inherited = [] if jars else ["licenses", "developers", *address]
         for field in ("name", "description", *inherited):
             if f"\n  <{field}".encode() not in files.get(f"{base}.pom", b""):
                 yield f"{base}.pom lacks <{field}>"
@@ -135,18 +140,21 @@ def check_bundle(files: Files, complete: bool) -> Iterator[str]:
             jar = unpack(".jar", files[f"{base}.jar"])
             yield from (f"{artifact}: {fault}" for fault in check_package(artifact, jar))
             count = sum(path.endswith((".so", ".dylib")) for path in jar)
-            wanted = sum(bool(gem) for *_, gem in PLATFORMS.values()) if complete else 1
+            wanted = sum(bool(PLATFORMS[target][2]) for target in TARGETS) if complete else 1
             if artifact == "fencelock" and count < wanted:
                 yield f"the jar has {count} native libraries, not {wanted}"
 
 
-def expected_patterns() -> Iterator[str]:
-    """Patterns for all files of a release."""
+def expected_patterns(targets: Iterable[str]) -> Iterator[str]:
+    """Patterns for all files of a release for these platforms."""
     yield from (f"fencelock-{VERSION}.{end}" for end in ("tar.gz", "tgz", "crate"))
     yield from (f"fencelock_cli-{VERSION}.tar.gz", f"fencelock-cli-{VERSION}.tgz")
     yield f"fencelock-maven-{VERSION}.zip"
-    yield from (f"fencelock-static-{VERSION}-linux-{cpu}.tar.gz" for cpu in ("amd64", "arm64"))
-    for target, (wheel, npm, gem) in PLATFORMS.items():
+    for target in targets:
+        wheel, npm, gem = PLATFORMS[target]
+        if target.endswith("musl"):
+            cpu = "amd64" if target.startswith("x86_64") else "arm64"
+            yield f"fencelock-static-{VERSION}-linux-{cpu}.tar.gz"
         yield from (f"fencelock-{VERSION}-*-{abi}-{wheel}.whl" for abi in ("abi3", "cp314t"))
         yield f"fencelock_cli-{VERSION}-*-{wheel}.whl"
         yield from (f"{name}-{npm}-{VERSION}.tgz" for name in ("fencelock", "fencelock-cli"))
@@ -156,9 +164,9 @@ def expected_patterns() -> Iterator[str]:
 
 
 def find_errors(folder: Path, complete: bool) -> Iterator[str]:
-    known = {pattern: list(folder.glob(pattern)) for pattern in expected_patterns()}
+    known = {pattern: list(folder.glob(pattern)) for pattern in expected_patterns(PLATFORMS)}
     if complete:
-        yield from (f"{pattern} is missing" for pattern, found in known.items() if not found)
+        yield from (f"{one} is missing" for one in expected_patterns(TARGETS) if not known[one])
     packages = sorted(path for path in folder.iterdir() if path.is_file())
     if not packages:
         yield f"{folder} has no package"

@@ -4,8 +4,9 @@ package shop
 import (
 	"context"
 
-	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/redis/go-redis/v9"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
 )
 
 // Shop keeps its data and its locks in Redis.
