@@ -47,10 +47,12 @@ export function writePlatforms(into, { name: main, license, repository, engines 
     const dependencies = {};
     for (const target of napi.targets) {
         const { name, ...where } = platform(target);
-        dependencies[`${main}-${name}`] = version;
+        // npm's filter for spam has often refused new packages with `win32` in their name.
+        const packageName = `${main}-${name.replace(/^win32-(\w+)-msvc$/, "windows-$1")}`;
+        dependencies[packageName] = version;
         const { source, file, notice, ...more } = native(target, name);
         if (source !== undefined && existsSync(source)) {
-            const description = { name: `${main}-${name}`, version, license, repository, engines, ...where, ...more };
+            const description = { name: packageName, version, license, repository, engines, ...where, ...more };
             writePackage(join(into, name), description, { [file]: source, ...(notice && { [NOTICE]: notice }) });
         }
     }

@@ -31,7 +31,9 @@ check_python() {
 # Sets `packages` to an npm package and the one of this platform.
 npm_packages() {
     local platform
-    platform="$(node -p '[process.platform, process.arch, { linux: "gnu", win32: "msvc" }[process.platform]].filter(Boolean).join("-")')"
+    platform="$(node -p '[process.platform, process.arch].join("-")')"
+    platform="${platform/win32/windows}"
+    [[ "$platform" != linux-* ]] || platform+=-gnu
     packages=("$dist/$1-$version.tgz" "$dist/$1-$platform-$version.tgz")
 }
 # The packages of other platforms are in no registry yet.
@@ -88,7 +90,8 @@ check_gem() {
 }
 
 check_jar() {
-    local jar="io/github/fencelock/fencelock/$version/fencelock-$version.jar"
+    local jar
+    jar="$(maven_group_folder)/fencelock/$version/fencelock-$version.jar"
     jar --extract --file "$dist/fencelock-maven-$version.zip" "$jar"
     copy_jar_dependencies
     cp "$jar" jars

@@ -30,7 +30,7 @@ pip_command_lock() { pip_install "$1" && in_venv fencelock run a -- cmd /c ver; 
 # Installs an npm package and the one of Windows into the project of the same name.
 npm_install() {
     cd "$1" && windows_node "$WINDOWS/node/node_modules/npm/bin/npm-cli.js" install --silent --offline --no-audit --no-fund \
-        --omit=optional --cache ../npm-cache "Z:$dist/$1"-{,win32-x64-msvc-}"$version.tgz"
+        --omit=optional --cache ../npm-cache "Z:$dist/$1"-{,windows-x64-}"$version.tgz"
 }
 node_lock() (npm_install fencelock && windows_node example.mjs)
 npm_command_lock() (npm_install fencelock-cli && windows_node node_modules/fencelock-cli/fencelock.mjs run a -- cmd /c ver)
@@ -49,7 +49,7 @@ sizes Python venv/Lib/site-packages/fencelock "$dist"/fencelock-*.whl
 
 npm_project fencelock
 first_lock Node node_lock
-sizes Node fencelock/node_modules "$dist"/fencelock-{,win32-x64-msvc-}"$version.tgz"
+sizes Node fencelock/node_modules "$dist"/fencelock-{,windows-x64-}"$version.tgz"
 
 first_lock "the command by pip" pip_command_lock "Z:$(echo "$dist"/fencelock_cli-*.whl)"
 sizes "the command by pip" venv/Scripts/fencelock.exe "$dist"/fencelock_cli-*.whl

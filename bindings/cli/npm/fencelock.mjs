@@ -6,8 +6,8 @@ import { createRequire } from "node:module";
 
 const { platform, arch } = process;
 const isWindows = platform === "win32";
-const libcs = { linux: ["-gnu", "-musl"], win32: ["-msvc"] }[platform] ?? [""];
-const names = libcs.map((libc) => `fencelock-cli-${platform}-${arch}${libc}`);
+const libcs = platform === "linux" ? ["-gnu", "-musl"] : [""];
+const names = libcs.map((libc) => `fencelock-cli-${isWindows ? "windows" : platform}-${arch}${libc}`);
 
 /** Returns the executable's path. npm installs only the package that matches the platform. */
 function find() {

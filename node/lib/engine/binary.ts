@@ -79,7 +79,7 @@ function loadNative(): typeof Native {
             case "darwin-arm64":
                 return require("fencelock-darwin-arm64"); // Make fencelock external.
             case "win32-x64-msvc":
-                return require("fencelock-win32-x64-msvc"); // Make fencelock external.
+                return require("fencelock-windows-x64"); // Make fencelock external.
         }
     } catch (error) {
         failure = error;
