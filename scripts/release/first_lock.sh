@@ -5,8 +5,9 @@
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
 work="$(mktemp -d)"
 redis='' redis_url=''
-# Go's module cache is read-only.
-trap '[[ -z "$redis" ]] || kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
+# Go's module cache is read-only. The clean-up never fails a run: a check under sudo can leave a file of root, and Windows
+# can't delete a program that has only just ended.
+trap 'set +e; [[ -z "$redis" ]] || kill "$redis"; cd /; chmod -R u+w "$work" 2>/dev/null; rm -rf "$work"' EXIT
 cd "$work" || exit
 unset LD_LIBRARY_PATH
 export FENCELOCK_URL=file:locks.db PIP_DISABLE_PIP_VERSION_CHECK=1

@@ -15,8 +15,11 @@ export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}" CARGO_INCREMENTAL=0
 # All share one folder and name the target, so that the dependencies are built once.
 CARGO_BUILD_TARGET="$(rustc --print host-tuple)"
 export CARGO_TARGET_DIR="$CROSS/sources" CARGO_BUILD_TARGET MATURIN_PEP517_ARGS="--profile $FENCELOCK_PROFILE"
+# The repository gets HEAD's files without their history, which the checkout of a workflow lacks.
 git init --quiet --bare --initial-branch=main fencelock.git
-git -C "$ROOT" push --quiet "$work/fencelock.git" HEAD:refs/heads/main
+git -C "$ROOT" rev-list --objects 'HEAD^{tree}' | git -C "$ROOT" pack-objects --quiet "$work/fencelock.git/objects/pack/pack" >/dev/null
+git -C fencelock.git update-ref refs/heads/main "$(git -C fencelock.git -c user.name=test -c user.email=test@example.com \
+    commit-tree -m "The files of HEAD" "$(git -C "$ROOT" rev-parse 'HEAD^{tree}')")"
 url="file://$work/fencelock.git" clone="$work/clone"
 git clone --quiet "$url" "$clone"
 start_redis
@@ -48,18 +51,21 @@ go_project() {
 }
 
 from_go() (
-    module=github.com/fencelock/fencelock/bindings/go
+    module="$(sed -n 's/^module //p' "$ROOT/bindings/go/go.mod")"
+    repository="${module%/bindings/go}"
     # Go fetches our modules through git, which is redirected to the clone. Other modules come from Go's cache if possible.
     # Ours go into a temporary cache, because in the real one they would pass for released versions.
     GOPROXY="file://$("$GO" env GOMODCACHE)/cache/download,$("$GO" env GOPROXY)"
-    export GOPROXY GOMODCACHE="$work/go-modules" GOPRIVATE=github.com/fencelock GIT_ALLOW_PROTOCOL=file GIT_CONFIG_COUNT=1
-    export GIT_CONFIG_KEY_0="url.$url.insteadOf" GIT_CONFIG_VALUE_0=https://github.com/fencelock/fencelock
+    export GOPROXY GOMODCACHE="$work/go-modules" GOPRIVATE="${repository%/*}" GIT_ALLOW_PROTOCOL=file GIT_CONFIG_COUNT=1
+    export GIT_CONFIG_KEY_0="url.$url.insteadOf" GIT_CONFIG_VALUE_0="https://$repository"
     export CGO_ENABLED=0 GOFLAGS=-trimpath FENCELOCK_URL="$redis_url"
     go_project main
     for tag in $("$ROOT/scripts/release/release.sh" go-tags); do git -C "$work/fencelock.git" tag "$tag" main; done
     go_project "v$version"
-    ls "$GOMODCACHE/$module"{,/otelfencelock,/goredisfencelock,/redsync,/gocronfencelock}"@v$version/LICENSE" >/dev/null
-    sizes Go "$GOMODCACHE/$module@v$version" "$GOMODCACHE/cache/download/$module/@v/v$version.zip"
+    # Go's cache writes a capital letter as `!` and the small letter.
+    cached="$(sed -E 's/[[:upper:]]/!\l&/g' <<<"$module")"
+    ls "$GOMODCACHE/$cached"{,/otelfencelock,/goredisfencelock,/redsync,/gocronfencelock}"@v$version/LICENSE" >/dev/null
+    sizes Go "$GOMODCACHE/$cached@v$version" "$GOMODCACHE/cache/download/$cached/@v/v$version.zip"
 )
 
 # Installs a package into a new project, and enters it: npm_install FOLDER PACKAGE
@@ -151,7 +157,8 @@ from_c() {
 }
 
 from_maven() {
-    local repository="$work/maven" group=io/github/fencelock
+    local repository="$work/maven" group
+    group="$(maven_group_folder)"
     copy_jar_dependencies
     # Install into a copy of the local repository, which has the plugins, but no earlier build of ours.
     cp -R "$HOME/.m2/repository" "$repository"
