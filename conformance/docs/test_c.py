@@ -5,6 +5,7 @@ These tests need Rust, the C toolchain and Redis, but not the Python package.
 
 from __future__ import annotations
 
+import os
 import shlex
 from pathlib import Path
 
@@ -117,6 +118,22 @@ def test_a_length_from_sizeof_is_reported_without_a_log(prefix: Prefix, tmp_path
     source.write_text(code.replace("FENCELOCK_AUTO_LENGTH", 'sizeof "invoice-17"'))
     program = prefix.compile(source, tmp_path, *prefix.pkg_config("--libs"))
     assert '"invoice-17" includes a NUL' in prefix.run("memory:", program)
+
+
+def test_make_install_calls_cargo_once(redis_url: str, tmp_path: Path) -> None:
+    # Each call would compile the core, as the library and the command differ in their features.
+    host = run(["rustc", "--print", "host-tuple"]).strip()
+    (tmp_path / host).mkdir()
+    (tmp_path / host / "debug").symlink_to(os.environ["FENCELOCK_PREBUILT"])
+    (tmp_path / "cargo").write_text(f'#!/bin/sh\necho "$*" >>{tmp_path}/calls\n')
+    (tmp_path / "cargo").chmod(0o755)
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CARGO_TARGET_DIR": str(tmp_path)}
+    env |= {"FENCELOCK_PROFILE": "dev", "FENCELOCK_PREBUILT": ""}
+    build(["make", "install", f"PREFIX={tmp_path}/prefix"], ROOT, env)
+    (call,) = (tmp_path / "calls").read_text().splitlines()
+    assert {"fencelock-c", "fencelock-cli"} <= set(call.split())
+    assert (tmp_path / "prefix/lib/libfencelock.so").is_file()
+    run([tmp_path / "prefix/bin/fencelock", "run", "a", "--url", redis_url, "--", "true"])
 
 
 def find_package(version: str, prefix: Prefix, project: Path) -> None:

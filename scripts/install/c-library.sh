@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Builds the C library and installs it: make install [PREFIX=/usr/local] [DESTDIR=…] [LIBDIR=…]
+# Builds the C library and installs it. PREFIX (/usr/local), DESTDIR and LIBDIR say where.
+#   c-library.sh --with-command    also the program `fencelock`; this is `make install`
+#   c-library.sh --build           only builds
 # FENCELOCK_PROFILE is cargo's profile. CARGO_BUILD_TARGET is another Linux to build for (scripts/release/dist.sh).
-# c-library.sh --build only builds. FENCELOCK_PREBUILT is a folder in which cargo has built the library already.
+# FENCELOCK_PREBUILT is a folder in which cargo has built everything already.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 prefix="${PREFIX:-/usr/local}"
 libdir="${LIBDIR:-$prefix/lib}"
 includedir="$prefix/include"
-profile="${FENCELOCK_PROFILE:-release}"
+profile=release
+[[ "${1:-}" != --with-command ]] || profile=source
+profile="${FENCELOCK_PROFILE:-$profile}"
 to="${DESTDIR:-}"
 source=bindings/c
 
@@ -22,11 +26,17 @@ done
 # Name the target, as the Python and Node builds do, so that all share compiled dependencies.
 target="${CARGO_BUILD_TARGET:-$(rustc --print host-tuple)}"
 built="${FENCELOCK_PREBUILT:-$CARGO_TARGET_DIR/$target/${profile/#dev/debug}}"
-# Building an rlib as well would disable link-time optimization, which only the release profile uses.
-without_rlib=()
-[[ "$profile" != release ]] || without_rlib=(--crate-type "cdylib,staticlib")
-[[ -n "${FENCELOCK_PREBUILT:-}" ]] ||
-    cargo rustc --locked --quiet --profile "$profile" --target "$target" -p fencelock-c --lib "${without_rlib[@]}"
+options=(--locked --profile "$profile" --target "$target" -p fencelock-c)
+if [[ -n "${FENCELOCK_PREBUILT:-}" ]]; then
+    :
+elif [[ "${1:-}" == --with-command ]]; then
+    # The command turns on more features of the core's dependencies, so a second call of cargo would compile the core again.
+    cargo build "${options[@]}" -p fencelock-cli
+else
+    # Building an rlib as well would disable link-time optimization, which only the release profile uses.
+    [[ "$profile" != release ]] || options+=(--crate-type "cdylib,staticlib")
+    cargo rustc --quiet --lib "${options[@]}"
+fi
 [[ "${1:-}" != --build ]] || exit 0
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
 abi="$(sed -n 's/^#define FENCELOCK_ABI_VERSION //p' include/fencelock.h)"
@@ -74,3 +84,4 @@ install -m 644 "$work"/fencelock-config*.cmake "$to$libdir/cmake/fencelock/"
 install -m 644 include/fencelock.h include/fencelock.hpp "$to$includedir/"
 install -m 644 "$source/install/valgrind.supp" "$to$prefix/share/fencelock/"
 say "fencelock $version is in $to$prefix"
+[[ "${1:-}" != --with-command ]] || scripts/install/command.sh "$built/fencelock"

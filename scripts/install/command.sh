@@ -1,14 +1,11 @@
 #!/usr/bin/env bash
-# Builds the program `fencelock` and installs it with its manual page and completions:
-# make install [PREFIX=/usr/local] [DESTDIR=…]
+# Installs the built program `fencelock` with its manual page and completions: command.sh PROGRAM
+# PREFIX (/usr/local) and DESTDIR say where.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 to="${DESTDIR:-}${PREFIX:-/usr/local}"
-# Name the target, as the environment or cargo's configuration may set one, which changes the output folder.
-target="$(rustc --print host-tuple)"
-cargo build --locked --quiet --release --target "$target" -p fencelock-cli
-program="$CARGO_TARGET_DIR/$target/release/fencelock"
+program="${1:?the built program; make install builds it}"
 install -D -m 755 "$program" "$to/bin/fencelock"
 install -d "$to/share/man/man1"
 "$program" man "$to/share/man/man1"
