@@ -20,6 +20,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/tools
       - run: make search
+      - if: ${{ !cancelled() }}
+        run: make model
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

@@ -145,7 +145,9 @@ LONG = [
     *(script(name, command, "setup-rust", Pool.ALONE) for name, command in _CHECKS.items()),
 ]
 
-# SEARCH_SECONDS is the time for the simulator. Each target of the fuzzer gets a tenth.
+# SEARCH_SECONDS is the time for the simulator. Each target of the fuzzer gets a tenth. The model
+# gets states and paths in proportion, as all of `make model` would hold up the later steps for an
+# hour.
 _SECONDS = "${SEARCH_SECONDS:-600}"
 SEARCH = [
     dataclasses.replace(_long(ci.REFERENCE), name="search-reference"),
@@ -155,7 +157,13 @@ SEARCH = [
         "build-searches",
         Pool.ALONE,
     ),
-    script("search-model", '"$CARGO_TARGET_DIR/sim/model"', "build-searches", Pool.ALONE),
+    script(
+        "search-model",
+        f'"$CARGO_TARGET_DIR/sim/model" $(({_SECONDS} * 100)) "$FENCELOCK_SEED"'
+        f" $(({_SECONDS} * 5))",
+        "build-searches",
+        Pool.ALONE,
+    ),
     _alone("search-torture", "scripts/test/torture.sh"),
     script(
         "search-fuzz", f"scripts/test/fuzz.sh $((({_SECONDS} + 9) / 10))", "setup-c", Pool.ALONE
@@ -190,6 +198,7 @@ RELEASE = [
     _release("load-by-musl", "scripts/release/test-musl.sh", "jars"),
     _release("empty-root", "scripts/release/test-static.sh", "musl"),
     _release("sources", "FENCELOCK_PROFILE=dev scripts/release/test-sources.sh", "glibc"),
+    _release("rehearsal", "FENCELOCK_PROFILE=dev scripts/release/rehearse.sh"),
     _release("wine", "scripts/test/windows.sh"),
     _release(
         "wine-packages", "env -u DIST FENCELOCK_PROFILE=dev scripts/release/test-windows-dist.sh"
