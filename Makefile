@@ -1,6 +1,6 @@
 # Each target is a line or two; the longer work is in scripts/.
 PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby test-kubernetes
-.PHONY: help check demo setup test test-portable test-rest $(PARTS) test-all search release-check generated model sim torture fuzz lint fmt bench docs install dist build-node gem clean
+.PHONY: help check demo setup test test-portable test-rest $(PARTS) test-all search release-check rehearse generated model sim torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:
 	@echo "make check       the core's format, clippy and unit tests, in less than a minute"
@@ -9,8 +9,9 @@ help:
 	@echo "make test-portable  the part of make test that also runs on macOS: Python, Node and C"
 	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
 	@echo "make test-all    both, and other versions, the last release and torture; resumes where it stopped"
-	@echo "make search      new seeds, the long model, fuzzing, the newest dependencies: SEED= SECONDS=600"
+	@echo "make search      new seeds, the model, fuzzing, the newest dependencies: SEED= SECONDS=600"
 	@echo "make release-check  builds and installs the packages, tests Windows under wine, audits dependencies"
+	@echo "make rehearse    the release workflow's jobs for Linux, with local registries: JOBS= runs only these"
 	@echo "make generated   writes the WebAssembly modules again after a change of the core or of a dependency"
 	@echo "make test-PART   one part alone: $(PARTS:test-%=%)"
 	@echo "make model       ten million states of the scripts and the client's logic, and random paths"
@@ -61,6 +62,9 @@ test-all:
 search:
 	@SEARCH_SECONDS="$(SECONDS)" scripts/test/run.sh --seed $(or $(SEED),new) $@
 
+rehearse:
+	@scripts/release/rehearse.sh $(JOBS)
+
 generated:
 	@scripts/build/wasm.sh
 
@@ -93,8 +97,7 @@ docs:
 	@scripts/build/site.sh
 
 install:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" LIBDIR="$(LIBDIR)" scripts/install/c-library.sh
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install/command.sh
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" LIBDIR="$(LIBDIR)" scripts/install/c-library.sh --with-command
 
 dist:
 	@rm -rf dist

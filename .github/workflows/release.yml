@@ -1,6 +1,6 @@
 # Builds and tests each package on each platform, and publishes when a tag v* is pushed. A manual run is a dry run.
-# NOTE: this has not run on GitHub yet; `make test-all` runs its scripts on Linux. CONTRIBUTING.md says how to set up each
-# registry first.
+# It has not run on GitHub yet; `make rehearse` runs its jobs for Linux. docs/internals/releasing.md has a maintainer's steps.
+# Every job can run again: an upload replaces its artifact, and a registry's job skips what is published.
 name: release
 on:
   push:
@@ -11,6 +11,9 @@ permissions:
 defaults:
   run:
     shell: bash
+env:
+  # The packages are built by the compiler that .ci/run tests with.
+  RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
   ci:
@@ -20,16 +23,21 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      # npm and Go accept only packages that name the repository from which they come.
+      - run: scripts/release/repository.py --check "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
+      - uses: actions/setup-go@v6
+        with: { go-version: "1.26", cache: false }
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       - run: scripts/release/release.sh manifests ${TAG:+"$TAG"}
         env:
           TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
       - run: scripts/release/dist.sh common
-      - run: sudo apt-get update && sudo apt-get install -y redis-server
+      - run: scripts/setup/tool.sh redis-server redis-tools
       - run: scripts/release/test-sources.sh go sdists crate
       - uses: actions/upload-artifact@v7
-        with: { name: common, path: dist }
+        with: { name: common, path: dist, overwrite: true }
 
   build:
     needs: common
@@ -63,13 +71,13 @@ jobs:
         with: { node-version: 24 }
       - if: matrix.part == 'gem'
         uses: ruby/setup-ruby@v1
-        with: { ruby-version: "3.4" }
+        with: { ruby-version: "4.0" }
       - if: matrix.part == 'gem'
-        run: gem install ffi
-      - run: rustup target add "$TARGET"
+        run: gem list --installed --exact ffi || gem install ffi
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN" --target "$TARGET"
       - run: scripts/release/dist.sh "$PART"
       - uses: actions/upload-artifact@v7
-        with: { name: "${{ matrix.part }}-${{ matrix.platform.target }}", path: dist }
+        with: { name: "${{ matrix.part }}-${{ matrix.platform.target }}", path: dist, overwrite: true }
       - uses: actions/download-artifact@v8
         with: { name: common, path: dist }
       # The job `alpine` tests the packages for musl.
@@ -99,13 +107,13 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
-      - run: rustup target add "$(uname -m)-unknown-linux-musl"
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN" --target "$(uname -m)-unknown-linux-musl"
       - run: scripts/release/dist.sh static
       - run: scripts/release/test-static.sh
       - run: docker build --file bindings/cli/Dockerfile --tag localhost/fencelock dist
       - run: docker run --rm localhost/fencelock run a --url memory:test -- /fencelock --version
       - uses: actions/upload-artifact@v7
-        with: { name: "static-${{ matrix.runner }}", path: dist }
+        with: { name: "static-${{ matrix.runner }}", path: dist, overwrite: true }
 
   jar:
     needs: build
@@ -116,21 +124,23 @@ jobs:
         with: { pattern: "gem-*", path: dist, merge-multiple: true }
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17 }
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       - run: scripts/release/jar.sh
         env:
           MAVEN_GPG_KEY: ${{ github.event_name == 'push' && secrets.MAVEN_GPG_KEY || '' }}
           MAVEN_GPG_PASSPHRASE: ${{ github.event_name == 'push' && secrets.MAVEN_GPG_PASSPHRASE || '' }}
       - run: scripts/release/test-dist.sh jar
       - uses: actions/upload-artifact@v7
-        with: { name: jar, path: dist/*.zip }
+        with: { name: jar, path: dist/*.zip, overwrite: true }
 
   dry-run:
     needs: [alpine, static, jar]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      # A failed attempt of `ci` leaves its logs among this run's artifacts.
       - uses: actions/download-artifact@v8
-        with: { path: dist, merge-multiple: true }
+        with: { pattern: "!test-logs*", path: dist, merge-multiple: true }
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
       - run: scripts/release/release.sh dry-run --complete
@@ -140,13 +150,22 @@ jobs:
   pypi:
     if: github.event_name == 'push'
     needs: [ci, dry-run]
+    strategy:
+      fail-fast: false
+      matrix:
+        # On PyPI, two projects that don't exist yet can't both trust one workflow in one environment.
+        project:
+          - { name: fencelock, environment: release }
+          - { name: fencelock_cli, environment: release-cli }
     runs-on: ubuntu-24.04
-    environment: release
+    environment: ${{ matrix.project.environment }}
     permissions: { id-token: write }
     steps:
       - uses: actions/download-artifact@v8
-        with: { path: dist, merge-multiple: true }
-      - run: mkdir pypi && mv dist/*.whl dist/fencelock{,_cli}-"${GITHUB_REF_NAME#v}.tar.gz" pypi/
+        with: { pattern: "{common,python-*,free-threaded-*,command-*}", path: dist, merge-multiple: true }
+      - run: mkdir pypi && mv "dist/$PROJECT-${GITHUB_REF_NAME#v}"{-*.whl,.tar.gz} pypi/
+        env:
+          PROJECT: ${{ matrix.project.name }}
       - uses: pypa/gh-action-pypi-publish@release/v1
         with: { packages-dir: pypi, skip-existing: true }
 
@@ -158,16 +177,17 @@ jobs:
     permissions: { id-token: write }
     steps:
       - uses: actions/download-artifact@v8
-        with: { path: dist, merge-multiple: true }
+        with: { pattern: "{common,node-*,command-*}", path: dist, merge-multiple: true }
       # Node 24 comes with npm 11.5.1 or later, which trusted publishing needs.
       - uses: actions/setup-node@v6
         with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
-      # The platforms' packages come first, as the others name them.
+      # The platforms' packages come first, as the others name them. `npm view` misses a version for its first minutes.
       - run: |
           version="${GITHUB_REF_NAME#v}"
-          for package in dist/*-{linux,darwin,win32}-*.tgz dist/fencelock{,-cli}-"$version.tgz"; do
+          for package in dist/*-{linux,darwin,windows}-*.tgz dist/fencelock{,-cli}-"$version.tgz"; do
             name="$(basename "$package" "-$version.tgz")"
-            [[ -n "$(npm view "$name@$version" version 2>/dev/null)" ]] || npm publish "./$package"
+            [[ -n "$(npm view "$name@$version" version 2>/dev/null)" ]] || npm publish "./$package" 2>&1 | tee output ||
+              grep -qE 'previously (published|staged)' output
           done
 
   rubygems:
@@ -180,11 +200,11 @@ jobs:
       - uses: actions/download-artifact@v8
         with: { pattern: "gem-*", path: dist, merge-multiple: true }
       - uses: ruby/setup-ruby@v1
-        with: { ruby-version: "3.4" }
+        with: { ruby-version: "4.0" }
       - uses: rubygems/configure-rubygems-credentials@v2.1.0
       - run: |
           for gem in dist/*.gem; do
-            gem push "$gem" | tee said || grep -q 'Repushing of gem versions is not allowed' said
+            gem push "$gem" 2>&1 | tee output || grep -q 'Repushing of gem versions is not allowed' output
           done
 
   crates-io:
@@ -195,9 +215,11 @@ jobs:
     permissions: { contents: read, id-token: write }
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       - uses: rust-lang/crates-io-auth-action@v1
         id: crates-io
-      - run: cargo publish --locked -p fencelock
+      # cargo refuses a checkout with a new file in it.
+      - run: cargo publish --locked -p fencelock 2>&1 | tee "$RUNNER_TEMP/output" || grep -qE 'already (exists on|uploaded)' "$RUNNER_TEMP/output"
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.crates-io.outputs.token }}
 
@@ -211,9 +233,11 @@ jobs:
       - uses: actions/download-artifact@v8
         with: { name: jar }
       - run: |
-          curl --fail-with-body --header "Authorization: Bearer $TOKEN" --form "bundle=@fencelock-maven-${GITHUB_REF_NAME#v}.zip" \
-            'https://central.sonatype.com/api/v1/publisher/upload?publishingType=USER_MANAGED'
+          curl --fail-with-body --header "Authorization: Bearer $TOKEN" \
+            --form "bundle=@fencelock-maven-${GITHUB_REF_NAME#v}.zip;type=application/octet-stream" \
+            "$MAVEN_PORTAL/api/v1/publisher/upload?publishingType=USER_MANAGED"
         env:
+          MAVEN_PORTAL: https://central.sonatype.com
           TOKEN: ${{ secrets.MAVEN_CENTRAL_TOKEN }}
 
   go:
@@ -224,7 +248,7 @@ jobs:
     permissions: { contents: write }
     steps:
       - uses: actions/checkout@v7
-      - run: for tag in $(scripts/release/release.sh go-tags); do git push origin "HEAD:refs/tags/$tag"; done
+      - run: scripts/release/release.sh go-tags | sed 's|^|HEAD:refs/tags/|' | xargs --no-run-if-empty git push --atomic origin
 
   # The Dockerfile runs nothing, so one machine builds both platforms without an emulator.
   image:
@@ -256,6 +280,10 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with: { pattern: "{c,static}-*", merge-multiple: true }
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes fencelock-{c,static}-*.tar.gz
+      # A release stays a draft until it has all its files.
+      - run: |
+          [[ "$(gh release view "$GITHUB_REF_NAME" --json isDraft --jq .isDraft)" == false ]] ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes fencelock-{c,static}-*.tar.gz
         env:
+          GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

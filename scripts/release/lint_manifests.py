@@ -5,7 +5,8 @@ import re
 import sys
 from collections.abc import Iterator
 
-from lint_packages import PLATFORMS, ROOT, VERSION
+from lint_packages import PLATFORMS, VERSION
+from repository import READMES, ROOT
 
 # Each file that names the version, and the text before it.
 VERSIONS = {
@@ -40,12 +41,19 @@ def find_errors(tag: str | None) -> Iterator[str]:
         yield f"the tag is {tag}, but the version is {VERSION}"
     if tag and f"## {VERSION} (not yet released)" in read("CHANGELOG.md"):
         yield f"CHANGELOG.md calls {VERSION} not yet released"
+    for name in READMES:
+        if tag and "not published yet" in read(name):
+            yield f"{name} says that fencelock is not published yet, which its registry would show"
     node = json.loads(read("node/package.json"))
     top = json.loads(read("package.json").replace("./node/", "./"))
     for key in ("engines", "main", "types", "exports", "typesVersions", "peerDependencies"):
         if top[key] != node[key]:
             yield f"package.json and node/package.json differ in {key}"
-    built = set(re.findall(r"target: ([\w-]+)", read(".github/workflows/release.yml")))
+    workflow = read(".github/workflows/release.yml")
+    rust = re.compile(r"RUSTUP_TOOLCHAIN(?:=|: )([\d.]+)")
+    if rust.findall(workflow) != rust.findall(read(".ci/run")):
+        yield "release.yml and .ci/run name different versions of Rust"
+    built = set(re.findall(r"target: ([\w-]+)", workflow))
     if not built == set(node["napi"]["targets"]) == set(PLATFORMS):
         yield "release.yml, node/package.json and lint_packages.py name different platforms"
     # Go copies only LICENSE into a module, so that file must contain both licences.

@@ -11,3 +11,11 @@ tool llvm-tools from_conda "llvm-tools=$(rustc -vV 2>/dev/null | sed -nE 's/^LLV
 tool pip-audit from_pypi pip-audit==2.10.1
 tool twine from_pypi twine==7.0.0
 tool uv from_pypi uv==0.13.9
+
+# For the rehearsal of a release: local registries, and what GitHub's runners have.
+tool gh from_conda gh=2.102.0
+tool plain-python-3.11 from_conda 'python=3.11.*' pip
+tool plain-python-3.14t from_conda 'python=3.14.7=*_cp314t' pip
+# Later versions of twine skip existing files only on PyPI itself.
+tool rehearsal from_pypi pyyaml==6.0.5 pypiserver==2.4.3 twine==6.1.0
+tool verdaccio from_npm verdaccio@6.10.4
