@@ -86,11 +86,10 @@ class FencedFile:
             DeniedError: The process lacks a permission.
             BackendError: The file system failed.
         """
-        self._arguments, hub = open_arguments(path, lease, fence), _greenlets.current_hub()
-        if hub is None:
-            self._native = _native.FencedFile(*self._arguments)
-        else:
-            self._native = hub.run(_native.FencedFile.begin_open, *self._arguments)
+        self._arguments = open_arguments(path, lease, fence)
+        self._native = _greenlets.call(
+            _native.FencedFile, _native.FencedFile.begin_open, *self._arguments
+        )
 
     def read(self) -> bytes | None:
         """Returns the file's content; None if the file does not exist.
@@ -100,11 +99,7 @@ class FencedFile:
             DeniedError: The process lacks a permission.
             BackendError: The file system failed.
         """
-        hub = _greenlets.current_hub()
-        if hub is None:
-            return self._native.read()
-        content: bytes | None = hub.run(self._native.begin_read)
-        return content
+        return _greenlets.call(self._native.read, self._native.begin_read)
 
     def replace(self, content: Content) -> None:
         """Replaces the file atomically, and waits for the disk. A str is written as UTF-8.
@@ -113,11 +108,7 @@ class FencedFile:
             FencelockError: The same errors as `read`. The file is unchanged then, unless the error
                 is `ambiguous`.
         """
-        hub = _greenlets.current_hub()
-        if hub is None:
-            self._native.replace(to_bytes(content))
-        else:
-            hub.run(self._native.begin_replace, to_bytes(content))
+        _greenlets.call(self._native.replace, self._native.begin_replace, to_bytes(content))
 
     def __repr__(self) -> str:
         """Shows the path and the fence."""

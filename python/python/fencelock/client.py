@@ -542,10 +542,8 @@ class Client(ClientBase):
             ClosedError: The client was closed.
             BackendError: The server responded with an error.
         """
-        name, hub = check_str(name, "the name"), _greenlets.current_hub()
-        if hub is None:
-            return to_inspection(name, self._native.inspect(name))
-        return to_inspection(name, hub.run(self._native.begin_inspect, name))
+        name, native = check_str(name, "the name"), self._native
+        return to_inspection(name, _greenlets.call(native.inspect, native.begin_inspect, name))
 
     def force_release(self, name: str) -> bool:
         """Takes a lock away from its holder, and hands it to the first waiter.
@@ -574,11 +572,8 @@ class Client(ClientBase):
             >>> client.force_release("orders")
             False
         """
-        name, hub = check_str(name, "the name"), _greenlets.current_hub()
-        if hub is None:
-            return self._native.force_release(name)
-        forced: bool = hub.run(self._native.begin_force_release, name)
-        return forced
+        name, native = check_str(name, "the name"), self._native
+        return _greenlets.call(native.force_release, native.begin_force_release, name)
 
     def close(self, grace: Duration = 0) -> None:
         """Ends every wait, releases every lease and closes the connections.
@@ -630,11 +625,7 @@ def _would_stall_thread() -> bool:
 
 def _close(client: ClientBase, grace: float) -> None:
     """Closes a client and waits until it is closed. Under a hub, only this greenlet blocks."""
-    hub = _greenlets.current_hub()
-    if hub is None:
-        client._native.close(grace)
-    else:
-        hub.run(client._native.begin_close, grace)
+    _greenlets.call(client._native.close, client._native.begin_close, grace)
 
 
 def wait_for_grace_periods() -> None:

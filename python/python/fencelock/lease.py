@@ -71,11 +71,7 @@ class Lease(LeaseBase):
             UnavailableError: The server could not be reached. The lease is still held until its
                 deadline.
         """
-        hub = _greenlets.current_hub()
-        if hub is None:
-            self._native.renew()
-        else:
-            hub.run(self._native.begin_renew)
+        _greenlets.call(self._native.renew, self._native.begin_renew)
 
     def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
@@ -122,11 +118,8 @@ class Lease(LeaseBase):
                 or is that of `once`. The lease is still held.
             UnavailableError: The server did not respond. The lock is released in the background.
         """
-        seconds, hub = optional_seconds(keep, "keep"), _greenlets.current_hub()
-        if hub is None:
-            return self._native.detach(seconds)
-        text: str = hub.run(self._native.begin_detach, seconds)
-        return text
+        seconds = optional_seconds(keep, "keep")
+        return _greenlets.call(self._native.detach, self._native.begin_detach, seconds)
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""

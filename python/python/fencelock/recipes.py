@@ -356,15 +356,7 @@ def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
         refuse_deferred_work(job, result)
         if is_periodic:
             refuse_unstarted_generator(result)
-    _mark_done(lease._native)
-
-
-def _mark_done(lease: _native.Lease) -> None:
-    hub = _greenlets.current_hub()
-    if hub is None:
-        lease.mark_done()
-    else:
-        hub.run(lease.begin_mark_done)
+    _greenlets.call(lease._native.mark_done, lease._native.begin_mark_done)
 
 
 def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:

@@ -43,11 +43,9 @@ class Watch(WatchBase):
         return self
 
     def __next__(self) -> Holder | None:
-        native, hub = self._client._native, _greenlets.current_hub()
+        block, begin = self._client._native.await_change, self._client._native.begin_await_change
         try:
-            if hub is None:
-                return self._record(native.await_change(self._name, self._known))
-            return self._record(hub.run(native.begin_await_change, self._name, self._known))
+            return self._record(_greenlets.call(block, begin, self._name, self._known))
         except ClosedError as error:
             if has_cut_off(error):
                 threading.Event().wait()

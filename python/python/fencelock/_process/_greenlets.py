@@ -15,12 +15,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any
+from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
 from fencelock._process import _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
+
+ResultT = TypeVar("ResultT")
 
 
 class Waiter:
@@ -226,6 +228,16 @@ def current_hub() -> Hub | None:
             del _hubs[other]
         our_hub = _hubs[hub] = hub_class(hub)
     return our_hub
+
+
+def call(block: Callable[[*Ts], ResultT], begin: BeginOperation[*Ts], *args: *Ts) -> ResultT:
+    """Runs an engine operation by `block`, or under a hub by `begin`, so that other greenlets run.
+
+    Acquires and releases make this choice inline, as one more call would slow down a free lock.
+    """
+    hub = current_hub()
+    result: ResultT = block(*args) if hub is None else hub.run(begin, *args)
+    return result
 
 
 def is_hub_callback() -> bool:
