@@ -43,7 +43,7 @@ go_breaks() {
         folder="$CARGO_TARGET_DIR/go-at-released-path"
         rm -rf "$folder"
         cp -RL bindings/go "$folder"
-        find "$folder" -name '*.go' -o -name go.mod | xargs --delimiter='\n' sed -i "s|$(go_module)|$path|g"
+        find "$folder" \( -name '*.go' -o -name go.mod \) -exec sed -i "s|$(go_module)|$path|g" {} +
     fi
     for package in "${go_packages[@]}"; do
         changes="$(cd "$folder/$package" && apidiff -incompatible "$(go_export "$package")" .)" || status=1

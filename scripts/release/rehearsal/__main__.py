@@ -129,11 +129,7 @@ class Rehearsal:
                 },
                 "steps": {"crates-io": {"outputs": {"token": "rehearsal"}}},
             }
-            values = (
-                v.get("target", v.get("name")) if isinstance(v, dict) else v
-                for v in matrix.values()
-            )
-            title = " ".join([name, *values])
+            title = " ".join([name, *map(_title_of, matrix.values())])
             if "uses" in job:
                 self._leave_out(name, "runs .ci/run and the tests of other platforms")
             elif (label := expand(job["runs-on"], context)) != _LABEL:
@@ -191,7 +187,12 @@ class Rehearsal:
 
 
 def _needs_docker(step: Table) -> bool:
-    return step.get("run", "").startswith("docker ")
+    return str(step.get("run")).startswith("docker ")
+
+
+def _title_of(value: str | Table) -> str:
+    """Returns the name of a value in a matrix."""
+    return value if isinstance(value, str) else str(value.get("target") or value["name"])
 
 
 def _work_folder() -> Path:

@@ -247,7 +247,7 @@ _OTHERS = [
     pytest(
         "scripts",
         "scripts",
-        "build/reference lint test/runner",
+        "build/reference lint release test/runner",
         f"setup-python {PACKAGES} build-searches build-loom",
     ),
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
