@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use fencelock::completion::oneshot;
 use fencelock::{Error, ErrorKind, fork_generation};
 use pyo3::prelude::*;
 
@@ -160,13 +161,15 @@ pub(crate) fn close_all(py: Python<'_>, clients: Vec<Bound<'_, Client>>) {
     let clients: Vec<_> = clients.into_iter().map(|client| client.get().inner.clone()).collect();
     py.detach(|| {
         // The engine closes the clients: a process at its limits could start no thread for that.
-        let (sender, closed) = std::sync::mpsc::channel::<()>();
+        let mut closing = Vec::new();
         for client in &clients {
-            let sender = sender.clone();
-            client.begin_close(Duration::ZERO, move |()| drop(sender));
+            let (sender, closed) = oneshot();
+            client.begin_close(Duration::ZERO, move |()| sender.send(()));
+            closing.push(closed);
         }
-        drop(sender);
-        // Nothing is sent, so this returns when the last sender is dropped.
-        let _ = closed.recv();
+        for closed in closing {
+            // An error means that the engine has dropped the close, so no more can be done.
+            let _ = closed.recv();
+        }
     });
 }

@@ -3,6 +3,7 @@
 use std::ffi::{c_char, c_void};
 use std::time::Duration;
 
+use fencelock::completion::oneshot;
 use fencelock::detached_name;
 
 use crate::boundary::{self, Out, run_export};
@@ -45,8 +46,8 @@ pub unsafe extern "C" fn fencelock_lease_detach(
         let lease = handle::find::<Lease>(lease)?;
         refuse_in_callback()?;
         // `blocking::Lease::detach` would not say whether a failure has ended the lease.
-        let (sender, receiver) = std::sync::mpsc::channel();
-        let done = move |outcome| drop(sender.send(outcome));
+        let (sender, receiver) = oneshot();
+        let done = move |outcome| sender.send(outcome);
         let _operation = lease.inner.begin_detach(to_keep(keep_ms), done)?;
         lease.set_detached();
         let outcome = receiver.recv().map_err(|_| Failure::internal("the detach was dropped"))?;

@@ -24,6 +24,7 @@ use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::ProcessLocal;
 use crate::process::interrupt::Interrupt;
+pub use crate::process::oneshot::oneshot;
 use crate::protocol::Inspection;
 
 /// An operation in progress. Dropping it cancels the operation and leaves nothing behind, unless

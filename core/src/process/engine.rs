@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
+use crate::process::oneshot::oneshot;
 pub(crate) use crate::process::system::block_signals;
 use crate::process::{exit, fork, system};
 
@@ -151,7 +152,7 @@ pub(crate) fn block_on_with<T: Send + 'static>(
 pub(crate) fn block_on<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T> {
-    let (send, receive) = std::sync::mpsc::sync_channel(1);
+    let (send, receive) = oneshot();
     handle()?.spawn(async move { send.send(future.await) });
     receive.recv().map_err(|error| aborted(&error))
 }
@@ -161,7 +162,7 @@ pub(crate) fn block_on_unless<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     interrupt: Interrupt<'_>,
 ) -> Result<Option<T>> {
-    let (send, receive) = std::sync::mpsc::sync_channel(1);
+    let (send, receive) = oneshot();
     let task = handle()?.spawn(async move { send.send(future.await) });
     loop {
         match receive.recv_timeout(INTERRUPT_CHECK) {

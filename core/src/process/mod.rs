@@ -11,6 +11,7 @@ pub(crate) mod exit;
 pub(crate) mod fork;
 pub(crate) mod interrupt;
 pub(crate) mod measuring;
+pub(crate) mod oneshot;
 pub(crate) mod per_process;
 pub(crate) mod platform;
 #[cfg_attr(windows, path = "windows/poller.rs")]
