@@ -9,5 +9,5 @@ runs:
         apt-get update && apt-get install --yes --no-install-recommends python3 python3-venv
     - uses: actions/setup-node@v6
       with: { node-version: 20.20.2 }
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: { micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none, generate-run-shell: false }
