@@ -168,7 +168,11 @@ SEARCH = [
     script(
         "search-fuzz", f"scripts/test/fuzz.sh $((({_SECONDS} + 9) / 10))", "setup-c", Pool.ALONE
     ),
-    _alone("search-dependencies", "scripts/test/dependencies.sh"),
+    # The long cases build the crate with each version of rusqlite, which a short search leaves out.
+    _alone(
+        "search-dependencies",
+        f"FENCELOCK_LONG=$(({_SECONDS} >= 600)) scripts/test/dependencies.sh",
+    ),
     _alone(
         "search-rules",
         'env -u FENCELOCK_LONG "$VENV/bin/python" scripts/test/protocol_rules.py',
