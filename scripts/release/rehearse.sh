@@ -11,4 +11,4 @@ has rustup || fail "rustup is missing, by which the jobs install Rust: https://r
 scripts/setup/setup.sh go jvm
 # The jobs have no sudo, so they can't install these.
 scripts/setup/tool.sh redis-server redis-tools musl cmake g++ pkg-config curl
-exec "$(tool_folder rehearsal)/bin/python" scripts/release/rehearsal "$@"
+exec "$(tool_folder rehearsal)/bin/python" scripts/release/rehearsal/rehearse.py "$@"
