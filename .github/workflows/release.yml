@@ -1,6 +1,6 @@
 # Builds and tests each package on each platform, and publishes when a tag v* is pushed. A manual run is a dry run.
 # It has not run on GitHub yet; `make rehearse` runs its jobs for Linux. docs/internals/releasing.md has a maintainer's steps.
-# Every job can run again: an upload replaces its artifact, and a registry's job skips what is published.
+# Every job can run again: an upload replaces its artifact, and a version that a registry has is no error.
 name: release
 on:
   push:
@@ -125,6 +125,11 @@ jobs:
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17 }
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
+      # Otherwise the other registries would get a release that Maven Central refuses.
+      - if: github.event_name == 'push'
+        run: ': "${HAS_SECRETS:?the repository lacks the secret MAVEN_GPG_KEY or MAVEN_CENTRAL_TOKEN}"'
+        env:
+          HAS_SECRETS: ${{ secrets.MAVEN_GPG_KEY && secrets.MAVEN_CENTRAL_TOKEN && 'yes' || '' }}
       - run: scripts/release/jar.sh
         env:
           MAVEN_GPG_KEY: ${{ github.event_name == 'push' && secrets.MAVEN_GPG_KEY || '' }}

@@ -2,27 +2,23 @@
 
 import json
 import re
+import subprocess
 import sys
 from collections.abc import Iterator
 
 from lint_packages import PLATFORMS, VERSION
-from repository import READMES, ROOT
+from repository import READMES, RELATIVE_LINK, ROOT, current_address
 
-# Each file that names the version, and the text before it.
+# The files that name the version, as pathspecs, and the text before it. A test that names an older
+# version would pass on that release's package.
+_ARTIFACT = r"<artifactId>fencelock(?:-parent|-shedlock|-spring-[\w-]+)?</artifactId>\s*<version>"
 VERSIONS = {
-    "package.json": '"version": "',
-    "node/package.json": '"version": "',
-    "bindings/jvm/pom.xml": "<version>",
-    "bindings/jvm/fencelock/pom.xml": "<version>",
-    "bindings/jvm/shedlock/pom.xml": "<version>",
-    "bindings/jvm/spring-integration/pom.xml": "<version>",
-    "bindings/jvm/spring-boot-starter/pom.xml": "<version>",
+    "package.json node/package*.json": r'"name": "fencelock",\s*"version": "',
+    "*pom.xml *.diff": _ARTIFACT,
+    "docs/*.md": r"io\.github\.[\w-]+:fencelock[\w-]*:",
     "bindings/ruby/lib/fencelock/version.rb": 'VERSION = "',
-    "bindings/go/otelfencelock/go.mod": "/bindings/go v",
-    "bindings/go/goredisfencelock/go.mod": "/bindings/go v",
-    "bindings/go/gocronfencelock/go.mod": r"/bindings/go(?:/\w+)? v",
-    "bindings/go/redsync/go.mod": r"/bindings/go(?:/\w+)? v",
-    "CHANGELOG.md": "## ",
+    "bindings/go/cmd/*.go bindings/go/otelfencelock/*.go": 'const [Vv]ersion = "',
+    ":(glob)bindings/go/*/go.mod conformance/*go.mod bench/*go.mod": r"/bindings/go(?:/\w+)? v",
 }
 
 
@@ -30,20 +26,41 @@ def read(name: str) -> str:
     return (ROOT / name).read_text("utf-8")
 
 
-def find_errors(tag: str | None) -> Iterator[str]:
-    for name, before in VERSIONS.items():
-        found = re.search(rf"{before}([\w.-]+)", read(name))
-        # A Go module may require several of ours.
-        every = re.findall(rf"{before}([\w.-]+)", read(name)) if name.endswith("go.mod") else []
-        if not found or {found[1], *every} != {VERSION}:
-            yield f"{name} does not have the version {VERSION} of Cargo.toml"
-    if tag and tag != f"v{VERSION}":
+def find_other_versions() -> Iterator[str]:
+    for pathspecs, before in VERSIONS.items():
+        command = ["git", "ls-files", "--", *pathspecs.split()]
+        names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+        found = {name: set(re.findall(rf"{before}(\d[\w.-]*)", read(name))) for name in names}
+        if not any(found.values()):
+            yield f"no version is found in {pathspecs}; adapt VERSIONS in {__file__}"
+        for name, versions in found.items():
+            if versions - {VERSION}:
+                yield f"{name} does not have the version {VERSION} of Cargo.toml"
+    if f'name = "fencelock"\nversion = "{VERSION}"' not in read("Cargo.lock"):
+        yield "Cargo.lock has another version; run cargo update --workspace, and make generated"
+    if not re.search(rf"^## {re.escape(VERSION)}\b", read("CHANGELOG.md"), re.M):
+        yield f"CHANGELOG.md has no entry for {VERSION}"
+
+
+def find_obstacles(tag: str) -> Iterator[str]:
+    """Yields what must change before this tag can be released."""
+    if tag != f"v{VERSION}":
         yield f"the tag is {tag}, but the version is {VERSION}"
-    if tag and f"## {VERSION} (not yet released)" in read("CHANGELOG.md"):
+    if f"## {VERSION} (not yet released)" in read("CHANGELOG.md"):
         yield f"CHANGELOG.md calls {VERSION} not yet released"
+    if not current_address():
+        yield "the repository has no address; run scripts/release/repository.py"
     for name in READMES:
-        if tag and "not published yet" in read(name):
-            yield f"{name} says that fencelock is not published yet, which its registry would show"
+        if "not published yet" in read(name):
+            yield f"{name} says that fencelock is not published yet; name its registry instead"
+        if current_address() and RELATIVE_LINK.search(read(name)):
+            yield f"{name} has a relative link; run scripts/release/repository.py again"
+
+
+def find_errors(tag: str | None) -> Iterator[str]:
+    yield from find_other_versions()
+    if tag:
+        yield from find_obstacles(tag)
     node = json.loads(read("node/package.json"))
     top = json.loads(read("package.json").replace("./node/", "./"))
     for key in ("engines", "main", "types", "exports", "typesVersions", "peerDependencies"):

@@ -12,7 +12,8 @@ case "${1:-}" in
 manifests)
     python3 scripts/release/lint_manifests.py "${@:2}"
     notices=(python3 scripts/release/notices.py fencelock-wasm wasm32-unknown-unknown) committed=bindings/go/NOTICE-THIRD-PARTY.txt
-    "${notices[@]}" | cmp -s - "$committed" || fail "$committed is old; run: ${notices[*]} >$committed"
+    current="$("${notices[@]}")"
+    [[ "$current" == "$(<"$committed")" ]] || fail "$committed is old; run: ${notices[*]} >$committed"
     ;;
 dry-run)
     python3 scripts/release/lint_packages.py "$dist" "${@:2}"

@@ -20,14 +20,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-ADDRESS = re.compile(r"https://github\.com/([A-Za-z0-9][A-Za-z0-9-]*)/([A-Za-z0-9_][\w.-]*)", re.A)
+ADDRESS = re.compile(r"(?:https://github\.com/|git@github\.com:)(([^\W_][\w-]*)/\w[\w.-]*)", re.A)
 READMES = [f"{folder}README.md" for folder in ("", "python/", "node/", "bindings/cli/")]
 READMES += ["bindings/ruby/README.md"]
 """The pages that registries show. No registry can follow their relative links."""
 
 # The snapshots of releases must not change.
 _FILES = [".", ":!conformance/released/*/*"]
-_RELATIVE_LINK = re.compile(r"(!?)(\[[^]]*\])\((?!\w+:|#)([^)\s]+)\)")
+RELATIVE_LINK = re.compile(r"(!?)(\[[^]]*\])\((?!\w+:|#)([^)\s]+)\)")
 _GO_IMPORTS = re.compile(r'(?:^\t(?:[\w.]+ )?"[^"\n]+"(?: +//.*)?\n)+', re.M)
 
 _POM = """\
@@ -86,13 +86,13 @@ def link_prefixes(address: str) -> tuple[str, str]:
 def _parse(text: str) -> tuple[str, str]:
     """Returns the address in its plain form, and its owner."""
     found = ADDRESS.fullmatch(text.removesuffix("/").removesuffix(".git"))
-    if not found:
+    if not found or found[1] == "OWNER/NAME":
         # The text is not repeated, as the URL of a remote can have a token in it.
         raise AddressError(
-            "the address must have the form https://github.com/OWNER/NAME, as the release runs on"
-            " GitHub"
+            "give the address as https://github.com/OWNER/NAME, with your account and repository;"
+            " the release runs on GitHub"
         )
-    return found[0], found[1]
+    return f"https://github.com/{found[1]}", found[2]
 
 
 def _files_with(text: str) -> list[str]:
@@ -105,10 +105,11 @@ def _files_with(text: str) -> list[str]:
 
 
 def _with_entry(name: str, text: str, old: str | None, new: str) -> str:
+    if old and old in text:
+        # Other entries, such as one for the issues, may also have the address.
+        return re.sub(rf"{re.escape(old)}(?=\.git\b|[^\w.-])", new, text)
     anchor, entry = _ENTRIES[name]
-    if old:
-        text = text.replace(entry.format(address=old), "")
-    if f"\n{anchor}" not in text or (old and old in text):
+    if f"\n{anchor}" not in text:
         raise AddressError(f"{name} has an unexpected layout; adapt _ENTRIES in {__file__}")
     return text.replace(f"\n{anchor}", f"\n{entry.format(address=new)}{anchor}", 1)
 
@@ -122,7 +123,7 @@ def _with_absolute_links(name: str, text: str, old: str | None, new: str) -> str
         path = posixpath.normpath(posixpath.join(posixpath.dirname(name), link[3]))
         return f"{link[1]}{link[2]}({image if link[1] else page}{path})"
 
-    return _RELATIVE_LINK.sub(absolute, text)
+    return RELATIVE_LINK.sub(absolute, text)
 
 
 def _with_sorted_imports(source: str) -> str:
@@ -177,12 +178,12 @@ def set_address(text: str) -> int:
 
 
 def check(text: str) -> None:
-    """Fails if setting the address would change a file."""
-    address, owner = _parse(text)
-    if stale := sorted(_rewritten_files(address, owner)):
-        more = f" and {len(stale) - 1} more files" if stale[1:] else ""
+    """Fails unless this address is set."""
+    (address, _), current = _parse(text), current_address()
+    if current != address:
+        found = f"the address {current}, where case matters" if current else "no address"
         raise AddressError(
-            f"the address {address} is missing in {stale[0]}{more};"
+            f"the repository is {address}, but its files have {found};"
             f" run scripts/release/repository.py {address}, and commit the result"
         )
 

@@ -17,6 +17,7 @@ from_pip() {
     example python README.md example.py
     on_each_store venv/bin/python -W error example.py
     on_each_store venv/bin/fencelock run a -- venv/bin/fencelock --version
+    venv/bin/pip freeze | grep -Fx "fencelock==$version" || fail "pip has installed another version than $version"
 }
 
 from_npm() (
@@ -25,6 +26,7 @@ from_npm() (
     npm install --no-audit --no-fund --cache ../npm-cache fencelock fencelock-cli
     FENCELOCK_MODULE=native on_each_store node example.mjs
     on_each_store node_modules/.bin/fencelock run a -- node_modules/.bin/fencelock --version
+    npm ls "fencelock@$version" || fail "npm has installed another version than $version"
 )
 
 first_lock "pip install fencelock" from_pip

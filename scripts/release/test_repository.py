@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -47,7 +48,7 @@ def copy_of_the_tree(folder: Path) -> Path:
 def tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A tree whose address was set, and then changed to LATE."""
     folder = copy_of_the_tree(tmp_path_factory.mktemp("tree"))
-    for address in (EARLY, f"{LATE}.git"):
+    for address in (EARLY, f"{LATE.replace('https://github.com/', 'git@github.com:')}.git"):
         assert script(folder, address).stderr == ""
     output(folder, "git", "add", "--all")
     return folder
@@ -133,6 +134,7 @@ def test_check_accepts_only_the_address_that_is_set(tree: Path) -> None:
     "address",
     [
         "acme/locks",
+        "https://github.com/OWNER/NAME",
         "https://example.org/a/b",
         f"{EARLY}/tree/main",
         "https://secret@github.com/a/b",
@@ -151,3 +153,40 @@ def test_manifest_that_cannot_take_the_address_stops_all_changes(tmp_path: Path)
     (tree / "bindings/ruby/fencelock.gemspec").write_text("")
     assert "fencelock.gemspec has an unexpected layout" in script(tree, LATE).stderr
     assert output(tree, "git", "diff", "--name-only") == "bindings/ruby/fencelock.gemspec\n"
+
+
+def test_other_entries_of_a_manifest_follow_a_change(tmp_path: Path) -> None:
+    tree = copy_of_the_tree(tmp_path)
+    script(tree, EARLY)
+    manifest, table = tree / "python/pyproject.toml", "[project.urls]\n"
+    more = f'{table}Issues = "{EARLY}/issues"\nOther = "{EARLY}-other"\n'
+    manifest.write_text(manifest.read_text().replace(table, more))
+    assert script(tree, "--check", EARLY).stderr == ""
+    assert script(tree, LATE).stderr == ""
+    urls = tomllib.loads(manifest.read_text())["project"]["urls"]
+    assert urls == {"Issues": f"{LATE}/issues", "Other": f"{EARLY}-other", "Repository": LATE}
+
+
+def test_new_version_is_demanded_of_each_file_that_names_it(tmp_path: Path) -> None:
+    tree = copy_of_the_tree(tmp_path)
+    for name, pattern, line in (
+        ("Cargo.toml", '^version = ".*"', 'version = "9.9.9"'),
+        ("core/Cargo.toml", '^repository = ".*"', ""),
+    ):
+        (tree / name).write_text(re.sub(pattern, line, (tree / name).read_text(), flags=re.M))
+    errors = run(tree, sys.executable, "scripts/release/lint_manifests.py", "v9.9.9").stderr
+    assert "the repository has no address" in errors
+    assert {line.split()[0] for line in errors.splitlines()} >= {
+        "Cargo.lock",
+        "CHANGELOG.md",
+        "bindings/go/cmd/fencelock-check/main.go",
+        "bindings/go/otelfencelock/otel.go",
+        "bindings/go/redsync/go.mod",
+        "bindings/jvm/pom.xml",
+        "bindings/jvm/shedlock/pom.xml",
+        "conformance/drivers/go/go.mod",
+        "conformance/drivers/jvm/pom.xml",
+        "docs/examples/migrating/redisson/change.diff",
+        "node/package.json",
+        "package.json",
+    }

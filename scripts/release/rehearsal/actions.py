@@ -101,7 +101,9 @@ class Actions:
         command += ["--repository-url", self.registries.url("pypi"), "-u", "none", "-p", "none"]
         command += ["--skip-existing"] if skip_existing == "true" else []
         command += sorted(map(str, (self.runner.workspace / packages_dir).iterdir()))
-        if subprocess.call(command, stdout=self.runner.log, stderr=subprocess.STDOUT) != 0:
+        # The jobs' user may have no access to this Python, so twine only gets the job's variables.
+        log, variables = self.runner.log, self.runner.environment
+        if subprocess.call(command, env=variables, stdout=log, stderr=subprocess.STDOUT) != 0:
             raise RehearsalError("twine could not upload the packages")
 
     def configure_rubygems_credentials(self) -> None:

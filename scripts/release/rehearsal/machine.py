@@ -14,7 +14,7 @@ from workflow import RehearsalError
 
 ROOT = Path(__file__).resolve().parents[3]
 _NOBODY = 65534
-# How this machine reaches the package registries. No credential gets into a job.
+# How this machine reaches the package registries. No credential for publishing gets into a job.
 _INHERITED = re.compile(
     r"(?i)(https?|no)_proxy|GOPROXY|PIP_INDEX_URL|PIP_CERT|SSL_CERT_(FILE|DIR)|\w+_CA_(BUNDLE|CERTS)"
     r"|RUSTUP_DIST_SERVER|FENCELOCK_PROFILE"
@@ -69,6 +69,7 @@ class Runner:
         environment = {name: os.environ[name] for name in os.environ if _INHERITED.fullmatch(name)}
         environment |= {
             "CI": "true",
+            "no_proxy": f"127.0.0.1,{os.environ.get('no_proxy', '')}",
             "LANG": "C.UTF-8",
             "HOME": str(home),
             "RUNNER_TEMP": str(temporary),

@@ -155,6 +155,8 @@ class Rehearsal:
             variables = expand_all(step.get("env"), context)
             if "MAVEN_PORTAL" in variables:
                 variables["MAVEN_PORTAL"] = self.registries.url("maven")
+            if "environment" in job and "https://" in f"{step.get('run')} {variables}":
+                raise RehearsalError(f"{name} names an address that the rehearsal can't redirect")
             if "GH_TOKEN" in variables:
                 # gh uses plain HTTP only for this host.
                 proxy = self.registries.url("github")
