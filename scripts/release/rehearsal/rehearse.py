@@ -149,6 +149,9 @@ class Rehearsal:
         actions = Actions(runner, name, needs, artifacts, self.registries, self.started)
         for table in (self.workflow, job):
             runner.environment |= expand_all(table.get("env"), context)
+        # Builds for glibc and musl link their build scripts differently, and would replace each
+        # other's files.
+        runner.environment["CARGO_BUILD_BUILD_DIR"] += runner.environment.get("TARGET", "")
         for step in job["steps"]:
             if not is_enabled(step, context):
                 continue
@@ -212,6 +215,9 @@ def main(chosen: list[str]) -> int:
     """Runs the chosen jobs, or all, in the order of the file."""
     workflow = yaml.safe_load(_at_head(".github/workflows/release.yml"))
     jobs = workflow["jobs"]
+    # `build/gem` chooses the runs whose titles begin with `build gem`.
+    titles = tuple(f"{one.replace('/', ' ')} " for one in chosen) or ("",)
+    chosen = [one.partition("/")[0] for one in chosen]
     if unknown := [name for name in chosen if name not in jobs]:
         sys.exit(f"error: there is no job {unknown[0]}; the jobs are: {' '.join(jobs)}")
     names = [name for name in jobs if name in chosen or not chosen]
@@ -226,7 +232,8 @@ def main(chosen: list[str]) -> int:
         rehearsal.attempt("prepare", rehearsal.prepare)
         for name in names:
             for title, work in [] if name in publishing else rehearsal.runs_of(name):
-                rehearsal.attempt(title, work)
+                if f"{title} ".startswith(titles):
+                    rehearsal.attempt(title, work)
         if publishing:
             rehearsal.publish(publishing)
     except RehearsalError as error:
