@@ -6,6 +6,7 @@ printed, and the page stays as it is.
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "conformance" / "sim" / "results.md"
-SIM = ["cargo", "run", "--quiet", "--locked", "--profile", "sim", "-p", "fencelock-sim", "--"]
+SIM = [str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "sim", "sim"))]
 SUMMARY = re.compile(r"seeds from (\d+),.*\n(\d+) runs with (\d+) leases in .*; (\d+) failed")
 
 HEADER = """# Results of the simulator
@@ -58,6 +59,8 @@ def main() -> None:
     argument = sys.argv[1] if len(sys.argv) > 1 else "60"
     if not argument.isdecimal() or int(argument) == 0:
         sys.exit(__doc__)
+    # The tests build the same tier, so the simulator need not be compiled again.
+    subprocess.run([sys.executable, ROOT / "scripts/build/workspace.py", "searches"], check=True)
     commit = run(["git", "rev-parse", "--short", "HEAD"]).stdout.strip()
     rows = [search(backend, int(argument)) for backend in list_backends()]
     header = HEADER.format(seconds=argument, date=datetime.now(UTC).date(), commit=commit)
