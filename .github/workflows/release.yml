@@ -188,8 +188,9 @@ jobs:
         with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
       # The platforms' packages come first, as the others name them. `npm view` misses a version for its first minutes.
       - run: |
+          shopt -s extglob
           version="${GITHUB_REF_NAME#v}"
-          for package in dist/*-{linux,darwin,windows}-*.tgz dist/fencelock{,-cli}-"$version.tgz"; do
+          for package in dist/*-@(linux|darwin|windows)-*.tgz dist/fencelock{,-cli}-"$version.tgz"; do
             name="$(basename "$package" "-$version.tgz")"
             [[ -n "$(npm view "$name@$version" version 2>/dev/null)" ]] || npm publish "./$package" 2>&1 | tee output ||
               grep -qE 'previously (published|staged)' output
