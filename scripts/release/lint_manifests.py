@@ -9,13 +9,15 @@ from collections.abc import Iterator
 from lint_packages import PLATFORMS, VERSION
 from repository import READMES, RELATIVE_LINK, ROOT, current_address
 
+_ARTIFACT = r"<artifactId>fencelock(?:-parent|-shedlock|-spring-[\w-]+)?</artifactId>\s*<version>"
+_VERSION = r"(\d+\.\d+\.\d+(?:-[a-z]+\.?\d*)?)"
 # The files that name the version, as pathspecs, and the text before it. A test that names an older
 # version would pass on that release's package.
-_ARTIFACT = r"<artifactId>fencelock(?:-parent|-shedlock|-spring-[\w-]+)?</artifactId>\s*<version>"
 VERSIONS = {
     "package.json node/package*.json": r'"name": "fencelock",\s*"version": "',
     "*pom.xml *.diff": _ARTIFACT,
     "docs/*.md": r"io\.github\.[\w-]+:fencelock[\w-]*:",
+    "docs/start/*.md node/README.md": "/fencelock-",
     "bindings/ruby/lib/fencelock/version.rb": 'VERSION = "',
     "bindings/go/cmd/*.go bindings/go/otelfencelock/*.go": 'const [Vv]ersion = "',
     ":(glob)bindings/go/*/go.mod conformance/*go.mod bench/*go.mod": r"/bindings/go(?:/\w+)? v",
@@ -30,7 +32,7 @@ def find_other_versions() -> Iterator[str]:
     for pathspecs, before in VERSIONS.items():
         command = ["git", "ls-files", "--", *pathspecs.split()]
         names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-        found = {name: set(re.findall(rf"{before}(\d[\w.-]*)", read(name))) for name in names}
+        found = {name: set(re.findall(before + _VERSION, read(name))) for name in names}
         if not any(found.values()):
             yield f"no version is found in {pathspecs}; adapt VERSIONS in {__file__}"
         for name, versions in found.items():

@@ -109,6 +109,9 @@ def _with_entry(name: str, text: str, old: str | None, new: str) -> str:
         # Other entries, such as one for the issues, may also have the address.
         return re.sub(rf"{re.escape(old)}(?=\.git\b|[^\w.-])", new, text)
     anchor, entry = _ENTRIES[name]
+    key = re.split(r"[{\n]", entry)[0]
+    if f"\n{key}" in text:
+        raise AddressError(f"{name} already has `{key.strip()}`; remove that, and run this again")
     if f"\n{anchor}" not in text:
         raise AddressError(f"{name} has an unexpected layout; adapt _ENTRIES in {__file__}")
     return text.replace(f"\n{anchor}", f"\n{entry.format(address=new)}{anchor}", 1)
@@ -186,6 +189,9 @@ def check(text: str) -> None:
             f"the repository is {address}, but its files have {found};"
             f" run scripts/release/repository.py {address}, and commit the result"
         )
+    for name in _ENTRIES:
+        if address not in _read(name):
+            raise AddressError(f"{name} does not name the repository {address}; correct it")
 
 
 def main(arguments: list[str]) -> str | None:

@@ -187,6 +187,16 @@ def test_new_version_is_demanded_of_each_file_that_names_it(tmp_path: Path) -> N
         "conformance/drivers/go/go.mod",
         "conformance/drivers/jvm/pom.xml",
         "docs/examples/migrating/redisson/change.diff",
+        "node/README.md",
         "node/package.json",
         "package.json",
     }
+
+
+def test_manifest_with_another_address_is_refused(tmp_path: Path) -> None:
+    tree = copy_of_the_tree(tmp_path)
+    script(tree, EARLY)
+    manifest = tree / "python/pyproject.toml"
+    manifest.write_text(manifest.read_text().replace(EARLY, LATE))
+    assert "python/pyproject.toml does not name" in script(tree, "--check", EARLY).stderr
+    assert "already has `[project.urls]`" in script(tree, EARLY).stderr
