@@ -54,6 +54,11 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     server: _Front
 
+    def handle(self) -> None:
+        # A client that meets the outage exits, and resets its other connections.
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
     def _serve(self) -> None:
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         headers = {name.lower(): value for name, value in self.headers.items()}
