@@ -42,7 +42,7 @@ tool ruby-4.0 install_ruby ruby=4.0.6
 
 tool jdk-17 from_conda openjdk=17
 tool jdk-25 from_conda openjdk=25
-tool rust-1.88 from_conda rust=1.88.0
+tool rust-1.90 from_conda rust=1.90.0
 
 # The module proxy has each release of Go as a module. The machine may have no `go` yet that could download it.
 install_go() {

@@ -25,7 +25,7 @@ _WORKSPACE = '"$(find_python)" scripts/build/workspace.py'
 _FIRST_TIER = "quick" if sys.platform == "linux" else "portable"
 _PARTS = "rust redis pytest node python go jvm postgres zookeeper kubernetes core c cli runtimes"
 _PARTS += " ruby torture orms rails"
-_TOOLS = "valkey redis-8 redis-6.2 postgres-18 kvrocks python-3.14 node-24 rust-1.88"
+_TOOLS = "valkey redis-8 redis-6.2 postgres-18 kvrocks python-3.14 node-24 rust-1.90"
 
 
 def _package(name: str, needs: str) -> Step:
@@ -287,9 +287,9 @@ _NEWEST = [
 ]
 _OLDEST_RUST = script(
     "rust-oldest",
-    'PATH="$TOOLS/rust-1.88/bin:$PATH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target"'
+    'PATH="$TOOLS/rust-1.90/bin:$PATH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target"'
     " cargo check --locked -p fencelock",
-    "setup-rust setup-rust-1.88",
+    "setup-rust setup-rust-1.90",
 )
 
 REST = [*_LINT, *_BACKENDS, *_LANGUAGES, *_OTHERS, *_NEWEST, _OLDEST_RUST]

@@ -89,7 +89,7 @@ _NODE_WASM = with_variables(
 )
 _RACE = f"-race {ci.GO_NATIVE}"
 VERSIONS = "python-3.11 python-3.14 python-3.14t python-3.15 ruby-3.1 ruby-4.0 jdk-17 jdk-25"
-VERSIONS += " go-1.24 go-1.26 rust-1.88"
+VERSIONS += " go-1.24 go-1.26 rust-1.90"
 _LANGUAGES = [
     _long(ci.PYTHON, "setup-python setup-core"),
     _long(rust("c", "bindings/c/*"), "setup-c"),
