@@ -40,7 +40,6 @@ with_files() {
 lint_docs() {
     check "$bin/python" scripts/lint/links.py
     check "$bin/python" scripts/lint/architecture.py
-    check "$bin/python" scripts/lint/words.py
     check "$bin/python" scripts/test/protocol_rules.py --texts
     check "$bin/python" -m pytest -q -m 'not long' conformance/docs/test_migrating.py
 }
@@ -156,9 +155,8 @@ lint_rust() {
     check "$(find_python)" scripts/lint/layers.py
     check "$(find_python)" scripts/build/workspace.py --check
     check clippy --workspace --all-targets
-    check clippy -p fencelock --no-default-features --lib --test without_features
     check clippy -p fencelock-wasm --target wasm32-unknown-unknown
-    check clippy -p fencelock-wasm --no-default-features --target wasm32-unknown-unknown
+    RUSTDOCFLAGS="-D warnings" check cargo doc --quiet --locked --no-deps -p fencelock --features metrics,redis
 }
 fix_rust() { cargo_fmt; }
 

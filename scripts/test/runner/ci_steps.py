@@ -60,10 +60,22 @@ BUILDS = [
 PACKAGES = "build-python build-node build-go build-jvm build-ruby"
 SERVERS = "setup-postgres setup-zookeeper setup-core"
 
+
+def _lint(part: str, needs: str = "", pool: Pool = Pool.COMPUTE) -> Step:
+    return script(
+        f"lint-{part}", f"{PREBUILT} scripts/lint/lint.sh --only lint {part}", needs, pool
+    )
+
+
 FORMAT = [
-    script(f"format-{part}", f"scripts/lint/lint.sh --only format {part}", pool=Pool.BUILD)
-    for part in ("generated", "jvm", "rust", "python", "node", "c", "go", "ruby")
+    *(
+        script(f"format-{part}", f"scripts/lint/lint.sh --only format {part}", pool=Pool.BUILD)
+        for part in ("generated", "jvm", "rust", "python", "node", "c", "go", "ruby")
+    ),
+    *(_lint(part) for part in ("shell", "workflows", "jvm")),
+    *(_lint(part, "setup-python") for part in ("python", "docs")),
 ]
+"""The checks that need no build of the core, so that they fail within minutes."""
 
 _CORE = "core/!(kubernetes|unit) conformance/!(scenarios) conformance/testserver/!(postgres)"
 # Tests in Rust with one of these in their name need more than `make test` has. A Redis that was
@@ -118,16 +130,8 @@ def on_server(step: Step, server: str) -> Step:
     return with_variables(step, setting, f"{step.name}-on-{server}", f"setup-{server}")
 
 
-def _lint(part: str, needs: str = "", pool: Pool = Pool.COMPUTE) -> Step:
-    return script(
-        f"lint-{part}", f"{PREBUILT} scripts/lint/lint.sh --only lint {part}", needs, pool
-    )
-
-
 _LINT = [
     _lint("rust", "build-rust-all", Pool.CARGO),
-    *(_lint(part) for part in ("shell", "workflows", "jvm")),
-    *(_lint(part, "setup-python build-python") for part in ("python", "docs")),
     _lint("reference", "setup-python build-node"),
     _lint("node", "build-node"),
     _lint("go", "build-go"),
@@ -137,7 +141,7 @@ _LINT = [
 
 # These tests cover what later versions of Redis do differently from Debian's.
 _VERSIONS = rust("core", "core/engine", "bundles:: replicas:: one_address:: resp2:: scripts::")
-_BACKENDS = [
+BACKENDS = [
     rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks::", SERVERS),
     rust("core-units-rest", "core/unit", "on_zookeeper", "setup-zookeeper"),
     with_variables(_ENGINE, "FENCELOCK_CONFORMANCE_ONLY=tools", "scenarios-rest"),
@@ -240,9 +244,13 @@ _OTHERS = [
         ["setup-redis", _ALL],
         CARGO,
     ),
-    # The other suites copy the Python package into place; the demo installs it by pip.
+    # The other suites copy the Python package into place. The demo builds it by pip, so it also
+    # serves as the test of the oldest Rust.
     script(
-        "demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', "setup-rust", Pool.CARGO
+        "demo",
+        'PATH="$TOOLS/rust-1.90/bin:$PATH" FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv"'
+        ' CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" make demo',
+        "setup-rust setup-rust-1.90",
     ),
     pytest(
         "scripts",
@@ -285,11 +293,5 @@ _NEWEST = [
         ),
     )
 ]
-_OLDEST_RUST = script(
-    "rust-oldest",
-    'PATH="$TOOLS/rust-1.90/bin:$PATH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target"'
-    " cargo check --locked -p fencelock",
-    "setup-rust setup-rust-1.90",
-)
 
-REST = [*_LINT, *_BACKENDS, *_LANGUAGES, *_OTHERS, *_NEWEST, _OLDEST_RUST]
+REST = [*_LINT, *BACKENDS, *_LANGUAGES, *_OTHERS, *_NEWEST]

@@ -133,6 +133,11 @@ _CHECKS = {
     "macos": "scripts/lint/macos.sh",
     "uniffi": "scripts/build/uniffi.sh --compare",
     "without-features": "cargo test --locked -p fencelock --no-default-features --lib target",
+    "lint-without-features": _CLIPPY.format(
+        "-p fencelock --no-default-features --lib --test without_features"
+    ),
+    "lint-small-module": "scripts/setup/setup.sh lint_rust; "
+    + _CLIPPY.format("-p fencelock-wasm --no-default-features --target wasm32-unknown-unknown"),
     "lint-fuzzer": _CLIPPY.format("-p fencelock-fuzz --features fuzzer"),
 }
 LONG = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Iterable
 
-from ci_steps import BUILDS, FORMAT, PACKAGES, PORTABLE, REST, TEST
+from ci_steps import BACKENDS, BUILDS, FORMAT, PACKAGES, PORTABLE, REST, TEST
 from long_steps import LONG, RELEASE, SEARCH
 from steps import Step
 
@@ -24,6 +24,7 @@ def _suites_of(language: str) -> list[str]:
     return [*suites, "scenarios-bindings"] if language in ("python", "node", "c") else suites
 
 
+_CORE_CHECKS = "format-rust lint-rust model reference sim sim-servers interleavings fuzz-corpus"
 GROUPS = {
     "build": [*PACKAGES.split(), "setup-redis"],
     "format": _names(FORMAT),
@@ -33,7 +34,7 @@ GROUPS = {
     "test-all": _names([*FORMAT, *TEST, *REST, *LONG]),
     "search": _names(SEARCH),
     "release-check": _names(RELEASE),
-    "test-core": ["core", "core-units", "scenarios"],
+    "test-core": [*_names([*TEST, *BACKENDS]), *_CORE_CHECKS.split()],
     "test-kubernetes": ["kubernetes", "kubernetes-slow", "scenarios-kubernetes"],
     **{
         f"test-{name}": _suites_of(name)

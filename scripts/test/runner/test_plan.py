@@ -27,6 +27,16 @@ def test_make_test_calls_cargo_once_and_installs_nothing_else():
     assert "modules" not in names("test")
 
 
+def test_the_verdict_on_the_core_needs_no_webassembly_module():
+    assert names("test", "scenarios-postgres", "model", "sim", "lint-rust") < names("test-core")
+    assert "modules" not in names("test-core")
+
+
+def test_the_first_stage_lints_without_a_build():
+    assert {"lint-python", "lint-docs", "lint-shell"} < names("format")
+    assert [name for name in names("format") if name.startswith("build-")] == []
+
+
 def test_the_suites_for_macos_are_part_of_make_test():
     assert names("test-portable") < names("test")
 
