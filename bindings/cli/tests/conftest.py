@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
 import tempfile
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
 from metrics import server
-from shell import HANG_LIMIT, PROGRAM, Terminal
+from shell import HANG_LIMIT, PROGRAM, Terminal, compile_c
 
 TIER = os.environ.get("FENCELOCK_TIER", "")
 """`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run."""
@@ -31,6 +33,40 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Leaves out the tests of the other tier."""
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
     items[:] = filter(is_selected, items)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol() -> Generator[None, object, object]:
+    """Fails a test or a fixture that hangs in a call without a timeout, such as `readline`."""
+    signal.signal(signal.SIGALRM, lambda *_: pytest.fail("the test hangs"))
+    # The timer repeats, as the clean-up may hang, too.
+    signal.setitimer(signal.ITIMER_REAL, 5 * HANG_LIMIT, HANG_LIMIT)
+    try:
+        return (yield)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+
+
+CLOCK_OFFSET = int(time.time() - time.monotonic())
+
+
+@pytest.fixture(scope="session")
+def steady_clock_library(tmp_path_factory: pytest.TempPathFactory) -> str:
+    options = ["-shared", "-fPIC", f"-DOFFSET={CLOCK_OFFSET}"]
+    return compile_c("steady_clock", tmp_path_factory.mktemp("c"), *options)
+
+
+@pytest.fixture(autouse=True)
+def steady_clock(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[], float]:
+    """Gives the test's programs a wall clock that never jumps, and returns it. Redis expires its
+    keys by the wall clock, and the ages of holders and waiters come from it."""
+    # Tests with the mark `ci` share servers, and run programs as other users.
+    if sys.platform != "linux" or request.node.get_closest_marker("ci"):
+        return time.time
+    monkeypatch.setenv("LD_PRELOAD", request.getfixturevalue("steady_clock_library"), prepend=":")
+    return lambda: time.monotonic() + CLOCK_OFFSET
 
 
 @pytest.fixture(autouse=True)

@@ -25,6 +25,13 @@ SHORT_WAIT = "3s"
 """A `--wait` that is meant to run out. It limits connecting, too, so it has to outlast a stall."""
 
 
+def compile_c(name: str, folder: Path, *options: str) -> str:
+    """Compiles one of the tests' C files into a folder, and returns the result's path."""
+    source = Path(__file__).with_name(f"{name}.c")
+    subprocess.run(["cc", *options, "-o", folder / name, source], check=True, timeout=HANG_LIMIT)
+    return str(folder / name)
+
+
 def listens(path: Path) -> bool:
     """Whether a Unix socket accepts connections. Its file exists a moment earlier."""
     with socket.socket(socket.AF_UNIX) as probe:
@@ -129,7 +136,8 @@ class Terminal:
         """Reads the output until it contains the text."""
         end = time.monotonic() + HANG_LIMIT
         while text not in self.shown:
-            ready, _, _ = select.select([self.terminal], [], [], max(0, end - time.monotonic()))
+            left = end - time.monotonic()
+            ready = left > 0 and select.select([self.terminal], [], [], left)[0]
             assert ready, f"never: {text!r}; the terminal shows {self.shown!r}"
             self.shown += os.read(self.terminal, 4096).decode(errors="replace")
         self.before, self.shown = self.shown.split(text, 1)
