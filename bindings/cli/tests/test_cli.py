@@ -198,7 +198,7 @@ def test_a_child_that_calls_setsid_is_not_waited_for(workdir: Path, start: Start
 def test_an_ignored_signal_stays_ignored(workdir: Path, start: Start) -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
-        waits = "touch begun; while [ ! -e end ]; do sleep 0.01; done"
+        waits = "touch begun; kill -HUP $$; while [ ! -e end ]; do sleep 0.01; done"
         running = start("run", "x", "--", "sh", "-c", waits)
     finally:
         signal.signal(signal.SIGHUP, before)

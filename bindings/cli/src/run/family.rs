@@ -4,22 +4,21 @@
 //! their own. In a terminal the command shares our group with the rest of a pipeline and the
 //! enclosing script. A process that has started a session without a terminal, by `setsid`, is a
 //! daemon: it and its descendants no longer belong to the family.
+//!
+//! On Linux we adopt orphans, so every member stays our descendant. On macOS an orphan becomes a
+//! child of init, so the family is *tracked*: we remember the members that a scan has found, and
+//! count all processes in their groups. Without a terminal, the command leads such a group.
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::process::{
+    Pid, Signal, getpid, kill_process, test_kill_process, test_kill_process_group,
+};
 
-/// An entry of the system's process table.
-#[derive(Clone, Copy, Debug)]
-struct Process {
-    pid: Pid,
-    parent: i32,
-    /// The process group; 0 if it was created outside our container. The same holds for `session`.
-    group: i32,
-    session: i32,
-    has_terminal: bool,
-}
+use super::processes::{self, Process};
+use super::system::adopts_orphans;
 
 /// Which members of the family get a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,29 +29,120 @@ pub(super) enum SignalScope {
     All,
 }
 
-/// Sends a signal to all descendants of this process, except `spared`. Returns the processes that
-/// we lack the permission to signal, such as those that `sudo` runs as another user.
-pub(super) fn signal(signal: Signal, scope: SignalScope, spared: Option<Pid>) -> Vec<Pid> {
-    let (mut signalled, mut refused) = (HashSet::new(), Vec::new());
-    // Repeat, as a process may have been spawned during the scan.
-    loop {
-        let found = descendants(scope);
-        let new: Vec<_> = found.into_iter().filter(|pid| signalled.insert(*pid)).collect();
-        if new.is_empty() {
-            return refused;
+/// The family, as this process knows it.
+pub(super) struct Family {
+    is_tracked: bool,
+    /// If tracked, the members' ids, which are also the ids of the groups that they have created.
+    known: RefCell<HashSet<Pid>>,
+}
+
+impl Family {
+    pub(super) fn new() -> Self {
+        Self { is_tracked: !adopts_orphans(), known: RefCell::default() }
+    }
+
+    /// Whether the family may have members that are no longer our descendants.
+    pub(super) fn is_tracked(&self) -> bool {
+        self.is_tracked
+    }
+
+    /// Adds the command, which may exit before the first scan and leave its group behind.
+    pub(super) fn add(&self, command: Pid) {
+        if self.is_tracked {
+            self.known.borrow_mut().insert(command);
         }
-        for pid in new.into_iter().filter(|pid| Some(*pid) != spared) {
-            if kill_process(pid, signal) == Err(Errno::PERM) {
-                refused.push(pid);
+    }
+
+    /// Scans a tracked family. Call it regularly, to find new members while their parents live, and
+    /// to forget ids before the system reuses them.
+    pub(super) fn refresh(&self) {
+        if self.is_tracked {
+            self.scan(SignalScope::Session);
+        }
+    }
+
+    /// Sends a signal to all members, except `spared`. Returns false if we lack the permission for
+    /// one, as for a process that `sudo` runs as another user.
+    pub(super) fn signal(&self, signal: Signal, scope: SignalScope, spared: Option<Pid>) -> bool {
+        let (mut signalled, mut is_permitted) = (HashSet::new(), true);
+        // Repeat, as a process may have been spawned during the scan.
+        loop {
+            let found = self.scan(scope).into_iter().map(|member| member.pid);
+            let new: Vec<_> = found.filter(|pid| signalled.insert(*pid)).collect();
+            if new.is_empty() {
+                return is_permitted;
+            }
+            for pid in new.into_iter().filter(|pid| Some(*pid) != spared) {
+                is_permitted &= kill_process(pid, signal) != Err(Errno::PERM);
             }
         }
     }
+
+    /// Whether we have the permission to signal all members.
+    pub(super) fn may_signal(&self, scope: SignalScope) -> bool {
+        self.scan(scope).iter().all(|member| test_kill_process(member.pid) != Err(Errno::PERM))
+    }
+
+    /// Whether all members have exited. Unless the family is tracked, ask only while `wait` reports
+    /// a child.
+    pub(super) fn has_exited(&self) -> bool {
+        // Check twice, as a member may have left an orphan during the first scan.
+        (0..2).all(|_| {
+            if self.is_tracked {
+                // The init process of a container may never reap a zombie.
+                self.scan(SignalScope::All).iter().all(|member| member.is_zombie)
+            } else {
+                !has_children()
+            }
+        })
+    }
+
+    /// Lists parents before their children, so that a shell is signalled before it can spawn more.
+    fn scan(&self, scope: SignalScope) -> Vec<Process> {
+        let (us, session, all) = (getpid().as_raw_pid(), session(), processes::list());
+        let mut known = self.known.borrow_mut();
+        let is_known = |process: &&Process| {
+            process.session == session
+                && (known.contains(&process.pid)
+                    || Pid::from_raw(process.group).is_some_and(|group| known.contains(&group)))
+        };
+        let tracked: HashSet<i32> =
+            all.iter().filter(is_known).map(|process| process.pid.as_raw_pid()).collect();
+        let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
+        for process in all {
+            let is_orphan =
+                tracked.contains(&process.pid.as_raw_pid()) && !tracked.contains(&process.parent);
+            children.entry(if is_orphan { us } else { process.parent }).or_default().push(process);
+        }
+        let (mut found, mut parents) = (Vec::new(), vec![us]);
+        while let Some(parent) = parents.pop() {
+            for child in children.remove(&parent).unwrap_or_default() {
+                if child.session == session
+                    || scope == SignalScope::All && !child.is_daemon(session)
+                {
+                    found.push(child);
+                    parents.push(child.pid.as_raw_pid());
+                }
+            }
+        }
+        if self.is_tracked {
+            known.retain(|&id| is_in_use(id));
+            known.extend(found.iter().map(|member| member.pid));
+        }
+        found
+    }
+}
+
+/// Whether a process or a group has this id. Until neither has, no new process can get it.
+fn is_in_use(id: Pid) -> bool {
+    test_kill_process(id) != Err(Errno::SRCH) || test_kill_process_group(id) != Err(Errno::SRCH)
 }
 
 /// Whether a child of this process still belongs to the family. Daemons don't count.
-pub(super) fn has_children() -> bool {
+fn has_children() -> bool {
     let (us, session) = (getpid().as_raw_pid(), session());
-    let mut children = processes().into_iter().filter(|process| process.parent == us).peekable();
+    let mut children =
+        processes::list().into_iter().filter(|process| process.parent == us).peekable();
     // If no child is visible, /proc may be hiding other users' processes, so assume that one
     // exists.
     children.peek().is_none() || children.any(|child| !child.is_daemon(session))
@@ -60,89 +150,24 @@ pub(super) fn has_children() -> bool {
 
 /// Whether this child of ours has become a daemon.
 pub(super) fn is_daemon(child: Pid) -> bool {
-    Process::read(child.as_raw_pid()).is_some_and(|process| process.is_daemon(session()))
+    processes::read(child).is_some_and(|process| process.is_daemon(session()))
 }
 
 pub(super) fn session() -> i32 {
-    Process::read(getpid().as_raw_pid()).map_or(0, |us| us.session)
+    processes::read(getpid()).map_or(0, |us| us.session)
 }
 
 /// Returns our process group; `None` if it belongs to another container.
 pub(super) fn group() -> Option<Pid> {
-    Process::read(getpid().as_raw_pid()).and_then(|us| Pid::from_raw(us.group))
+    processes::read(getpid()).and_then(|us| Pid::from_raw(us.group))
 }
 
 /// Returns the ancestors of this process, starting with its parent.
 pub(super) fn ancestors() -> impl Iterator<Item = i32> {
-    let all: HashMap<i32, i32> =
-        processes().into_iter().map(|process| (process.pid.as_raw_pid(), process.parent)).collect();
+    let all: HashMap<i32, i32> = processes::list()
+        .into_iter()
+        .map(|process| (process.pid.as_raw_pid(), process.parent))
+        .collect();
     let parent = move |pid: &i32| all.get(pid).copied().filter(|&parent| parent > 0);
     std::iter::successors(parent(&getpid().as_raw_pid()), parent)
-}
-
-/// Lists parents before their children, so that a shell is signalled before it can spawn more.
-fn descendants(scope: SignalScope) -> Vec<Pid> {
-    let session = session();
-    let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-    for process in processes() {
-        children.entry(process.parent).or_default().push(process);
-    }
-    let mut found = Vec::new();
-    let mut parents = vec![getpid().as_raw_pid()];
-    while let Some(parent) = parents.pop() {
-        for child in children.remove(&parent).unwrap_or_default() {
-            if child.session == session || scope == SignalScope::All && !child.is_daemon(session) {
-                found.push(child.pid);
-                parents.push(child.pid.as_raw_pid());
-            }
-        }
-    }
-    found
-}
-
-impl Process {
-    fn is_daemon(&self, session: i32) -> bool {
-        self.session != session && !self.has_terminal
-    }
-
-    #[cfg(target_os = "linux")]
-    fn read(pid: i32) -> Option<Self> {
-        let text = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-        // The program's name, in parentheses, may contain any byte. It is followed by the state,
-        // the parent, the group, the session and the terminal.
-        let end = text.iter().rposition(|&letter| letter == b')')?;
-        let rest = String::from_utf8_lossy(&text[end + 1..]);
-        let mut numbers = rest.split_whitespace().skip(1).map_while(|field| field.parse().ok());
-        let (parent, group, session) = (numbers.next()?, numbers.next()?, numbers.next()?);
-        let has_terminal = numbers.next()? != 0;
-        Some(Self { pid: Pid::from_raw(pid)?, parent, group, session, has_terminal })
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn read(pid: i32) -> Option<Self> {
-        processes().into_iter().find(|process| process.pid.as_raw_pid() == pid)
-    }
-}
-
-#[cfg(target_os = "linux")]
-fn processes() -> Vec<Process> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(Process::read).collect()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn processes() -> Vec<Process> {
-    let mut ps = std::process::Command::new("ps");
-    let output = ps.args(["-A", "-o", "pid=,ppid=,pgid=,tty="]).output().map(|done| done.stdout);
-    let output = String::from_utf8_lossy(&output.unwrap_or_default()).into_owned();
-    let read = |line: &str| {
-        let mut fields = line.split_whitespace();
-        let pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
-        let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-        let has_terminal = !matches!(fields.next()?, "?" | "??" | "-");
-        let session = rustix::process::getsid(Some(pid)).map_or(0, Pid::as_raw_pid);
-        Some(Process { pid, parent, group, session, has_terminal })
-    };
-    output.lines().filter_map(read).collect()
 }

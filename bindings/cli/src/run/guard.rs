@@ -22,7 +22,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::Event;
-use super::family::{self, SignalScope};
+use super::family::{Family, SignalScope};
 use super::protocol::{self, GUARD, VARIABLES};
 use super::system::has_terminal;
 use crate::exit::{Failure, NOT_EXECUTABLE};
@@ -38,6 +38,7 @@ pub(super) struct Guard {
     socket: UnixStream,
     /// The guard's process, unless it has to outlive this one.
     child: Cell<Option<Child>>,
+    family: Family,
 }
 
 /// Kills and reaps the guard, as the init process of a container may not reap orphans. The
@@ -80,7 +81,12 @@ impl Guard {
         }
         let child = command.spawn().map_err(cannot)?;
         protocol::spawn_reader(socket.try_clone().map_err(cannot)?, events).map_err(cannot)?;
-        Ok(Self { pid: Some(Pid::from_child(&child)), socket, child: Cell::new(Some(child)) })
+        Ok(Self {
+            pid: Some(Pid::from_child(&child)),
+            socket,
+            child: Cell::new(Some(child)),
+            family: Family::new(),
+        })
     }
 
     /// Lets the guard outlive this process, as the parent of a command that has become a daemon.
@@ -123,8 +129,14 @@ impl Guard {
             })
     }
 
+    /// Notes the command's process, so that its family can be found without the guard.
+    pub(super) fn track(&self, command: Pid) {
+        self.family.add(command);
+    }
+
     pub(super) fn set_time_limit(&self, time: Duration) {
         self.send_line(&format!("go {}", time.as_millis()));
+        self.family.refresh();
     }
 
     /// Makes the guard report any pending signal, followed by [`Event::SignalsReported`].
@@ -135,35 +147,46 @@ impl Guard {
     /// Sends SIGTERM to the command's family, and SIGCONT in case it is stopped. Returns whether
     /// every process could be signalled.
     pub(super) fn terminate_family(&self) -> bool {
-        let refused = family::signal(Signal::TERM, SignalScope::Session, self.pid);
-        family::signal(Signal::CONT, SignalScope::Session, self.pid);
-        refused.is_empty()
+        let is_permitted = self.signal_family(Signal::TERM);
+        self.signal_family(Signal::CONT);
+        is_permitted
     }
 
     /// Sends a signal to the command's family. Returns whether every process could be signalled.
     pub(super) fn forward_signal(&self, signal: i32) -> bool {
-        Signal::from_named_raw(signal)
-            .is_none_or(|signal| family::signal(signal, SignalScope::Session, self.pid).is_empty())
+        Signal::from_named_raw(signal).is_none_or(|signal| self.signal_family(signal))
+    }
+
+    fn signal_family(&self, signal: Signal) -> bool {
+        if !self.family.is_tracked() {
+            return self.family.signal(signal, SignalScope::Session, self.pid);
+        }
+        let is_permitted = self.family.may_signal(SignalScope::Session);
+        // The guard sends the signal, as it has to see each member before its parent dies of it.
+        self.send_line(&format!("signal {}", signal.as_raw()));
+        is_permitted
     }
 
     pub(super) fn kill_family(&self) {
-        family::signal(Signal::KILL, SignalScope::All, self.pid);
+        self.family.signal(Signal::KILL, SignalScope::All, self.pid);
+        if self.family.is_tracked() {
+            // The guard scans more often, so it may know further members.
+            self.send_line(&format!("signal {}", Signal::KILL.as_raw()));
+        }
     }
 
-    /// Kills and reaps the family after the guard was killed. The command itself died with the
-    /// guard, and its descendants are now our children.
-    #[expect(clippy::unused_self, reason = "Windows needs it")]
+    /// Kills and reaps the family after the guard was killed.
     pub(super) fn kill_orphans(&self) {
         loop {
-            family::signal(Signal::KILL, SignalScope::All, None);
+            self.family.signal(Signal::KILL, SignalScope::All, None);
             loop {
                 match wait(WaitOptions::NOHANG) {
                     Ok(Some(_)) | Err(Errno::INTR) => {}
-                    Ok(None) => break,
-                    Err(_) => return,
+                    Err(_) if !self.family.is_tracked() => return,
+                    Ok(None) | Err(_) => break,
                 }
             }
-            if !family::has_children() && !family::has_children() {
+            if self.family.has_exited() {
                 return;
             }
             thread::sleep(Duration::from_millis(5));
@@ -185,7 +208,7 @@ mod tests {
     #[test]
     fn the_command_comes_with_its_time_limit() {
         let (socket, mut other_end) = UnixStream::pair().unwrap();
-        let guard = Guard { pid: None, socket, child: Cell::new(None) };
+        let guard = Guard { pid: None, socket, child: Cell::new(None), family: Family::new() };
         let environment = VARIABLES.map(|_| String::new());
         let begun = guard.begin(&environment, &["true".into()], &[], Duration::from_secs(2));
         assert!(begun.is_ok());

@@ -10,6 +10,8 @@ mod metrics;
 mod nested;
 #[cfg_attr(windows, path = "windows/parent.rs")]
 mod parent;
+#[cfg(unix)]
+mod processes;
 mod protocol;
 mod signals;
 mod status;
@@ -129,6 +131,9 @@ fn termination_signal() -> Option<i32> {
 /// The events that are handled while a command runs.
 #[derive(Debug)]
 enum Event {
+    /// The guard has started the command as this process.
+    #[cfg(unix)]
+    Started(rustix::process::Pid),
     /// This process or the guard received a signal.
     Signal(i32, Recipient),
     /// The guard has reported every signal of this number that it received.

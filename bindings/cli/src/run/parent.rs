@@ -21,7 +21,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::family::{self, SignalScope};
+use super::family::{self, Family, SignalScope};
 use super::protocol::VARIABLES;
 use super::signals;
 use super::system::{ENDS_WITH_PARENT, SIGNALLED, adopt_orphans, has_terminal};
@@ -32,6 +32,8 @@ enum Event {
     Run(Vec<OsString>),
     /// How much longer the command may run.
     TimeLimit(Duration),
+    /// A request to signal a tracked family.
+    Signal(Signal),
     /// `fencelock run` has exited or was killed.
     RunExited,
     /// The command itself exited with this code; its descendants may still be running.
@@ -80,14 +82,19 @@ pub(crate) fn guard(socket: RawFd) -> Result<u8, Failure> {
             return Ok(0);
         }
     };
+    send_line(&socket, &format!("started {}", leader.as_raw_pid()));
+    let family = Family::new();
+    family.add(leader);
     // Close our standard streams, so that a reader of the command's output doesn't wait for us.
     if let Ok(nothing) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&nothing);
         let _ = rustix::stdio::dup2_stdout(&nothing);
         let _ = rustix::stdio::dup2_stderr(&nothing);
     }
-    thread::spawn(move || wait_for_all(leader, &sender));
-    Parent { leader, events, socket }.supervise();
+    // `sender` keeps the channel open, as a tracked family may outlive both threads.
+    let reaped = sender.clone();
+    thread::spawn(move || wait_for_all(leader, &reaped));
+    Parent { leader, family, events, socket }.supervise();
     Ok(0)
 }
 
@@ -139,6 +146,11 @@ impl Inbox {
                     }
                 }
                 "go" => drop(events.send(Event::TimeLimit(Duration::from_millis(number)))),
+                "signal" => {
+                    if let Some(signal) = number.try_into().ok().and_then(Signal::from_named_raw) {
+                        let _ = events.send(Event::Signal(signal));
+                    }
+                }
                 "heard" => {
                     let is_unreported = || {
                         self.received.load(Ordering::Acquire) != 0 || signals::is_pending(number)
@@ -196,7 +208,7 @@ fn start(command: &mut Command) -> std::io::Result<Pid> {
     command.spawn().map(|child| Pid::from_child(&child))
 }
 
-/// Reaps children until none is left. These include the command's orphans, which we adopt.
+/// Reaps children until none is left. These include the command's orphans, if we adopt them.
 fn wait_for_all(leader: Pid, events: &Sender<Event>) {
     loop {
         match wait(WaitOptions::empty()) {
@@ -243,6 +255,7 @@ impl Backoff {
 
 struct Parent {
     leader: Pid,
+    family: Family,
     events: Receiver<Event>,
     socket: UnixStream,
 }
@@ -257,18 +270,28 @@ impl Parent {
         let mut may_detach = has_terminal();
         let mut backoff = Backoff::new(Duration::from_secs(1));
         loop {
+            self.family.refresh();
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let is_over = has_run_exited || left.is_some_and(|left| left.is_zero());
-            let should_scan = is_over || has_ended || may_detach;
+            let should_scan = is_over || has_ended || may_detach || self.family.is_tracked();
             let max = if is_over { POLL_INTERVAL } else { Duration::MAX };
             let pause = should_scan.then(|| backoff.pause.min(max));
             let pause = [pause, left.filter(|left| !left.is_zero())].into_iter().flatten().min();
             if is_over {
-                family::signal(Signal::KILL, SignalScope::All, None);
+                self.family.signal(Signal::KILL, SignalScope::All, None);
             }
             match self.events.recv_timeout(pause.unwrap_or(Duration::MAX)) {
                 Ok(Event::TimeLimit(time)) => until = Instant::now().checked_add(time),
                 Ok(Event::RunExited) => has_run_exited = true,
+                Ok(Event::Signal(signal)) => {
+                    let scope = if signal == Signal::KILL {
+                        SignalScope::All
+                    } else {
+                        SignalScope::Session
+                    };
+                    self.family.signal(signal, scope, None);
+                }
+                Ok(Event::NoChildren) if self.family.is_tracked() => {}
                 Ok(Event::Run(_)) => {}
                 Ok(Event::CommandExited(code)) => {
                     send_line(&self.socket, &format!("ended {code}"));
@@ -280,8 +303,7 @@ impl Parent {
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     let begun = Instant::now();
-                    // Check twice, as an orphan may have become our child during the first scan.
-                    if has_ended && !family::has_children() && !family::has_children() {
+                    if has_ended && self.family.has_exited() {
                         return self.end(has_run_exited);
                     }
                     if may_detach && family::is_daemon(self.leader) {

@@ -41,6 +41,8 @@ fn parse_event(line: &str) -> Option<Event> {
             let (code, why) = more.split_once(' ')?;
             Some(Event::SpawnFailed(code.parse().ok()?, why.to_owned()))
         }
+        #[cfg(unix)]
+        "started" => Some(Event::Started(rustix::process::Pid::from_raw(more.parse().ok()?)?)),
         "ended" => Some(Event::CommandExited(more.parse().ok()?)),
         "detached" => Some(Event::Detached),
         "gone" => Some(Event::FamilyExited),

@@ -33,19 +33,26 @@ pub(super) fn listen(
 }
 
 /// Whether the signal was ignored at startup, as under `nohup`. The command then ignores it, too.
+#[cfg(unix)]
+#[expect(unsafe_code, reason = "there is no safe way to read a signal's action")]
 pub(super) fn is_ignored(signal: i32) -> bool {
-    cfg!(unix) && is_in_signal_mask("SigIgn:", u64::try_from(signal).unwrap_or(0))
+    // SAFETY: all zeros are a valid `sigaction`.
+    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+    // SAFETY: without a new action, the call only writes the current one to `action`.
+    let result = unsafe { libc::sigaction(signal, std::ptr::null(), &raw mut action) };
+    result == 0 && action.sa_sigaction == libc::SIG_IGN
 }
 
-/// Whether the signal was sent to this process, but no thread has handled it yet.
+#[cfg(windows)]
+fn is_ignored(_signal: i32) -> bool {
+    false
+}
+
+/// Whether the signal was sent to this process, but no thread has handled it yet. Only Linux tells.
 #[cfg(unix)]
 pub(super) fn is_pending(signal: u64) -> bool {
-    is_in_signal_mask("ShdPnd:", signal)
-}
-
-fn is_in_signal_mask(set: &str, signal: u64) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix(set));
+    let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| (1..=64).contains(&signal) && mask >> (signal - 1) & 1 == 1)
 }

@@ -94,6 +94,8 @@ impl Supervisor<'_> {
                 None => left.min(over.unwrap_or(left)),
             });
             match events.recv_timeout(signals.next().map_or(pause, |next| next.min(pause))) {
+                #[cfg(unix)]
+                Ok(Event::Started(command)) => self.guard.track(command),
                 Ok(Event::SpawnFailed(code, why)) => return Err(Failure::new(code, why)),
                 Ok(Event::CommandExited(with)) => {
                     outcome.code = Some(with);

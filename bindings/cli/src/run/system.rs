@@ -77,6 +77,14 @@ pub(super) fn adopt_orphans() {
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
 }
 
+/// Whether [`adopt_orphans`] has had an effect.
+pub(super) fn adopts_orphans() -> bool {
+    #[cfg(target_os = "linux")]
+    return matches!(rustix::process::child_subreaper(), Ok(Some(_)));
+    #[cfg(not(target_os = "linux"))]
+    false
+}
+
 #[cfg(target_os = "linux")]
 pub(super) fn end_with_parent() {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
