@@ -1,15 +1,14 @@
 // Builds the native module with cargo, and compiles the TypeScript. `--native`, `--lib` or `--test` builds only that part.
+// A part that is current is left alone.
 
 import { execFileSync } from "node:child_process";
 import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { buildSync } from "esbuild";
+import { here, isCurrent, profile, removeNativeModules, writeStamp } from "./stamps.mjs";
 
-const here = fileURLToPath(new URL("..", import.meta.url));
 const dist = join(here, "dist");
 const modules = join(here, "..", "bindings", "wasm");
-const only = process.argv[2];
 
 /** Runs a tool from node_modules in the package's folder. The wrappers in `.bin` would need a shell on Windows. */
 function run(program, ...args) {
@@ -40,15 +39,16 @@ function writeEmbedded() {
     writeFileSync(join(dist, "wasm", "embedded.js"), `${lines.join("\n")}\n`);
 }
 
-if (only === undefined || only === "--native") {
+function buildNative() {
+    removeNativeModules();
     // The declarations are committed; scripts/lint/lint.sh reports when they are stale.
     const declarations = ["--no-js", "--dts", "lib/native.d.ts", "--no-dts-cache"];
-    const profile = process.env.FENCELOCK_PROFILE ?? "release";
     // napi would look for a folder `dev`, which cargo calls `debug`.
     const choice = profile === "dev" ? [] : ["--profile", profile];
     run("napi", "build", ...choice, "--platform", ...declarations, "--", "--locked");
 }
-if (only === undefined || only === "--lib") {
+
+function buildLib() {
     rmSync(dist, { recursive: true, force: true });
     run("tsc", "-p", "tsconfig.build.json");
     for (const name of ["index.mjs", "index.d.mts", "native.d.ts", "drop-ins/redlock.mjs", "drop-ins/redlock.d.mts"]) {
@@ -58,7 +58,18 @@ if (only === undefined || only === "--lib") {
     rewriteBuiltinRequires();
     writeEmbedded();
 }
-if (only === "--test") {
+
+function buildTest() {
     rmSync(join(here, "build", "test"), { recursive: true, force: true });
     run("tsc", "-p", "tsconfig.json");
+}
+
+const BUILDS = { native: buildNative, lib: buildLib, test: buildTest };
+const only = process.argv[2]?.replace("--", "");
+for (const part of only ? [only] : ["native", "lib"]) {
+    if (!isCurrent(part)) {
+        console.log(`== building the Node package (${part})`);
+        BUILDS[part]();
+        writeStamp(part);
+    }
 }

@@ -24,8 +24,8 @@ after(async () => {
 /** Runs npm without the `npm_*` variables that an enclosing `npm test` may have set. */
 function npm(cwd: string, ...args: string[]): string {
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("npm_")));
-    // npm runs `prepare` for a folder and for `pack`. With this setting, that script never calls cargo.
-    env.FENCELOCK_MODULE = "wasm";
+    // npm runs `prepare` for a folder and for `pack`. With this setting, that script leaves the native module alone.
+    env.FENCELOCK_PREBUILT ??= join(PACKAGE, "../target/debug");
     reportProgress();
     const options = ["--offline", "--no-audit", "--no-fund", "--loglevel=error"];
     const npm = process.env.FENCELOCK_NPM?.split(" ") ?? ["npm"];
