@@ -65,7 +65,7 @@ class Worker(Process):
             self.child.stdin.flush()
 
     def kill(self) -> None:
-        self.killed_at = time.monotonic_ns()
+        self.killed_at = time.clock_gettime_ns(time.CLOCK_MONOTONIC)  # The workers' clock.
         self.child.kill()
 
     def finish(self, deadline: float) -> None:

@@ -18,6 +18,11 @@ PAUSE_S = 0.003
 TTL_S = 1
 
 
+def now_ns() -> int:
+    """Reads the Rust worker's clock. On macOS, `time.monotonic` is another, which omits sleep."""
+    return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
+
+
 def write(file: Path, number: int) -> None:
     """Writes atomically by renaming, so that a killed process leaves the old or the new number."""
     draft = file.with_suffix(f".{os.getpid()}")
@@ -32,14 +37,14 @@ def main() -> None:
     print("ready", flush=True)
     sys.stdin.readline()
     for number_of_round in range(1, rounds + 1):
-        requested_at = time.monotonic_ns()
+        requested_at = now_ns()
         lock.acquire()
         assert lock.lease
-        print("got", requested_at, time.monotonic_ns(), lock.lease.fence, flush=True)
+        print("got", requested_at, now_ns(), lock.lease.fence, flush=True)
         number = int(file.read_text()) + 1
         time.sleep(60 if number_of_round == stall else PAUSE_S)
         write(file, number)
-        print("done", time.monotonic_ns(), number, flush=True)
+        print("done", now_ns(), number, flush=True)
         lock.release()
 
 

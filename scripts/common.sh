@@ -11,8 +11,18 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$ROOT/target}"
 TOOLS="$CARGO_TARGET_DIR/tools"
 # A virtual environment or import path of the caller's must not leak into ours.
 unset VIRTUAL_ENV PYTHONPATH PYTHONHOME
-# rustup installs cargo here, and a shell that was opened earlier lacks the folder.
-PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin"
+
+has() { command -v "$1" >/dev/null; }
+# is_at_least NUMBER PREFIX COMMAND…: compares the number that follows PREFIX in the output of COMMAND.
+is_at_least() { [[ "$("${@:3}" 2>/dev/null)" =~ $2([0-9]+) && "${BASH_REMATCH[1]}" -ge "$1" ]]; }
+is_supported_rust() { is_at_least 90 "$1 1\\." "$1" --version; }
+
+# A shell that was opened before rustup ran lacks its folder, and may find the system's older Rust.
+rustup_bin="${CARGO_HOME:-$HOME/.cargo}/bin"
+if [[ ":$PATH:" != *":$rustup_bin:"* ]]; then
+    if is_supported_rust cargo; then PATH="$PATH:$rustup_bin"; else PATH="$rustup_bin:$PATH"; fi
+fi
+has redis-server || ! has "${FENCELOCK_REDIS_SERVER:-valkey-server}" || PATH="$PATH:$ROOT/conformance/testserver/valkey"
 
 # In CI, a hanging command must fail by a timeout. At a terminal, the user can press Ctrl-C instead.
 is_interactive=
@@ -20,10 +30,9 @@ is_interactive=
 
 # limited SECONDS COMMAND…: runs a command with a timeout, except at a terminal.
 limited() {
-    if [[ -n "$is_interactive" ]]; then "${@:2}"; else timeout --kill-after=10 "$@"; fi
+    if [[ -n "$is_interactive" ]]; then "${@:2}"; else timeout -k 10 "$@"; fi
 }
 
-has() { command -v "$1" >/dev/null; }
 say() { printf '== %s\n' "$*"; }
 fail() {
     printf 'error: %s\n' "$*" >&2

@@ -115,7 +115,7 @@ export async function startServer(...options: string[]): Promise<Server> {
 
 /** Starts a Redis on the given port, for example that of a server that the test has stopped. */
 export async function startServerAt(port: number, ...options: string[]): Promise<Server> {
-    const program = process.env.FENCELOCK_REDIS_SERVER ?? "redis-server";
+    const program = process.env.FENCELOCK_REDIS_SERVER || "redis-server";
     const server = spawn(program, ["--port", `${port}`, "--bind", "127.0.0.1", "--save", "", ...options], {
         stdio: "ignore",
     });

@@ -7,6 +7,7 @@ import gc
 import os
 import re
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -14,23 +15,30 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Coroutine, Iterator
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
-import redis
 
-import fencelock
 import wine
-from fencelock._arguments._warnings import warn_once
+
+try:
+    import redis
+
+    import fencelock
+    from fencelock._arguments._warnings import warn_once
+
+    if sys.platform != "win32":
+        import uvloop
+except ImportError as error:
+    sys.exit(f"{error}: run `scripts/test/run.sh python` in the repository's top folder")
 
 LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {"asyncio": asyncio.new_event_loop}
 """The event loop factories that are available on this system."""
 if sys.platform == "win32":
     LOOPS["selector"] = asyncio.SelectorEventLoop
 else:
-    import uvloop
-
     LOOPS["uvloop"] = uvloop.new_event_loop
 
 HANG_LIMIT = 60.0 if wine.PORT is None else 90.0
@@ -46,9 +54,19 @@ LONG = os.environ.get("FENCELOCK_LONG") == "1"
 
 
 TIER = os.environ.get("FENCELOCK_TIER", "")
-"""`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run."""
+"""`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run,
+if their libraries are installed."""
 if TIER not in {"", "quick", "rest"}:
     raise pytest.UsageError(f"FENCELOCK_TIER is {TIER!r}; set it to quick or rest, or unset it")
+LACKS_LIBRARIES = "FENCELOCK_TIER" not in os.environ and not find_spec("celery")
+if LACKS_LIBRARIES:
+    TIER = "quick"
+
+REDIS_SERVER = os.environ.get("FENCELOCK_REDIS_SERVER") or "redis-server"
+if wine.PORT is None and not shutil.which("redis-server"):
+    if not shutil.which(os.environ.get("FENCELOCK_REDIS_SERVER") or "valkey-server"):
+        sys.exit("install redis-server or valkey-server, or name one in FENCELOCK_REDIS_SERVER")
+    os.environ["PATH"] += f"{os.pathsep}{Path(__file__).parents[2]}/conformance/testserver/valkey"
 
 NEED_OTHER_LIBRARIES = [
     "test_adoption.py",
@@ -117,7 +135,7 @@ class Server:
     """A private Redis on a free port, without persistence."""
 
     def __init__(self, *args: str, binary: str | None = None) -> None:
-        self.binary = binary or os.environ.get("FENCELOCK_REDIS_SERVER", "redis-server")
+        self.binary = binary or REDIS_SERVER
         self.folder = tempfile.TemporaryDirectory(prefix="fencelock-test-")
         self.args = args
         self.port = reserve_port()
@@ -202,6 +220,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Leaves out the tests of the other system and of the other tier."""
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
     items[:] = filter(is_selected, items)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if LACKS_LIBRARIES:
+        terminalreporter.line("The tests marked `ci` need more libraries: run `make test-python`.")
 
 
 def pytest_collection_finish() -> None:

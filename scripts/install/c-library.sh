@@ -17,10 +17,11 @@ to="${DESTDIR:-}"
 source=bindings/c
 
 [[ "$(uname -s)" == Linux ]] || fail "make install needs Linux; elsewhere scripts/release/dist.sh c makes an archive of the library"
-[[ "$prefix" == /* && "$libdir" == "$prefix"/* ]] ||
+[[ "$prefix" == /* && "$libdir" == "${prefix%/}"/* && "${libdir#"${prefix%/}"}/" != */../* ]] ||
     fail "PREFIX must be an absolute path, and LIBDIR below it"
-for tool in cargo ld objcopy; do
-    command -v "$tool" >/dev/null || fail "$tool is missing; install Debian's gcc, and rustup"
+[[ -n "${FENCELOCK_PREBUILT:-}" ]] || is_supported_rust rustc || scripts/setup/require.sh rust cc
+for tool in cargo cc ld objcopy; do
+    has "$tool" || fail "$tool is missing; install gcc, binutils and rustup"
 done
 
 # Name the target, as the Python and Node builds do, so that all share compiled dependencies.
@@ -61,18 +62,17 @@ fi
 ar rcsD "$work/libfencelock.a" "$object"
 objcopy --strip-debug "$built/libfencelock_c.so" "$work/libfencelock.so"
 
+# One `../` for each folder of LIBDIR below PREFIX.
+up="$(tr / '\n' <<<"${libdir#"$prefix"}" | awk '$0 != "" && $0 != "." { printf "../" }')"
 fill() {
     sed -e "s|@PREFIX@|$prefix|g" -e "s|@LIBDIR@|$libdir|g" -e "s|@INCLUDEDIR@|$includedir|g" \
         -e "s|@VERSION@|$version|g" -e "s|@MAJOR_MINOR@|${version%.*}|g" -e "s|@ABI@|$abi|g" \
-        -e "s|@INCLUDE_FROM_LIB@|$(realpath -m --relative-to "$libdir" "$includedir")|g" \
+        -e "s|@INCLUDE_FROM_LIB@|${up}include|g" \
         -e "s|@PRIVATE_LIBS@|$private_libs|g" "$source/install/$1.in" >"$work/$1"
 }
-fill fencelock.pc
 # Link libgcc statically, for programs that must run with only libc.
 private_libs="${private_libs//-lgcc_s/-static-libgcc}"
-fill fencelock-static.pc
-fill fencelock-config.cmake
-fill fencelock-config-version.cmake
+for file in fencelock{,-static}.pc fencelock-config{,-version}.cmake; do fill "$file"; done
 
 install -d "$to$libdir/pkgconfig" "$to$libdir/cmake/fencelock" "$to$includedir" "$to$prefix/share/fencelock"
 install -m 755 "$work/libfencelock.so" "$to$libdir/libfencelock.so.$version"

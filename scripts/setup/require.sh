@@ -12,22 +12,20 @@ lacks() {
     if [[ -n "${2:-}" ]]; then to_install+=" $2"; else is_installable=; fi
 }
 
-# is_at_least NUMBER PREFIX COMMAND…: compares the number that follows PREFIX in the output of COMMAND.
-is_at_least() { [[ "$("${@:3}" 2>/dev/null)" =~ $2([0-9]+) && "${BASH_REMATCH[1]}" -ge "$1" ]]; }
-
 check() {
     local python
     case "$1" in
-    linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo and make test-portable do not" ;;
-    rust) is_at_least 90 'cargo 1\.' cargo --version || lacks "Rust 1.90 or later, from https://rustup.rs" ;;
+    linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo and make test also run on macOS" ;;
+    rust) is_supported_rust cargo || lacks "Rust 1.90 or later: run rustup update, or install it from https://rustup.rs" ;;
     cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
     clone) git ls-files --error-unmatch Makefile >/dev/null 2>&1 || lacks "git, and a clone of the repository" ;;
     conda) conda_installer >/dev/null || lacks "micromamba, from https://mamba.readthedocs.io" ;;
     redis)
         if [[ -n "${FENCELOCK_REDIS_SERVER:-}" ]]; then
             has "$FENCELOCK_REDIS_SERVER" || lacks "$FENCELOCK_REDIS_SERVER, which FENCELOCK_REDIS_SERVER names"
+        else
+            has redis-server || lacks "redis-server or valkey-server" redis-server
         fi
-        has redis-server || lacks redis-server redis-server
         ;;
     python)
         if python="$(find_python 2>/dev/null)"; then

@@ -8,7 +8,7 @@ cargo fmt --all --check
 cargo clippy --quiet --locked -p fencelock --all-targets -- -D warnings
 
 without=()
-if ! command -v "${FENCELOCK_REDIS_SERVER:-redis-server}" >/dev/null; then
+if ! has redis-server; then
     say "redis-server is missing: two tests that need one are left to make test"
     without=(--skip redis::messages_tests --skip redis::cluster_tests)
 fi
@@ -16,4 +16,4 @@ if [[ -z "${FENCELOCK_ZOOKEEPER:-}" && ! -e /usr/share/java/zookeeper.jar ]]; th
     say "ZooKeeper is missing: two tests that need one are left to make test-rest"
     without+=(--skip on_zookeeper)
 fi
-cargo test --quiet --locked -p fencelock --lib -- "${without[@]}"
+cargo test --quiet --locked -p fencelock --lib -- ${without[@]+"${without[@]}"}

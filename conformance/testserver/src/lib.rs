@@ -3,7 +3,7 @@
 //! Every [`TestServer`] is a separate process on a free port of 127.0.0.1, with an empty
 //! temporary directory and no persistence. It stops when its value is dropped, and on Linux also
 //! when the test's process is killed. `FENCELOCK_REDIS_SERVER` names the server's binary. Without
-//! it, and always for TLS, `redis-server` from `PATH` is used.
+//! it, and for TLS, `redis-server` or else `valkey-server` from `PATH` is used.
 //!
 //! A test can't continue without its server, so every failure here is a panic that says what went
 //! wrong and shows the server's log.

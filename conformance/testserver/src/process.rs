@@ -1,10 +1,11 @@
 //! Starting the server's process so that it can't outlive ours.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{LazyLock, mpsc};
-use std::{io, thread};
+use std::{env, io, thread};
 
 /// The log's name in the server's directory.
 pub(crate) const LOG: &str = "log";
@@ -27,6 +28,17 @@ static SPAWNER: LazyLock<mpsc::Sender<Request>> = LazyLock::new(|| {
     sender
 });
 
+/// Returns the server's program. The one that is named may lack TLS, so TLS prefers the system's.
+fn find_server(uses_tls: bool) -> Option<OsString> {
+    let named = env::var_os("FENCELOCK_REDIS_SERVER").filter(|name| !name.is_empty());
+    let path = env::var_os("PATH").unwrap_or_default();
+    let installed = ["redis-server", "valkey-server"]
+        .into_iter()
+        .find(|name| env::split_paths(&path).any(|folder| folder.join(name).is_file()))
+        .map(OsString::from);
+    if uses_tls { installed.or(named) } else { named.or(installed) }
+}
+
 /// Starts a server that writes its log into `dir`.
 pub(crate) fn spawn(
     port: u16,
@@ -34,10 +46,8 @@ pub(crate) fn spawn(
     args: &[String],
     environment: &[(String, PathBuf)],
 ) -> Result<Child, String> {
-    let named = std::env::var_os("FENCELOCK_REDIS_SERVER");
-    // The servers that come as Python wheels lack TLS, so use Debian's for it.
-    let tls = args.iter().any(|arg| arg == "--tls-port");
-    let binary = named.filter(|_| !tls).unwrap_or("redis-server".into());
+    let binary = find_server(args.iter().any(|arg| arg == "--tls-port"))
+        .ok_or("install redis-server or valkey-server, or name one in FENCELOCK_REDIS_SERVER")?;
     let log = File::create(dir.join(LOG)).map_err(|error| format!("no log file: {error}"))?;
     let log_too = log.try_clone().map_err(|error| format!("no log file: {error}"))?;
     let mut command = Command::new(&binary);
@@ -74,7 +84,10 @@ pub fn start(mut command: Command) -> Result<Child, String> {
     let (reply, answer) = mpsc::sync_channel(1);
     SPAWNER.send((command, reply)).map_err(|error| error.to_string())?;
     let started = answer.recv().map_err(|error| error.to_string())?;
-    started.map_err(|error| error.to_string())
+    started.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => format!("{error}; `make setup` installs the tests' servers"),
+        _ => error.to_string(),
+    })
 }
 
 /// Only Linux has a death signal. Elsewhere, the test runner kills what a suite leaves behind.

@@ -33,7 +33,8 @@ impl TestTwemproxy {
                 .current_dir(&folder)
                 .spawn()
         };
-        let child = start().unwrap_or_else(|error| panic!("nutcracker can't start: {error}"));
+        let child = start()
+            .unwrap_or_else(|error| panic!("nutcracker can't start ({error}); run `make setup`"));
         let proxy = Self { child, folder, _servers: servers };
         wait_until("the proxy listens", || UnixStream::connect(proxy.socket()).is_ok());
         proxy

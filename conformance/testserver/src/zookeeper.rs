@@ -255,6 +255,10 @@ fn class_path() -> String {
     if let Ok(given) = std::env::var("FENCELOCK_ZOOKEEPER") {
         return given;
     }
+    assert!(
+        CLASS_PATH.split(':').all(|jar| Path::new(jar).exists()),
+        "no ZooKeeper: run `make setup`, or set FENCELOCK_ZOOKEEPER"
+    );
     let mut path = CLASS_PATH.to_owned();
     for file in fs::read_dir("/usr/share/java").into_iter().flatten().flatten() {
         if file.file_name().to_string_lossy().starts_with("netty") {
