@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
@@ -16,6 +17,7 @@ use crate::base::expiry::ExpirySupport;
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::client::{LockDefaults, Settings};
+use crate::process::exit::ProcessClient;
 use crate::protocol::factory::AnyProtocol;
 use crate::protocol::{
     Answer, Capabilities, ConnectionId, Event, FenceRefresh, Input, Protocol, Released, Request,
@@ -87,14 +89,26 @@ impl FakeBackend {
             Backend { settings, protocol, store: None, dialer: Dialer::default() }
         });
         session.start_task().unwrap();
+        // A call without a scripted response would wait for ever. Closing the client fails it.
+        let hung = Arc::downgrade(&session);
+        tokio::spawn(async move {
+            tokio::time::sleep(2 * HANG_LIMIT).await;
+            if let Some(session) = hung.upgrade() {
+                session.release_all_without_waiting();
+            }
+        });
         let client = Client::lazy("redis://localhost", ClientOptions::new()).unwrap();
         client.shared.replace_session(session.clone());
         Self { client, session, recorded, responses, waker: waker_slot.unwrap() }
     }
 
-    /// Whether the client waits for a response.
-    pub(crate) fn is_asked(&self) -> bool {
-        self.session.state().client.has_requests()
+    /// Waits until the client has handled the responses to all its requests.
+    pub(crate) async fn await_answered(&self) {
+        let give_up = Instant::now() + HANG_LIMIT;
+        while self.session.state().client.has_requests() {
+            assert!(Instant::now() < give_up, "a request has no scripted response");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Returns a client that uses this backend.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::task::{JoinHandle, yield_now};
+use tokio::task::JoinHandle;
 
 use super::fake::{FakeBackend, Recorded};
 use crate::Lease;
@@ -55,9 +55,7 @@ async fn start_acquire(backend: &mut FakeBackend) -> (Token, Acquiring) {
 async fn start_waiting(backend: &mut FakeBackend, ago: Duration) -> (Token, Acquiring) {
     let wanted = start_acquire(backend).await;
     backend.push_attempt_response(Ok(queued(ago)));
-    while backend.is_asked() {
-        yield_now().await;
-    }
+    backend.await_answered().await;
     wanted
 }
 
@@ -95,9 +93,7 @@ async fn a_grant_message_that_a_former_primary_may_have_sent_is_confirmed_by_a_p
     backend.signal(Signal::Suspect(Scope::Server(ServerId(0))));
     assert_eq!(backend.next().await, Recorded::Poll(token));
     backend.push_poll_response(Ok(queued(Duration::ZERO)));
-    while backend.is_asked() {
-        yield_now().await;
-    }
+    backend.await_answered().await;
     backend.push_poll_response(Ok(grant(6)));
     backend.signal(granted(token, 5));
     assert_eq!(acquiring.await.unwrap().unwrap().fence(), 6, "the current server decides");
@@ -242,10 +238,8 @@ async fn waited_counts_time_in_the_queue_but_not_an_outage() {
         backend.push_attempt_response(Err(Error::unavailable("the server is away")));
         assert!(matches!(backend.next().await, Recorded::Attempt(..)));
         backend.push_attempt_response(Ok(if is_taken { queued(Duration::ZERO) } else { grant(5) }));
-        while is_taken && backend.is_asked() {
-            yield_now().await;
-        }
         if is_taken {
+            backend.await_answered().await;
             backend.signal(granted(token, 5));
         }
         assert_eq!(acquiring.await.unwrap().unwrap().waited() > Duration::ZERO, is_taken);
@@ -260,8 +254,8 @@ async fn waited_counts_from_the_request_however_late_the_response_is() {
         let delay = Duration::from_millis(100);
         tokio::time::sleep(delay).await;
         backend.push_attempt_response(Ok(queued(delay)));
-        while !is_overtaken && backend.is_asked() {
-            yield_now().await;
+        if !is_overtaken {
+            backend.await_answered().await;
         }
         backend.signal(granted(token, 5));
         let waited = acquiring.await.unwrap().unwrap().waited();

@@ -181,6 +181,15 @@ pub(crate) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
+/// As [`eventually`], while the runtime's other tasks go on.
+pub(crate) async fn eventually_async(what: &str, mut is: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !is().await {
+        assert!(begun.elapsed() < HANG_LIMIT, "timed out waiting until: {what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}
+
 /// Runs a call on another thread, and panics if it has not returned after [`HANG_LIMIT`].
 pub(crate) fn await_return<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
     let thread = std::thread::spawn(call);

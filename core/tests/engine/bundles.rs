@@ -7,7 +7,7 @@ use fencelock::{Client, ErrorKind, Lease, Result};
 use fencelock_testserver::TestServer;
 use tokio::task::JoinSet;
 
-use crate::common::{LONG_TTL, Stage, eventually};
+use crate::common::{LONG_TTL, Stage, eventually, eventually_async};
 use crate::proxy::{self, Action};
 
 const LOCKS: usize = 48;
@@ -126,9 +126,7 @@ async fn waiters_join_the_queue_in_a_bundle_and_are_served_by_one() {
     let waiting = tokio::spawn(run_concurrently(
         locks.into_iter().map(|lock| async move { lock.acquire().await }),
     ));
-    while names.iter().any(|name| stage.waiters(name) == 0) {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("all wait", async || names.iter().all(|name| stage.waiters(name) > 0)).await;
     release_all(leases).await.into_iter().for_each(Result::unwrap);
     assert!(names.iter().all(|name| stage.waiters(name) == 0), "each release has handed on");
     let granted = waiting.await.unwrap().into_iter().map(Result::unwrap).collect();

@@ -112,9 +112,12 @@ impl Loop {
             let done = move |lease| drop(send.send((lease, std::thread::current().id())));
             let _operation =
                 client.lock("warm").begin_acquire(&self.event_loop, None, done).unwrap();
-            let (lease, thread) = self.next(&outcomes);
+            // If the engine has already finished the call, its callback runs on this thread, too.
+            let early = outcomes.try_recv();
+            let is_early = early.is_ok();
+            let (lease, thread) = early.unwrap_or_else(|_| self.next(&outcomes));
             // A test may have a response timeout that a busy machine exceeds.
-            lease.is_ok_and(|lease| self.release(&lease).is_ok()) && thread == here
+            lease.is_ok_and(|lease| self.release(&lease).is_ok()) && thread == here && !is_early
         });
     }
 }
@@ -254,8 +257,8 @@ fn subscribed_loop(stage: &Stage) -> (Loop, Client, Client) {
     let (send, outcomes) = channel();
     let _waiting = driver.begin(&client, "a", None, &send);
     driver.turn_until("its connection listens", || stage.caller_channels() == 1);
-    // Let the loop read the confirmation of its subscription.
-    driver.turn(Duration::from_millis(20));
+    // The confirmation of the subscription precedes the next reply on the loop's connection.
+    driver.await_own_connection(&client);
     held.release().unwrap();
     let lease = driver.next(&outcomes).unwrap();
     driver.release(&lease).unwrap();

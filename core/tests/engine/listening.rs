@@ -5,12 +5,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
 
-use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually, is_caller_id};
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually, eventually_async, is_caller_id,
+};
 
 type Waiting = JoinHandle<fencelock::Result<Lease>>;
 
@@ -200,13 +202,6 @@ fn after_its_first_wait_a_runtime_receives_grants_on_its_connection() {
     runtime.block_on(async {
         let a = fencelock::Client::connect(&url).await.unwrap();
         let b = fencelock::Client::connect(&url).await.unwrap();
-        let await_condition = async |what: &str, is: &dyn Fn() -> bool| {
-            let end = Instant::now() + HANG_LIMIT;
-            while !is() {
-                assert!(Instant::now() < end, "timed out waiting until: {what}");
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
         for breaks in [false, true, false] {
             // The runtime's connection opens in the background, and subscribes after its first wait.
             let end = Instant::now() + HANG_LIMIT;
@@ -216,7 +211,7 @@ fn after_its_first_wait_a_runtime_receives_grants_on_its_connection() {
                 let held = a.lock("a").acquire().await.unwrap();
                 let lock = b.lock("a");
                 let waiting = tokio::spawn(async move { lock.acquire().await });
-                await_condition("a waiter is queued", &|| stage.waiters("a") == 1).await;
+                eventually_async("a waiter is queued", async || stage.waiters("a") == 1).await;
                 own = stage.is_waiter_subscribed_directly();
                 if own && breaks {
                     let _: u64 = stage.query("CLIENT KILL TYPE pubsub");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::{Client, ClientOptions, ErrorKind, Lease, LossReason};
 
-use crate::common::{FAILING_WAIT, LONG_TTL, RENEWED_TTL, Stage, eventually};
+use crate::common::{FAILING_WAIT, LONG_TTL, RENEWED_TTL, Stage, eventually, eventually_async};
 
 async fn client(stage: &Stage) -> Client {
     Client::connect(&stage.url()).await.unwrap()
@@ -353,7 +353,7 @@ async fn leases_are_released_when_the_grace_period_ends_or_is_cut_short() {
         });
         if cut_short {
             let refused = async || client.lock("b").try_acquire().await.is_err();
-            while !refused().await {}
+            eventually_async("the close has begun", refused).await;
             client.close().await;
         }
         closing.await.unwrap();
