@@ -45,7 +45,9 @@ pub(super) fn missing_parts() -> String {
 /// The first client runs it, if its role may. Otherwise put it into your migrations. It is one
 /// statement without parameters, which may run again and beside clients.
 pub fn postgres_schema() -> String {
-    SCHEMA_TEMPLATE.replace("--@missing\n", &MISSING).replace("--@parts\n", &PARTS.join("\n"))
+    // Git may have checked the template out with CRLF.
+    let template = SCHEMA_TEMPLATE.replace('\r', "");
+    template.replace("--@missing\n", &MISSING).replace("--@parts\n", &PARTS.join("\n"))
 }
 
 /// Queries whether the role may migrate. A failed attempt would put the whole schema in the
