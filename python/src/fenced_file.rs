@@ -74,7 +74,6 @@ fn begin_on_thread(
     work: impl FnOnce() -> Result<Outcome<Custom>, Error> + Send + 'static,
 ) -> PyResult<()> {
     let outcomes = port.outcomes.clone();
-    let thread = std::thread::Builder::new().name("fencelock-file".to_owned());
-    thread.spawn(move || outcomes.send((number, work())))?;
+    fencelock::spawn_thread("fencelock-file", move || outcomes.send((number, work())))?;
     Ok(())
 }

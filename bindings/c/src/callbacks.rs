@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::ffi::{c_char, c_void};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use fencelock::{LossReason, process_is_ending};
+use fencelock::{LossReason, forward_raised_signals, process_is_ending, spawn_thread};
 use fencelock_bridge::{Event, PerProcess, Record, queue};
 
 use crate::error::{Failure, loss_code};
@@ -83,12 +83,9 @@ impl Callbacks {
             return Ok(());
         }
         let callbacks = self.clone();
-        std::thread::Builder::new()
-            .name("fencelock-calls".to_owned())
-            .spawn(move || callbacks.serve())
-            .map_err(|error| {
-                Failure::internal(format!("can't start a thread for callbacks: {error}"))
-            })?;
+        spawn_thread("fencelock-calls", move || callbacks.serve()).map_err(|error| {
+            Failure::internal(format!("can't start a thread for callbacks: {error}"))
+        })?;
         state.started = true;
         Ok(())
     }
@@ -100,8 +97,8 @@ impl Callbacks {
             match event {
                 // During exit, the program's `userdata` may already be destroyed.
                 _ if process_is_ending() => {}
-                Event::Lost(number) => self.call_lost(number),
-                Event::Log(record) => self.call_log(&record),
+                Event::Lost(number) => forward_raised_signals(|| self.call_lost(number)),
+                Event::Log(record) => forward_raised_signals(|| self.call_log(&record)),
             }
         }
     }

@@ -87,7 +87,7 @@ impl Drop for Provider {
         let run = move || unsafe { destroy(pointer(userdata)) };
         // The last owner may be the engine, which must not wait for the program's code. If no
         // thread can be started, `userdata` leaks.
-        drop(std::thread::Builder::new().name("fencelock-free".to_owned()).spawn(run));
+        drop(fencelock::spawn_thread("fencelock-free", run));
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use fencelock::without_sigpipe;
 use fencelock_bridge::Record;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
@@ -84,7 +85,7 @@ pub(crate) fn warn_of_misuse(message: &str) {
         tracing::warn!(target: "fencelock", "{message}");
     } else {
         // If standard error is closed, there is nowhere to report that.
-        let _ = writeln!(std::io::stderr(), "fencelock: warning: {message}");
+        let _ = without_sigpipe(|| writeln!(std::io::stderr(), "fencelock: warning: {message}"));
     }
 }
 

@@ -88,6 +88,11 @@ macro_rules! test_each_program {
         }
 
         #[test]
+        fn the_library_takes_and_raises_no_signal() {
+            program("signals", &[]);
+        }
+
+        #[test]
         fn threads_share_clients_and_leases() {
             program("threads", &[]);
         }

@@ -57,7 +57,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
-use crate::process::{engine, fork};
+use crate::process::{engine, fork, threads};
 use crate::protocol::ledger::{self, Client, HolderRecord, Ledger, Transactions};
 use crate::protocol::{Capabilities, Inspection, Request, Response, SignalSink};
 
@@ -380,10 +380,5 @@ impl Transactions for Access<'_> {
 
 /// Runs something that may wait for the disk on a new thread; false if none could be started.
 fn try_spawn_thread(work: impl FnOnce() + Send + 'static) -> bool {
-    let thread = std::thread::Builder::new().name("fencelock-file".to_owned());
-    let started = thread.spawn(move || {
-        engine::block_signals();
-        work();
-    });
-    started.is_ok()
+    threads::spawn_thread("fencelock-file", work).is_ok()
 }

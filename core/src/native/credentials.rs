@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use crate::base::clock::Moment;
 use crate::base::credentials::{CredentialCache, CredentialFunction, CredentialSource, Refresh};
 use crate::base::options::ClientOptions;
+use crate::process::threads::spawn_thread;
 
 /// Fills one session's credential cache.
 pub(crate) struct Refresher {
@@ -44,10 +45,8 @@ impl Refresher {
                 return;
             };
             if let Some(call) = call {
-                let (refresher, name) = (self.clone(), "fencelock-login".to_owned());
-                if let Err(error) =
-                    std::thread::Builder::new().name(name).spawn(move || refresher.run(call))
-                {
+                let refresher = self.clone();
+                if let Err(error) = spawn_thread("fencelock-login", move || refresher.run(call)) {
                     let why = format!("no thread could be started for it: {error}");
                     return self.cache.store(call, Err(why), Moment::now());
                 }

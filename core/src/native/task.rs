@@ -17,6 +17,7 @@ use super::session::{Session, State};
 use crate::base::clock::Moment;
 use crate::client::{Client, ConnectionEvent};
 use crate::process::background::log_panic;
+use crate::process::signals::without_sigpipe;
 use crate::protocol::{ConnectionId, Input};
 
 /// How many reads one connection gets in a turn. A server that never stops sending must not starve
@@ -87,7 +88,9 @@ pub(super) fn flush(session: &Arc<Session>) {
             state.client.submit_queued(now);
             take_output(&mut state.client, connections);
         });
-        Turn { session, connections, deferred }.write(&mut Context::from_waker(Waker::noop()));
+        let mut turn = Turn { session, connections, deferred };
+        // tokio-rustls writes by writev, which raises SIGPIPE if the server has closed the socket.
+        without_sigpipe(|| turn.write(&mut Context::from_waker(Waker::noop())));
         deferred.wakes_task = true;
     });
 }

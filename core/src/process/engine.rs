@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
 use crate::process::oneshot::oneshot;
-pub(crate) use crate::process::system::block_signals;
+use crate::process::threads::spawn_thread;
 use crate::process::{exit, fork, system};
 
 static ENGINE: ArcSwapOption<Engine> = ArcSwapOption::const_empty();
@@ -83,15 +83,12 @@ fn start() -> Result<(Handle, tokio::sync::oneshot::Sender<()>)> {
     #[cfg(target_os = "linux")]
     drop(handle.spawn(crate::process::suspend::watch()));
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    std::thread::Builder::new()
-        .name("fencelock".to_owned())
-        .spawn(move || {
-            block_signals();
-            exit::mark_engine_thread();
-            // The result is always an error: it says that the sender was dropped.
-            let _ = runtime.block_on(stopped);
-        })
-        .map_err(failed)?;
+    spawn_thread("fencelock", move || {
+        exit::mark_engine_thread();
+        // The result is always an error: it says that the sender was dropped.
+        let _ = runtime.block_on(stopped);
+    })
+    .map_err(failed)?;
     Ok((handle, stop))
 }
 

@@ -17,7 +17,10 @@ pub(crate) mod platform;
 #[cfg_attr(windows, path = "windows/poller.rs")]
 mod poller;
 pub(crate) mod runtimes;
+#[cfg_attr(windows, path = "windows/signals.rs")]
+pub(crate) mod signals;
 #[cfg(target_os = "linux")]
 mod suspend;
 #[cfg_attr(windows, path = "windows/system.rs")]
 pub(crate) mod system;
+pub(crate) mod threads;

@@ -1,18 +1,6 @@
-//! The Unix system calls that the engine needs: signal masks, names, and exit handlers.
+//! The Unix system calls that the engine needs: names and exit handlers.
 
-#![expect(unsafe_code, reason = "signal masks, names and atexit have no safe interface")]
-
-/// Blocks all signals on this thread, so that they interrupt the program's threads: a main thread
-/// that waits for a reply then sees Ctrl-C in its own system call.
-pub(crate) fn block_signals() {
-    let mut all = std::mem::MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: sigfillset initialises the set before pthread_sigmask reads it; only this
-    // thread's mask changes.
-    unsafe {
-        libc::sigfillset(all.as_mut_ptr());
-        libc::pthread_sigmask(libc::SIG_BLOCK, all.as_ptr(), std::ptr::null_mut());
-    }
-}
+#![expect(unsafe_code, reason = "names and atexit have no safe interface")]
 
 /// Does nothing: a shared library is linked so that it is never unloaded.
 pub(super) fn stay_loaded() {}

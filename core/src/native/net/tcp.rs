@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpStream;
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::silent_addresses;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::panics::caught;
+use crate::process::threads::spawn_thread;
 
 /// The idle time before TCP keepalive probes start. A peer that vanished without closing the
 /// connection is detected after another 30 s.
@@ -21,6 +21,16 @@ const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A server's name for error messages, without a password.
 pub(crate) type ServerLabel<'a> = &'a (dyn Display + Sync);
+
+/// Resolves a host name on a thread of its own, as the system's resolver blocks.
+async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let (send, found) = tokio::sync::oneshot::channel();
+    let address = (host.to_owned(), port);
+    spawn_thread("fencelock-dns", move || drop(send.send(address.to_socket_addrs()))).map_err(
+        |error| io::Error::other(format!("no thread could be started to resolve it: {error}")),
+    )?;
+    Ok(found.await.map_err(io::Error::other)??.collect())
+}
 
 /// Opens a TCP connection with `TCP_NODELAY` and keepalive. Also returns how long connecting took.
 /// The first `skip` addresses of the host are tried last.
@@ -35,9 +45,7 @@ pub(crate) async fn open_tcp(
         let addresses = if let Ok(ip) = host.parse::<std::net::IpAddr>() {
             vec![SocketAddr::new(ip, port)]
         } else {
-            // The look-up starts a thread, and Tokio panics if none can be started.
-            let found = caught(tokio::net::lookup_host((host, port))).await;
-            found.map_err(io::Error::other)??.collect()
+            resolve(host, port).await?
         };
         let (stream, time) = connect_to_first(in_order(&addresses, skip)).await?;
         // Commands are small and waited for: Nagle's algorithm would hold them back.

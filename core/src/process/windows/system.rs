@@ -17,9 +17,6 @@ const RUNTIMES: [(&CStr, &CStr); 3] = [
     (c"msvcrt.dll", c"atexit"),
 ];
 
-/// Does nothing: Windows handles Ctrl-C on a thread of its own.
-pub(crate) fn block_signals() {}
-
 /// Keeps `FreeLibrary` from unloading the library that this is part of, as its threads run.
 pub(super) fn stay_loaded() {
     static ADDRESS_IN_LIBRARY: u16 = 0;

@@ -35,6 +35,7 @@ mod tests {
     use std::ptr;
 
     use super::*;
+    use crate::process::signals::without_sigpipe;
 
     /// Whether writing to a closed socket raises SIGPIPE. The signal is blocked, so it stays pending.
     #[expect(unsafe_code, reason = "signal masks have no safe interface")]
@@ -67,5 +68,6 @@ mod tests {
         assert!(raises_sigpipe(|mut stream| stream.write_vectored(&pieces())));
         assert!(!raises_sigpipe(|stream| NoSigpipeStream(stream).write_vectored(&pieces())));
         assert!(!raises_sigpipe(|stream| NoSigpipeStream(stream).write(b"a")));
+        assert!(!raises_sigpipe(|mut stream| without_sigpipe(|| stream.write_vectored(&pieces()))));
     }
 }

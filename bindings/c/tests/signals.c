@@ -1,0 +1,86 @@
+// The library's threads take none of the program's signals, and its writes raise none.
+#include "check.h"
+#include <pthread.h>
+#include <semaphore.h>
+#include <signal.h>
+#include <unistd.h>
+
+static sem_t called;
+
+static int is_blocked(int number) {
+  sigset_t mask;
+  CHECK(pthread_sigmask(SIG_BLOCK, NULL, &mask) == 0);
+  return sigismember(&mask, number);
+}
+
+static void check_mask(void *userdata) {
+  (void)userdata;
+  CHECK(is_blocked(SIGTERM) && is_blocked(SIGINT) && is_blocked(SIGPIPE));
+  CHECK(!is_blocked(SIGSEGV));
+  sem_post(&called);
+}
+
+static void provide(void *userdata, fencelock_credentials *request) {
+  check_mask(userdata);
+  OK(fencelock_credentials_set(request, "default", 7, "secret", 6, &error));
+}
+
+static void credentials_run_with_signals_blocked(int connects) {
+  fencelock_client_options *options = NULL;
+  fencelock_client *client = NULL;
+  OK(fencelock_client_options_new(&options, &error));
+  OK(fencelock_client_options_set_connect_timeout_ms(options, HANG_LIMIT_MS, &error));
+  OK(fencelock_client_options_set_credentials(options, provide, NULL, check_mask, &error));
+  if (connects)
+    OK(fencelock_connect(NULL, options, &client, &error));
+  CHECK(!fencelock_client_free(client) && !fencelock_client_options_free(options));
+  CHECK(sem_wait(&called) == 0);
+}
+
+static void stop_program(void *userdata, int32_t reason) {
+  (void)reason;
+  check_mask(userdata);
+  raise(SIGTERM);
+}
+
+static void a_signal_that_a_callback_raises_reaches_the_program(fencelock_client *client) {
+  fencelock_lease *lease = taken(client, "a");
+  sigset_t term;
+  int number = 0;
+  int32_t was_held = 0;
+  OK(fencelock_lease_on_lost(lease, stop_program, NULL, &error));
+  CHECK(!is_blocked(SIGTERM));
+  sigemptyset(&term);
+  sigaddset(&term, SIGTERM);
+  CHECK(pthread_sigmask(SIG_BLOCK, &term, NULL) == 0);
+  OK(fencelock_force_release(client, "a", 1, &was_held, &error));
+  CHECK(sigwait(&term, &number) == 0 && number == SIGTERM);
+  CHECK(!fencelock_lease_free(lease));
+}
+
+// macOS sends a pipe's SIGPIPE to the process, so the writer's mask does not hold it back.
+#ifndef __APPLE__
+static void a_warning_to_a_closed_pipe_raises_no_signal(fencelock_client *client) {
+  fencelock_lease *lease = NULL;
+  int ends[2], saved = dup(STDERR_FILENO);
+  signal(SIGPIPE, SIG_DFL);
+  CHECK(pipe(ends) == 0 && close(ends[0]) == 0 && dup2(ends[1], STDERR_FILENO) >= 0);
+  // A name with a NUL gets a warning.
+  OK(fencelock_acquire(client, "b", sizeof "b", HANG_LIMIT_MS, NULL, &lease, &error));
+  CHECK(dup2(saved, STDERR_FILENO) >= 0 && !is_blocked(SIGPIPE));
+  CHECK(!fencelock_lease_free(lease));
+}
+#endif
+
+int main(void) {
+  fencelock_client *client = connected();
+  CHECK(sem_init(&called, 0, 0) == 0);
+#ifndef __APPLE__
+  a_warning_to_a_closed_pipe_raises_no_signal(client);
+#endif
+  credentials_run_with_signals_blocked(0);
+  credentials_run_with_signals_blocked(1);
+  a_signal_that_a_callback_raises_reaches_the_program(client);
+  CHECK(!fencelock_client_free(client));
+  return 0;
+}
