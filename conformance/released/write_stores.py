@@ -1,6 +1,6 @@
 """Has the installed package write the same locks to each backend, and saves them in stores/RELEASE.
 
-    .venv/bin/python conformance/released/write_stores.py RELEASE [STORE…]
+    .venv/bin/python conformance/released/write_stores.py RELEASE STORE…
 
 Beside each store, BACKEND.facts has what the release's own client reported, with tabs between:
 
@@ -122,6 +122,17 @@ def save_redis(folder: Path) -> None:
         write_rows(folder / "redis.tsv", commands)
 
 
+def save_recovery_pause(folder: Path) -> None:
+    """Saves the keys and values of the pause's memo, and of the record of a forced release."""
+    with private_server("debug") as url, fencelock.connect(f"{url}?recovery_pause=10m") as client:
+        with fencelock.connect(url) as holder:
+            holder.lock("forced").acquire().detach()
+        assert client.force_release("forced")
+        keys = ["{0}history:fl:w", "{forced}:fl:f"]
+        values = run("redis-cli", "-u", url, "MGET", *keys).splitlines()
+    write_rows(folder / "recovery-pause.tsv", zip(keys, values, strict=True))
+
+
 def save_postgres(folder: Path) -> None:
     with (
         private_server("debug", "postgres") as url,
@@ -193,6 +204,7 @@ def save_fenced_file(folder: Path) -> None:
 STORES = {
     "file": save_file,
     "redis": save_redis,
+    "recovery-pause": save_recovery_pause,
     "postgres": save_postgres,
     "zookeeper": save_zookeeper,
     "kubernetes": save_kubernetes,
@@ -200,10 +212,12 @@ STORES = {
 }
 
 
-def main(release: str, *stores: str) -> None:
+def main(release: str = "", *stores: str) -> None:
+    if not stores or set(stores) - set(STORES):
+        sys.exit(f"name a release, and the stores whose format it has changed: {' '.join(STORES)}")
     folder = HERE / "stores" / release
     folder.mkdir(exist_ok=True)
-    for store in stores or STORES:
+    for store in stores:
         STORES[store](folder)
 
 

@@ -67,14 +67,14 @@ rust_breaks() {
 }
 
 renew() {
-    local header="$released/c/$1/include" name commit
+    local name commit previous lua=core/src/protocol/redis/lua c=(include/fencelock.{h,hpp} bindings/c/tests/{basics.c,check.h,layer.cpp})
     commit="$(git rev-parse --verify "$1^{commit}")"
+    previous="$(git rev-parse --verify "$(cat "$released/commit")^{commit}")"
     # The new snapshot replaces the previous one, so first check that it breaks nothing.
     for name in "" jvm ruby; do scripts/lint/api.sh "$name"; done
-    mkdir -p "$header" "$released/lua/$1"
-    git archive "$commit:core/src/protocol/redis/lua" | tar -x -C "$released/lua/$1"
-    for name in fencelock.h fencelock.hpp; do git show "$commit:include/$name" >"$header/$name"; done
-    for name in basics.c check.h layer.cpp; do git show "$commit:bindings/c/tests/$name" >"$released/c/$1/$name"; done
+    save() { mkdir -p "$(dirname "$released/$2")" && git show "$commit:$1" >"$released/$2"; }
+    for name in $(git diff --name-only --diff-filter=d "$previous:$lua" "$commit:$lua"); do save "$lua/$name" "lua/$1/$name"; done
+    git diff --quiet "$previous" "$commit" -- "${c[@]}" || for name in "${c[@]}"; do save "$name" "c/$1/${name#bindings/c/tests/}"; done
     for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
     ruby scripts/lint/api/ruby.rb --renew
     declare_node "$released/node"

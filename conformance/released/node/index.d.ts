@@ -1,4 +1,4 @@
-export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./api/client.js";
+export { Client, connect, type Inspection, URL_VARIABLE } from "./api/client.js";
 export type { AcquireMessage, LossMessage } from "./api/diagnostics.js";
 export { DistributedLock, type DistributedLockOptions } from "./api/distributed.js";
 export { Fenced, type FencedCommand, fenced } from "./api/fenced.js";
@@ -8,6 +8,7 @@ export { Lock } from "./api/lock.js";
 export type { AcquireOptions, CloseOptions, ConnectOptions, DetachOptions, ElectionOptions, EveryOptions, FencedOptions, FencedTarget, LockOptions, OnceOptions, Pem, TryAcquireOptions, WatchOptions, } from "./api/options.js";
 export { Election, Locks } from "./api/recipes.js";
 export { AcquireCancelledError, AcquireTimeoutError, BackendError, ClosedError, DeniedError, type ErrorDetail, type ErrorDetails, FencelockError, InternalError, InvalidArgumentError, LockLostError, type LossReason, NotHeldError, UnavailableError, UnsupportedError, WouldDeadlockError, } from "./base/error.js";
+export type { Holder } from "./base/holder.js";
 export type { Credentials, CredentialsFunction } from "./engine/credentials.js";
 export { type LogLevel, type LogRecord, setLog } from "./engine/log.js";
 export * as measurements from "./engine/measurements.js";

@@ -232,6 +232,11 @@ released! {
 }
 const _: fn(&blocking::Every) -> Result<Option<u8>> = |job| job.run(|_: &blocking::Lease| Ok(7));
 
+released! {
+    Error::holder: fn(&Error) -> Option<&Holder>;
+    Error::inspection: fn(&Error) -> Option<&Inspection>;
+}
+
 #[cfg(feature = "redis")]
 mod with_the_redis_crate {
     use fencelock::Error;

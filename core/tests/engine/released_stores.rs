@@ -138,6 +138,44 @@ fn a_saved_fence_mark_or_holder_refuses_older_tokens() {
     }
 }
 
+#[test]
+fn a_recovery_pause_counts_from_the_time_in_a_saved_memo() {
+    for file in saved_files("recovery-pause.tsv") {
+        let saved = fs::read_to_string(file).unwrap();
+        let (key, memo) = saved.lines().next().unwrap().split_once('\t').unwrap();
+        let (saved_id, since_ms) = memo.split_once(' ').unwrap();
+        let server = TestServer::start_with_clock();
+        let mut connection = server.connection();
+        // A memo counts only under its server's replication id, which can't be set.
+        let info: redis::InfoDict = redis::cmd("INFO").query(&mut connection).unwrap();
+        let memo = memo.replace(saved_id, &info.get::<String>("master_replid").unwrap());
+        redis::Cmd::set(key, &memo).exec(&mut connection).unwrap();
+        let attempt_after = |minutes: i64| {
+            server.stop_clock_at((since_ms.parse::<i64>().unwrap() + minutes * 60_000) * 1000);
+            let client = connect(&format!("{}?recovery_pause=60m", server.url()));
+            lock(&client, "a").try_acquire().map(|lease| lease.is_some())
+        };
+        let refusal = attempt_after(55).expect_err("[broken promise] a grant in the pause");
+        assert!(refusal.to_string().contains("grants no lock for another"), "{refusal}");
+        assert!(attempt_after(60).unwrap());
+        assert_eq!(redis::Cmd::get(key).query(&mut connection), Ok(memo), "old clients need it");
+    }
+}
+
+#[test]
+fn fences_grow_from_the_saved_record_of_a_forced_release() {
+    for file in saved_files("recovery-pause.tsv") {
+        let saved = fs::read_to_string(file).unwrap();
+        let (key, record) = saved.lines().nth(1).unwrap().split_once('\t').unwrap();
+        let fence: i64 = record.split(' ').next().unwrap().parse().unwrap();
+        let server = TestServer::start_with_clock();
+        server.stop_clock_at(fence - DAY_US);
+        redis::Cmd::set(key, record).exec(&mut server.connection()).unwrap();
+        let lease = lock(&connect(&server.url()), "forced").try_acquire().unwrap().unwrap();
+        assert!(lease.fence() > fence.unsigned_abs(), "[broken promise] the fence has fallen");
+    }
+}
+
 /// The release has written `old` under the fence 1000.
 #[test]
 fn a_saved_fenced_file_refuses_older_tokens() {

@@ -1,3 +1,4 @@
+import { type Holder } from "../base/holder.js";
 import type { Module } from "../engine/binary.js";
 import { type RedisClient } from "../redis/clients.js";
 import type { Body } from "../scopes/scope.js";
@@ -6,15 +7,6 @@ import { Lock } from "./lock.js";
 import { type CloseOptions, type ConnectOptions, type ElectionOptions, type EveryOptions, type LockOptions, type OnceOptions } from "./options.js";
 import { Election, Locks } from "./recipes.js";
 export declare const URL_VARIABLE = "FENCELOCK_URL";
-export interface Holder {
-    id: string;
-    foreign: boolean;
-    fence: number | null;
-    ttl: number | null;
-    remaining: number | null;
-    slot: number;
-    label: string;
-}
 export interface Inspection {
     name: string;
     holders: Holder[];

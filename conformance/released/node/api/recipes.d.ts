@@ -1,4 +1,4 @@
-import type { Holder } from "./client.js";
+import type { Holder } from "../base/holder.js";
 import type { Lease } from "./lease.js";
 import { type AcquireOptions, type TryAcquireOptions, type WatchOptions } from "./options.js";
 export declare class Locks {

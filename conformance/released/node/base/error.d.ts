@@ -1,3 +1,4 @@
+import { type Holder } from "./holder.js";
 export type LossReason = "expired" | "refused" | "max_hold" | "closed" | "forked" | "session" | "failed_over";
 export type ErrorDetail = "no_permission" | "open_transaction";
 export interface ErrorDetails {
@@ -6,6 +7,7 @@ export interface ErrorDetails {
     ambiguous?: boolean;
     detail?: ErrorDetail | undefined;
     reason?: LossReason | undefined;
+    holder?: Holder | null | undefined;
     cause?: unknown;
 }
 export declare abstract class FencelockError extends Error {
@@ -23,6 +25,8 @@ export declare class AcquireTimeoutError extends FencelockError {
     readonly code = "ERR_FENCELOCK_ACQUIRE_TIMEOUT";
     readonly kind = "acquire_timeout";
     readonly number = 1;
+    readonly holder: Holder | null;
+    constructor(message: string, details?: ErrorDetails);
 }
 export declare class WouldDeadlockError extends FencelockError {
     readonly name = "WouldDeadlockError";

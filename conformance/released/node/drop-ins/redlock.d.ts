@@ -16,6 +16,12 @@ export type Scripts = {
     readonly [Name in ScriptName]?: string | ((script: string) => string);
 };
 type ScriptName = "acquireScript" | "extendScript" | "releaseScript";
+type LoadedScripts = {
+    readonly [Name in ScriptName]: {
+        value: string;
+        hash: string;
+    };
+};
 export type ClientExecutionResult = {
     client: Untyped;
     vote: "for";
@@ -70,12 +76,7 @@ export declare class Redlock5 extends EventEmitter {
     readonly clients: Set<Untyped>;
     readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
     constructor(clients: Iterable<AnyClient>, settings?: Options, scripts?: Scripts);
-    get scripts(): {
-        readonly [Name in ScriptName]: {
-            value: string;
-            hash: string;
-        };
-    };
+    get scripts(): LoadedScripts;
     quit(): Promise<void>;
     acquire(resources: string[], duration: number, settings?: Options): Promise<Lock>;
     release(lock: Lock, _settings?: Options): Promise<ExecutionResult>;

@@ -4,8 +4,11 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine
 from types import MethodType
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, check_callback, to_seconds
+from fencelock._arguments._signatures import ShownSignature, read_signature
+from fencelock._arguments._templates import LockName, job_name_function
 from fencelock.recipes import Job, LockT, run_job
 if TYPE_CHECKING:
     from fencelock.aio.lease import Lease as AsyncLease
@@ -16,6 +19,7 @@ CallT = TypeVar('CallT', bound=Callable[..., object])
 Decorator = Callable[[Callable[..., object]], Callable[..., bool]]
 AsyncDecorator = Callable[[Callable[..., object]], Callable[..., Coroutine[Any, Any, bool]]]
 NO_JOB: Final[Any] = object()
+_MISUSE: Final = 'client.every(name, period) without a job is a decorator, and has run nothing; write client.every(name, period, job), or put it with @ above the job'
 
 def periodic_lock(lock: LockT, period: Duration) -> LockT:
     ...
@@ -23,16 +27,24 @@ def periodic_lock(lock: LockT, period: Duration) -> LockT:
 def run_if_due(lock: Lock, job: Job) -> bool:
     ...
 
-def _binder(function: Callable[..., object]) -> tuple[inspect.Signature, Callable[..., Any]]:
+class _DecoratedJob(Generic[LockT]):
+
+    def __init__(self, create: Callable[[str], LockT], name: LockName, function: Callable[..., object]) -> None:
+        self._create, self._function = (create, function)
+        self._full = read_signature(function)
+        self._shown = ShownSignature.without('lease', function)
+        self._name_of = job_name_function(name, self._shown.bare)
+
+    def bind(self, /, *args: object, **kwargs: object) -> tuple[LockT, Callable[[Lease | AsyncLease], object]]:
+        ...
+
+    def wrap(self, call: CallT) -> CallT:
+        ...
+
+def decorator(create: Callable[[str], Lock], name: LockName) -> Decorator:
     ...
 
-def _wrap(call: CallT, function: Callable[..., object], shown: inspect.Signature) -> CallT:
-    ...
-
-def decorator(lock: Lock) -> Decorator:
-    ...
-
-def async_decorator(lock: AsyncLock, run: Callable[[AsyncLock, Any], Coroutine[Any, Any, bool]]) -> AsyncDecorator:
+def async_decorator(create: Callable[[str], AsyncLock], name: LockName, run: Callable[[AsyncLock, Any], Coroutine[Any, Any, bool]]) -> AsyncDecorator:
     ...
 
 class _AsyncLookalike(functools.partial[Any]):

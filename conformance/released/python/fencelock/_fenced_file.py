@@ -34,11 +34,8 @@ class FencedFile:
             DeniedError: The process lacks a permission.
             BackendError: The file system failed.
         """
-        self._arguments, hub = (open_arguments(path, lease, fence), _greenlets.current_hub())
-        if hub is None:
-            self._native = _native.FencedFile(*self._arguments)
-        else:
-            self._native = hub.run(_native.FencedFile.begin_open, *self._arguments)
+        self._arguments = open_arguments(path, lease, fence)
+        self._native = _greenlets.call(_native.FencedFile, _native.FencedFile.begin_open, *self._arguments)
 
     def read(self) -> bytes | None:
         ...

@@ -1,16 +1,15 @@
 from __future__ import annotations
 import functools
 import inspect
-import re
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from fencelock._arguments._deferred import refuse_deferred_work
-from fencelock._arguments._names import StrictNameFormatter
+from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
+from fencelock._arguments._templates import LockName, name_function
 from fencelock._scopes._commits import CommitGuard, call_scope
-from fencelock.errors import InvalidArgumentError, NotHeldError
+from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
 if TYPE_CHECKING:
     from fencelock.aio.lease import Lease as AsyncLease
@@ -19,7 +18,7 @@ if TYPE_CHECKING:
 P = ParamSpec('P')
 R = TypeVar('R')
 DecoratorT = TypeVar('DecoratorT', bound=Callable[..., object])
-LockName = str | Callable[..., str]
+_MISUSE = 'client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. For a block, use client.lock(name); to see who holds a lock, client.inspect(name).holder'
 _sync_lease: ContextVar[Lease] = ContextVar('fencelock.current_lease')
 _async_lease: ContextVar[AsyncLease] = ContextVar('fencelock.aio.current_lease')
 
@@ -30,9 +29,6 @@ def current_async_lease() -> AsyncLease:
     ...
 
 def _innermost(variable: ContextVar[R], other_call: str) -> R:
-    ...
-
-def _name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
     ...
 
 def _missing_parentheses_error(name: object) -> TypeError:

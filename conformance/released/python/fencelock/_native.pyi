@@ -171,7 +171,7 @@ class Lock:
     def every(self, period: float, /) -> Lock:
         ...
 
-    def acquire(self, timeout: float | None, checked: object, /) -> Lease:
+    def acquire(self, timeout: float | None, checked: object, long_wait: tuple[float, Callable[[], None]] | None=None, /) -> Lease:
         ...
 
     def try_acquire(self, within: float | None, /) -> Lease | None:

@@ -8,9 +8,10 @@ from fencelock import _native
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
-from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_name, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
-from fencelock._locked import LockName, P, R, locked
+from fencelock._locked import P, R, locked
 from fencelock._pickles import keep_setstate
 from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
@@ -91,10 +92,10 @@ class Client(ClientBase):
         ...
 
     @overload
-    def every(self, name: str, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> Decorator:
+    def every(self, name: LockName, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> Decorator:
         ...
 
-    def every(self, name: str, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> bool | Decorator:
+    def every(self, name: LockName, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> bool | Decorator:
         ...
 
     def inspect(self, name: str) -> Inspection:

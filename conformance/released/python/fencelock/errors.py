@@ -1,7 +1,10 @@
 from __future__ import annotations
 import enum
-from typing import Any, ClassVar
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, ClassVar
 from fencelock import _native
+if TYPE_CHECKING:
+    from fencelock.client import Holder
 __all__ = ['AcquireCancelledError', 'AcquireTimeoutError', 'BackendError', 'ClosedError', 'DeniedError', 'FencelockError', 'InternalError', 'InvalidArgumentError', 'LockLostError', 'LossReason', 'NotHeldError', 'UnavailableError', 'UnsupportedError', 'WouldDeadlockError']
 
 class LossReason(enum.StrEnum):
@@ -29,6 +32,10 @@ class FencelockError(Exception):
 class AcquireTimeoutError(FencelockError, TimeoutError):
     code = 1
     kind = 'acquire_timeout'
+
+    @cached_property
+    def holder(self) -> Holder | None:
+        ...
 
 class WouldDeadlockError(FencelockError, RuntimeError):
     code = 2

@@ -1,8 +1,8 @@
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from string import Formatter
-from typing import Annotated, Any, Literal
-from fastapi import Depends, HTTPException
+from typing import Annotated, Any, Literal, NoReturn
+from fastapi import Depends, HTTPException, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 from fencelock import aio
@@ -18,6 +18,12 @@ __all__ = ['Lease', 'locked']
 
 def locked(name: str | Callable[..., object], *, timeout: Duration | None=0.5, status_code: int=409, scope: Literal['request', 'function']='request', client: aio.Client | None=None, **options: Any) -> Any:
     ...
+
+class _LockDependency(params.Depends):
+
+    def __call__(self, *_arguments: object) -> NoReturn:
+        ...
+    __signature__ = property(__call__)
 
 def _check_before_dependencies_end(connection: HTTPConnection, guard: CommitGuard) -> None:
     ...
@@ -38,6 +44,9 @@ def _create_lock(client: aio.Client, name: str, options: dict[str, Any]) -> aio.
     ...
 
 async def _acquire(lock: aio.Lock, limit: float | None, status_code: int) -> Lease:
+    ...
+
+def _taken_error(status_code: int) -> HTTPException:
     ...
 
 def _unavailable_error() -> HTTPException:

@@ -2,6 +2,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 from fencelock import _native
@@ -9,10 +10,11 @@ from fencelock._api._base import LockBase
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes import _commits, _own_waits
-from fencelock._scopes._commits import CommitGuard, acquire_hooks, call_scope
+from fencelock._scopes import _own_waits
+from fencelock._scopes._commits import CommitGuard, call_scope, make_way
 from fencelock._scopes._entries import FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import CallerId, begin_scope, check_holder_not_blocked, check_not_nested, current_caller, this_thread
@@ -42,7 +44,6 @@ class Lock(LockBase[Lease]):
 
     def _try_take(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
         ...
-    _take_untraced = _take
     _try_take_untraced = _try_take
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:

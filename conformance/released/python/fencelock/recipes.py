@@ -1,8 +1,7 @@
 from __future__ import annotations
-import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
@@ -11,9 +10,12 @@ from fencelock._api._base import LeaseBase, LockBase
 from fencelock._api._watch import Watch
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, check_str, optional_seconds, timeout_seconds
+from fencelock._arguments._signatures import read_signature
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
+from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, acquire_hooks, open_transaction
+from fencelock._scopes._commits import CommitGuard, job_scope, make_way
 from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
 from fencelock._scopes._tracking import CallerId, check_not_nested, current_caller
 from fencelock.errors import InvalidArgumentError, LockLostError
@@ -122,10 +124,11 @@ def once_lock(lock: LockT, tick: str, keep: Duration | None) -> LockT:
 def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     ...
 
-def run_job(job: Job, lease: Lease, *, is_periodic: bool=False) -> None:
+@contextmanager
+def _warn_of_silent_exit(lease: LeaseBase) -> Iterator[None]:
     ...
 
-def _mark_done(lease: _native.Lease) -> None:
+def run_job(job: Job, lease: Lease, *, is_periodic: bool=False) -> None:
     ...
 
 def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:

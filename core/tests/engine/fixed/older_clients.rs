@@ -9,7 +9,7 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-pub(crate) const RELEASES: [&str; 4] = ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4"];
+pub(crate) const RELEASES: [&str; 5] = ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4", "d5e882e5"];
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/lua");
 /// The TTL of the older client's leases in ms, which outlasts the test.
 const TTL: &str = "300000";
@@ -28,14 +28,21 @@ fn keys_of(source: &str) -> Vec<String> {
     source.split('|').nth(1).unwrap().chars().filter_map(key).collect()
 }
 
+/// Returns a release's Lua file. Its folder has only the files that it has changed.
+fn read_lua(release: &str, name: &str) -> String {
+    let mut history = RELEASES.into_iter().rev().skip_while(|later| *later != release);
+    history
+        .find_map(|folder| fs::read_to_string(format!("{SCRIPTS}/{folder}/{name}.lua")).ok())
+        .unwrap()
+}
+
 /// Runs a script from a released commit, without the suffix that identifies its reply.
 pub(crate) fn run(stage: &Stage, release: &str, script: &str, arguments: &[&str]) -> Value {
-    let file = |name: &str| fs::read_to_string(format!("{SCRIPTS}/{release}/{name}.lua")).unwrap();
-    let mut source = file(script);
+    let mut source = read_lua(release, script);
     for part in ["retention", "trim", "quick", "common", "shared", "fixed"] {
         let line = format!("--@{part}\n");
         if source.contains(&line) {
-            source = source.replacen(&line, &file(part), 1);
+            source = source.replacen(&line, &read_lua(release, part), 1);
         }
     }
     let keys = keys_of(&source);

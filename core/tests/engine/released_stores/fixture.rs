@@ -39,25 +39,17 @@ pub(super) struct Fixture {
     pub(super) marks: Vec<(String, String)>,
 }
 
-/// Returns the file of this name from each release that has one. The last release must have one.
+/// Returns the file of this name from each release that has changed its format.
 pub(super) fn saved_files(name: &str) -> Vec<PathBuf> {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../conformance/released");
-    let commit = fs::read_to_string(released.join("commit")).unwrap();
     let folders = released.join("stores").read_dir().unwrap().map(|entry| entry.unwrap().path());
     let folders: BTreeSet<_> = folders.filter(|folder| folder.join(name).exists()).collect();
-    assert!(
-        folders.iter().any(|folder| commit.starts_with(release_of(folder))),
-        "the last release has no {name}: see conformance/released/README.md"
-    );
+    assert!(!folders.is_empty(), "no release has {name}: see conformance/released/README.md");
     folders.iter().map(|folder| folder.join(name)).collect()
 }
 
 pub(super) fn fixtures(backend: &str) -> Vec<Fixture> {
     saved_files(&format!("{backend}.facts")).iter().map(|facts| Fixture::read(facts)).collect()
-}
-
-fn release_of(folder: &Path) -> &str {
-    folder.file_name().unwrap().to_str().unwrap()
 }
 
 /// Returns a lock whose leases outlast the test.
@@ -97,7 +89,7 @@ impl Fixture {
     }
 
     pub(super) fn release(&self) -> &str {
-        release_of(&self.folder)
+        self.folder.file_name().unwrap().to_str().unwrap()
     }
 
     pub(super) fn age_us(&self) -> i64 {

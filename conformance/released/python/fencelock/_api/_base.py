@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
 from fencelock import _native
 from fencelock._arguments import _hints, _options
-from fencelock._arguments._options import DEFAULT_TTL, LOCK_OPTIONS, Duration, LockOptions, TlsParts, check_str, lock_options, optional_seconds
+from fencelock._arguments._options import DEFAULT_TTL, LOCK_OPTIONS, Duration, LockOptions, TlsParts, check_name, check_str, lock_options, optional_seconds
 from fencelock._process import _events, _greenlets, _workers
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction, CredentialSource, RunCoroutine, run_in_new_loop

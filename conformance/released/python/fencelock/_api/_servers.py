@@ -5,12 +5,13 @@ from fencelock import _native
 from fencelock._api._base import ClientBase
 from fencelock._arguments._options import TlsParts, check_url
 from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
+from fencelock._redis._parameters import refuse_prefix, warn_of_parameters
 ClientT = TypeVar('ClientT', bound=ClientBase)
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
 _clients: dict[tuple[type, Server], Any] = {}
 _provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionary()
 
-def resolve(given: object, tls: TlsParts) -> Server:
+def resolve(given: object, tls: TlsParts, *, has_prefix: bool=False) -> Server:
     ...
 
 def login_of(client: object) -> object:

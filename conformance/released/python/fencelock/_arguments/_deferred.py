@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 from fencelock._arguments._options import deferred_kind
+from fencelock._arguments._warnings import function_name, warn_once
 if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future

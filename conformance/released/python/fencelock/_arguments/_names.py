@@ -9,6 +9,7 @@ from typing import Any, Final
 _ADDRESS: Final = re.compile(' at 0x[0-9a-fA-F]{6,}')
 _SET_PROBLEM: Final = 'a set has no fixed order; pass sorted(…) of it'
 _TEXT_TYPES: Final = (str, bytes, bytearray)
+_MAX_NAME_BYTES: Final = 512
 
 def _has_set(value: object) -> bool:
     ...
@@ -36,7 +37,7 @@ class NameFormatter(Formatter):
     def convert_field(self, value: object, conversion: str | None) -> object:
         ...
 
-    def format_field(self, value: object, format_spec: str) -> str:
+    def format_field(self, value: tuple[object, str | None], format_spec: str) -> str:
         ...
 
 class StrictNameFormatter(NameFormatter):

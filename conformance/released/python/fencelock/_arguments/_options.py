@@ -54,6 +54,9 @@ def timeout_seconds(timeout: Duration | None) -> float | None:
 def check_str(value: object, name: str) -> str:
     ...
 
+def check_name(value: object) -> str:
+    ...
+
 def check_url(value: object) -> str:
     ...
 

@@ -2,15 +2,16 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any
+from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, ref
 from fencelock import _native
 from fencelock._process import _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
+ResultT = TypeVar('ResultT')
 
 class Waiter:
     __slots__ = ('_pause', '_wake', 'failure', 'is_complete', 'result')
@@ -113,6 +114,9 @@ def _gevent_will_run_this_thread(gevent: Any) -> bool:
 def current_hub() -> Hub | None:
     ...
 
+def call(block: Callable[[*Ts], ResultT], begin: BeginOperation[*Ts,], *args: *Ts) -> ResultT:
+    ...
+
 def is_hub_callback() -> bool:
     ...
 
@@ -133,4 +137,8 @@ def _real_thread_starter() -> Callable[..., object] | None:
 
 @_forks.after_fork
 def _after_fork() -> None:
+    ...
+
+@contextmanager
+def call_if_slow(seconds: float, function: Callable[[], None]) -> Iterator[None]:
     ...

@@ -1,9 +1,9 @@
 from __future__ import annotations
 import functools
-import inspect
 import sys
 from contextlib import nullcontext
 from typing import Any, Final, NamedTuple
+from fencelock._arguments._signatures import read_signature
 from fencelock._redis._clients import find_replaced_method, is_mock, library_of
 from fencelock.errors import InvalidArgumentError
 _FIRST_KEY: Final = 3

@@ -1,10 +1,11 @@
 from __future__ import annotations
 import importlib
 import sys
-from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakKeyDictionary
+from fencelock._scopes._tracking import is_in_event_loop
 from fencelock.errors import LossReason, NotHeldError
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
     from fencelock.lock import Lock
 _guards: ContextVar[tuple[CommitGuard, ...]] = ContextVar('fencelock.commits', default=())
 _missing_hooks = {'django.db': 'fencelock._scopes._django_transactions', 'sqlalchemy': 'fencelock._scopes._sqlalchemy_transactions'}
-acquire_hooks: list[Callable[[LockBase[Any]], bool]] = []
+_guards_at_begin: WeakKeyDictionary[object, list[CommitGuard]] = WeakKeyDictionary()
 
 class CommitGuard:
     __slots__ = ('_has_ended', '_is_cancelled', '_token', 'has_committed', 'lease')
@@ -29,16 +30,16 @@ class CommitGuard:
     def __exit__(self, _kind: object, raised: BaseException | None, _traceback: object) -> None:
         ...
 
-    def applies_to_caller(self) -> bool:
-        ...
-
 def _active_guards() -> list[CommitGuard]:
     ...
 
 def check_not_lost(lease: LeaseBase) -> None:
     ...
 
-def before_commit() -> None:
+def note_transaction(connection: object, *, is_open: bool) -> None:
+    ...
+
+def before_commit(connection: object) -> None:
     ...
 
 def open_transaction() -> Transaction | None:
@@ -47,5 +48,8 @@ def open_transaction() -> Transaction | None:
 def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
     ...
 
-def wait_with_kept_leases() -> AbstractContextManager[None]:
+def job_scope(lease: Lease) -> AbstractContextManager[object]:
+    ...
+
+def make_way(lock: LockBase[Any]) -> Transaction | None:
     ...

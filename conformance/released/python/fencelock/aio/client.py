@@ -6,9 +6,10 @@ from fencelock import _native
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
-from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_name, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
-from fencelock._locked import LockName, P, R, locked_async
+from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
 from fencelock.aio._credentials import LoopRunner
@@ -67,11 +68,11 @@ class Client(ClientBase):
         ...
 
     @overload
-    def every(self, name: str, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> AsyncDecorator:
+    def every(self, name: LockName, period: Duration, *, label: str=..., group: str=..., ttl: Duration=..., max_hold: Duration | None=...) -> AsyncDecorator:
         ...
 
     @passes_as_async
-    def every(self, name: str, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> Coroutine[Any, Any, bool] | AsyncDecorator:
+    def every(self, name: LockName, period: Duration, job: Job=NO_JOB, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=DEFAULT_TTL, max_hold: Duration | None=None) -> Coroutine[Any, Any, bool] | AsyncDecorator:
         ...
 
     async def inspect(self, name: str) -> Inspection:

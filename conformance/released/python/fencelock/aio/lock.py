@@ -9,6 +9,7 @@ from fencelock._api._base import ClientBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
+from fencelock._arguments._templates import warn_if_template
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry

@@ -17,7 +17,7 @@ from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import FencelockError
-from fencelock.recipes import LocksBase, job_arguments
+from fencelock.recipes import LocksBase, _warn_of_silent_exit, job_arguments
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
     from fencelock.client import Holder

@@ -1,6 +1,7 @@
 from __future__ import annotations
 import functools
 import hashlib
+import importlib
 import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -14,6 +15,7 @@ from fencelock._api import _servers
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._names import NameFormatter
 from fencelock._arguments._options import DEFAULT_TTL, Duration, deferred_kind, timeout_seconds, to_seconds
+from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
 from fencelock._scopes._commits import CommitGuard, open_transaction
@@ -86,6 +88,15 @@ class LockedTask(celery.Task):
         ...
 
     def _is_nested(self) -> bool:
+        ...
+
+    def apply_async(self, args: Sequence[object] | None=None, kwargs: Mapping[str, object] | None=None, *more: object, **options: object) -> Any:
+        ...
+
+    def _warn_if_sender_has_lock(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        ...
+
+    def delay_on_commit(self, *args: object, **kwargs: object) -> Any:
         ...
 
     def __call__(self, *args: object, **kwargs: object) -> object:

@@ -34,8 +34,11 @@ class AsyncFileLock(BaseFileLock):
         """Creates the lock object, without opening the file."""
         super().__init__(lock_file, timeout, mode, thread_local, **options)
         self.loop = loop
+        "filelock's argument. It has no effect, as a wait needs no thread."
         self.run_in_executor = run_in_executor
+        "filelock's argument. It has no effect, as a wait needs no thread."
         self.executor = executor
+        "filelock's argument. It has no effect, as a wait needs no thread."
 
     async def acquire(self, timeout: float | None=None, poll_interval: float | None=None, *, blocking: bool | None=None, cancel_check: Callable[[], bool] | None=None) -> AsyncAcquireReturnProxy:
         ...

@@ -1,6 +1,5 @@
 from __future__ import annotations
 import contextlib
-import inspect
 import math
 import os
 import threading
@@ -10,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 from weakref import WeakValueDictionary, finalize
 from fencelock._api._base import ClientBase, LeaseBase
+from fencelock._arguments._signatures import read_signature
 from fencelock._process import _forks
 from fencelock._scopes._tracking import CallerId, current_caller
 from fencelock.errors import FencelockError, InvalidArgumentError, NotHeldError, UnsupportedError, WouldDeadlockError
@@ -65,12 +65,18 @@ class BaseFileLock(metaclass=_SingletonMeta):
         self._client = client
         self._state = (_ThreadState if thread_local else State)(to_seconds(timeout, 'timeout'), check_blocking(blocking), to_interval(poll_interval))
         self.is_singleton = is_singleton
+        'Whether the constructor returns the same object for the same file.'
         self.lifetime = lifetime
         self.context_error_policy = context_error_policy
+        "filelock's argument. It has no effect, as a release can't fail."
         self.close_error_policy = close_error_policy
+        "filelock's argument. It has no effect, as a release can't fail."
         self.fallback_to_soft = fallback_to_soft
+        "filelock's argument. It has no effect, as there is no `SoftFileLock`."
         self.preserve_lock_file = preserve_lock_file
+        "filelock's argument. It has no effect, as the file is always kept."
         self.on_acquired = on_acquired
+        "The function that gets the lock file's descriptor once the lock is held."
 
     @property
     def lock_file(self) -> str:

@@ -21,6 +21,7 @@ class AcquireReturnProxy(Generic[LockT]):
     def __init__(self, lock: LockT) -> None:
         """Not for direct use: call `acquire`."""
         self.lock = lock
+        'The lock that was acquired.'
 
     def __enter__(self) -> LockT:
         ...

@@ -63,8 +63,9 @@ local function remove_shared_holder(token, mark)
     pcall(trim_record, F)
     return ends >= now
   end
-  if mark ~= 'fl1-=:r' then call('ZADD', H, slot, 'free' .. slot) end
+  -- ZREM comes first, as a full server allows it, and then the other writes, too.
   call('ZREM', H, token)
+  if mark ~= 'fl1-=:r' then call('ZADD', H, slot, 'free' .. slot) end
   call('HDEL', I, token)
   if latest <= ends then
     -- L must end with the last remaining holder, or waiters would wait for one that has left.
