@@ -127,7 +127,7 @@ class TestCredentials < Minitest::Test
     assert_equal ["", 0], [output, status.exitstatus]
   end
 
-  if ENV["FENCELOCK_LONG"] && Redis::VERSION.to_i >= 5
+  if Redis::VERSION.to_i >= 5
     def test_callables_of_redis_client
       config = RedisClient.config(url:, username: -> { name }, password: ->(user) { @password if user == name })
       assert_survives_rotation connect(config.new_pool)

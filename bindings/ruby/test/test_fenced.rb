@@ -2,17 +2,20 @@
 
 require_relative "servers"
 require "fencelock"
+require "connection_pool"
 require "redis"
+require "redis/namespace"
 require "redis/distributed"
 
 # Fencelock.fenced with each supported Redis client.
 class TestFenced < Minitest::Test
   IS_OLD = Redis::VERSION.to_i < 5
+  %w[redis-clustering redis_client/decorator].each { require _1 } unless IS_OLD
   BYTES = (0..255).to_a.pack("C*")
 
   def url = Servers.url
 
-  def redis = @redis ||= Redis.new(url:)
+  def redis = @redis ||= Redis.new(url:, timeout: HANG_LIMIT)
 
   def key(suffix = "n") = "{#{name}}:#{suffix}"
 
@@ -129,57 +132,57 @@ class TestFenced < Minitest::Test
     assert_invalid(/is empty/) { data.run([]) }
   end
 
-  # These need more gems, or servers that take seconds to start.
-  if ENV["FENCELOCK_LONG"]
-    require "connection_pool"
-    require "redis/namespace"
-    %w[redis-clustering redis_client/decorator].each { require _1 } unless IS_OLD
+  def hosts(url) = url.scan(/127\.0\.0\.1:(\d+)/).map { |(port)| {host: "127.0.0.1", port: port.to_i} }
 
-    def hosts(url) = url.scan(/127\.0\.0\.1:(\d+)/).map { |(port)| {host: "127.0.0.1", port: port.to_i} }
+  def test_pools_and_namespaces
+    pool = ConnectionPool.new { Redis.new(url:) }
+    assert_runs pool
+    assert_runs ConnectionPool::Wrapper.new(pool:)
+    assert_refused(/prefix/, Redis::Namespace.new(:shop, redis:))
+    assert_refused(/prefix/, ConnectionPool.new { Redis::Namespace.new(:shop, redis:) })
+  end
 
-    def test_pools_and_namespaces
-      pool = ConnectionPool.new { Redis.new(url:) }
-      assert_runs pool
-      assert_runs ConnectionPool::Wrapper.new(pool:)
-      assert_refused(/prefix/, Redis::Namespace.new(:shop, redis:))
-      assert_refused(/prefix/, ConnectionPool.new { Redis::Namespace.new(:shop, redis:) })
+  def test_a_cluster
+    nodes = hosts(Servers.url("cluster"))
+    locks = Fencelock.connect(Servers.url("cluster"))
+    cluster = ->(**options) { IS_OLD ? Redis.new(cluster: nodes, **options) : Redis::Cluster.new(nodes:, **options) }
+    locks.lock(name, ttl: 600).synchronize do |lease|
+      assert_runs cluster.call, lease
+      assert_runs RedisClient.cluster(nodes:).new_client, lease unless IS_OLD
+      assert_runs RedisClient.cluster(nodes:).new_pool, lease unless IS_OLD
+    end
+    assert_refused(/replicas/, cluster.call(replica: true))
+  ensure
+    locks&.close
+  end
+
+  unless IS_OLD
+    def test_redis_client
+      config = RedisClient.config(url:)
+      decorated = RedisClient::Decorator.create(Module.new).new(config.new_client)
+      [config.new_client, config.new_pool, ConnectionPool.new { config.new_client }, decorated].each do |client|
+        redis.script(:flush)
+        assert_runs client
+      end
+      config.new_client.pipelined { |pipeline| assert_refused(/pipeline/, pipeline) }
+      config.new_client.multi { |transaction| assert_refused(/transaction/, transaction) }
     end
 
-    def test_a_cluster
-      nodes = hosts(Servers.url("cluster"))
-      locks = Fencelock.connect(Servers.url("cluster"))
-      cluster = ->(**options) { IS_OLD ? Redis.new(cluster: nodes, **options) : Redis::Cluster.new(nodes:, **options) }
-      locks.lock(name, ttl: 600).synchronize do |lease|
-        assert_runs cluster.call, lease
-        assert_runs RedisClient.cluster(nodes:).new_client, lease unless IS_OLD
-        assert_runs RedisClient.cluster(nodes:).new_pool, lease unless IS_OLD
-      end
-      assert_refused(/replicas/, cluster.call(replica: true))
+    def test_redis_rb_does_not_resend_without_the_gem_for_clusters
+      cluster = Redis.send(:remove_const, :Cluster)
+      assert_sends_once(Redis.new(**sender_options), Redis::BaseConnectionError)
     ensure
-      locks&.close
+      Redis.const_set(:Cluster, cluster)
     end
 
-    unless IS_OLD
-      def test_redis_client
-        config = RedisClient.config(url:)
-        decorated = RedisClient::Decorator.create(Module.new).new(config.new_client)
-        [config.new_client, config.new_pool, ConnectionPool.new { config.new_client }, decorated].each do |client|
-          redis.script(:flush)
-          assert_runs client
-        end
-        config.new_client.pipelined { |pipeline| assert_refused(/pipeline/, pipeline) }
-        config.new_client.multi { |transaction| assert_refused(/transaction/, transaction) }
-      end
+    def test_redis_client_does_not_resend
+      assert_sends_once(RedisClient.new(**sender_options), RedisClient::ConnectionError)
+    end
 
-      def test_redis_client_does_not_resend
-        assert_sends_once(RedisClient.new(**sender_options), RedisClient::ConnectionError)
-      end
-
-      def test_a_command_builder_that_adds_a_prefix_is_refused
-        command_builder = Object.new
-        def command_builder.generate((name, key, *others), _options = nil) = [name, "shop:#{key}", *others]
-        assert_refused(/prefix/, RedisClient.new(url:, command_builder:))
-      end
+    def test_a_command_builder_that_adds_a_prefix_is_refused
+      command_builder = Object.new
+      def command_builder.generate((name, key, *others), _options = nil) = [name, "shop:#{key}", *others]
+      assert_refused(/prefix/, RedisClient.new(url:, command_builder:))
     end
   end
 end

@@ -5,13 +5,16 @@ require_relative "certificates"
 require "delegate"
 require "fencelock"
 require "logger"
+require "connection_pool"
 require "redis"
+require "redis/namespace"
 require "redis/distributed"
 
 # Fencelock.connect with the clients of other libraries. Each test looks for the lock's key through that client.
 class TestRedisClients < Minitest::Test
   PASSWORD = "p@ss:/w%41rd ?#+ü"
   IS_OLD = Redis::VERSION.to_i < 5
+  require "redis-clustering" unless IS_OLD
 
   def url = Servers.url
 
@@ -134,55 +137,48 @@ class TestRedisClients < Minitest::Test
     Fencelock.client = nil
   end
 
-  # These need more gems, or servers that take seconds to start.
-  if ENV["FENCELOCK_LONG"]
-    require "connection_pool"
-    require "redis/namespace"
-    require "redis-clustering" unless IS_OLD
+  def hosts(url) = url.scan(/127\.0\.0\.1:(\d+)/).map { |(port)| {host: "127.0.0.1", port: port.to_i} }
 
-    def hosts(url) = url.scan(/127\.0\.0\.1:(\d+)/).map { |(port)| {host: "127.0.0.1", port: port.to_i} }
+  def test_pools_and_namespaces
+    redis = Redis.new(url:, db: 4)
+    pool = ConnectionPool.new { Redis.new(url:, db: 4) }
+    assert_same_server redis, pool
+    assert_same_server redis, ConnectionPool::Wrapper.new(pool:)
+    inner = Redis::Namespace.new(:shop, redis:)
+    assert_same_server redis, inner, key: "shop:#{name}"
+    assert_same_server redis, ConnectionPool.new { Redis::Namespace.new("eu", redis: inner) }, key: "shop:eu:#{name}"
+    assert_same_server redis, inner, prefix: ""
+    assert_refused(/namespace.*prefix/, Redis::Namespace.new(-> { "tenant" }, redis:))
+  end
 
-    def test_pools_and_namespaces
-      redis = Redis.new(url:, db: 4)
-      pool = ConnectionPool.new { Redis.new(url:, db: 4) }
-      assert_same_server redis, pool
-      assert_same_server redis, ConnectionPool::Wrapper.new(pool:)
-      inner = Redis::Namespace.new(:shop, redis:)
-      assert_same_server redis, inner, key: "shop:#{name}"
-      assert_same_server redis, ConnectionPool.new { Redis::Namespace.new("eu", redis: inner) }, key: "shop:eu:#{name}"
-      assert_same_server redis, inner, prefix: ""
-      assert_refused(/namespace.*prefix/, Redis::Namespace.new(-> { "tenant" }, redis:))
+  def test_sentinels
+    sentinels = hosts(Servers.url("sentinel"))
+    primary = Redis.new(**sentinels.first).call("SENTINEL", "MASTERS").first.each_slice(2).to_h["name"] if IS_OLD
+    primary ||= RedisClient.new(**sentinels.first).call("SENTINEL", "MASTERS").first["name"]
+    assert_same_server Redis.new(url: "redis://#{primary}", sentinels:, db: 5)
+    sentinels.each do |sentinel|
+      Redis.new(**sentinel).call("ACL", "SETUSER", "watcher", "on", ">#{PASSWORD}", "&*", "+@all")
     end
+    login = {username: "watcher", password: PASSWORD}
+    assert_same_server Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login) })
+    wrong = Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login, password: "no") })
+    assert_raises(Fencelock::DeniedError) { Fencelock.connect(wrong) }
+  end
 
-    def test_sentinels
-      sentinels = hosts(Servers.url("sentinel"))
-      primary = Redis.new(**sentinels.first).call("SENTINEL", "MASTERS").first.each_slice(2).to_h["name"] if IS_OLD
-      primary ||= RedisClient.new(**sentinels.first).call("SENTINEL", "MASTERS").first["name"]
-      assert_same_server Redis.new(url: "redis://#{primary}", sentinels:, db: 5)
-      sentinels.each do |sentinel|
-        Redis.new(**sentinel).call("ACL", "SETUSER", "watcher", "on", ">#{PASSWORD}", "&*", "+@all")
-      end
-      login = {username: "watcher", password: PASSWORD}
-      assert_same_server Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login) })
-      wrong = Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login, password: "no") })
-      assert_raises(Fencelock::DeniedError) { Fencelock.connect(wrong) }
-    end
+  def test_a_cluster
+    nodes = hosts(Servers.url("cluster")).first(2)
+    redis = IS_OLD ? Redis.new(cluster: nodes) : Redis::Cluster.new(nodes:)
+    assert_same_server redis
+    return if IS_OLD
 
-    def test_a_cluster
-      nodes = hosts(Servers.url("cluster")).first(2)
-      redis = IS_OLD ? Redis.new(cluster: nodes) : Redis::Cluster.new(nodes:)
-      assert_same_server redis
-      return if IS_OLD
+    assert_same_server redis, RedisClient.cluster(nodes:).new_client
+    assert_refused(/fixed_hostname/, RedisClient.cluster(nodes:, fixed_hostname: "127.0.0.1"))
+  end
 
-      assert_same_server redis, RedisClient.cluster(nodes:).new_client
-      assert_refused(/fixed_hostname/, RedisClient.cluster(nodes:, fixed_hostname: "127.0.0.1"))
-    end
-
-    unless IS_OLD
-      def test_redis_client
-        config = RedisClient.config(url:, db: 6)
-        [config, config.new_client, config.new_pool].each { assert_same_server Redis.new(url:, db: 6), _1 }
-      end
+  unless IS_OLD
+    def test_redis_client
+      config = RedisClient.config(url:, db: 6)
+      [config, config.new_client, config.new_pool].each { assert_same_server Redis.new(url:, db: 6), _1 }
     end
   end
 end

@@ -31,7 +31,8 @@ module Fencelock
 
       # Whether the client is an instance of a named class. It uses Class#===, as a pool's wrapper delegates `is_a?`.
       def kind?(client, *names)
-        names.any? { |name| Object.const_defined?(name) && Object.const_get(name).method(:===).call(client) }
+        # Ignore inherited constants: without redis-clustering, Redis::Cluster is a module that each client includes.
+        names.any? { |name| Object.const_defined?(name, false) && Object.const_get(name).method(:===).call(client) }
       end
 
       private
