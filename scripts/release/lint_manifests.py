@@ -1,4 +1,4 @@
-"""Checks that the manifests agree, with each other and with a tag: lint_manifests.py [TAG]."""
+"""Checks that the manifests agree, also with a tag, or sets their version. release.sh calls it."""
 
 import json
 import re
@@ -10,17 +10,22 @@ from lint_packages import PLATFORMS, VERSION
 from repository import READMES, RELATIVE_LINK, ROOT, current_address
 
 _ARTIFACT = r"<artifactId>fencelock(?:-parent|-shedlock|-spring-[\w-]+)?</artifactId>\s*<version>"
-_VERSION = r"(\d+\.\d+\.\d+(?:-[a-z]+\.?\d*)?)"
+_VERSION = r"\d+\.\d+(?P<patch>\.\d+(?:-[a-z]+\.?\d*)?)?"
 # The files that name the version, as pathspecs, and the text before it. A test that names an older
 # version would pass on that release's package.
 VERSIONS = {
+    "Cargo.toml": r'\[workspace\.package\]\s+version = "',
+    "Cargo.lock": r'name = "fencelock[\w-]*"\s+version = "',
+    "docs/*Cargo.toml docs/*.diff": r'fencelock = \{ version = "',
+    "*CMakeLists.txt": r"find_package\(fencelock ",
     "package.json node/package*.json": r'"name": "fencelock",\s*"version": "',
     "*pom.xml *.diff": _ARTIFACT,
     "docs/*.md": r"io\.github\.[\w-]+:fencelock[\w-]*:",
-    "docs/start/*.md node/README.md": "/fencelock-",
+    f"docs/start/*.md {' '.join(READMES)}": r"/fencelock-|\$module@v|Version (?=\S+ is not )",
     "bindings/ruby/lib/fencelock/version.rb": 'VERSION = "',
     "bindings/go/cmd/*.go bindings/go/otelfencelock/*.go": 'const [Vv]ersion = "',
-    ":(glob)bindings/go/*/go.mod conformance/*go.mod bench/*go.mod": r"/bindings/go(?:/\w+)? v",
+    "*go.mod": r"/bindings/go(?:/\w+)? v(?!0\.0\.0)",
+    "conformance/suites/*/run docs/*.sh scripts/test/*.sh": r'mod edit -require[ =]"\$path\S*@v',
 }
 
 
@@ -28,18 +33,36 @@ def read(name: str) -> str:
     return (ROOT / name).read_text("utf-8")
 
 
-def find_other_versions() -> Iterator[str]:
+def files_with_version(version: str) -> dict[str, str]:
+    """Returns the new text of each file that names another version."""
+
+    def replace(found: re.Match[str]) -> str:
+        # Requirements for cargo and CMake have no patch number.
+        return found[1] + (version if found["patch"] else ".".join(version.split(".")[:2]))
+
+    texts: dict[str, str] = {}
     for pathspecs, before in VERSIONS.items():
         command = ["git", "ls-files", "--", *pathspecs.split()]
         names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-        found = {name: set(re.findall(before + _VERSION, read(name))) for name in names}
-        if not any(found.values()):
-            yield f"no version is found in {pathspecs}; adapt VERSIONS in {__file__}"
-        for name, versions in found.items():
-            if versions - {VERSION}:
-                yield f"{name} does not have the version {VERSION} of Cargo.toml"
-    if f'name = "fencelock"\nversion = "{VERSION}"' not in read("Cargo.lock"):
-        yield "Cargo.lock has another version; run cargo update --workspace, and make generated"
+        pattern = re.compile(f"({before}){_VERSION}")
+        if not any(pattern.search(read(name)) for name in names):
+            sys.exit(f"no version is found in {pathspecs}; adapt VERSIONS in {__file__}")
+        texts |= {name: pattern.sub(replace, texts.get(name) or read(name)) for name in names}
+    return {name: text for name, text in texts.items() if text != read(name)}
+
+
+def set_version(version: str) -> None:
+    if not re.fullmatch(r"\.".join(["(0|[1-9][0-9]*)"] * 3), version) or version == "0.0.0":
+        sys.exit(f"{version!r} is no version; give three numbers, such as 0.2.0")
+    texts = files_with_version(version)
+    for name, text in texts.items():
+        (ROOT / name).write_bytes(text.encode())
+    print(f"{len(texts)} files changed; add {version} to CHANGELOG.md, and run make generated")
+
+
+def find_other_versions() -> Iterator[str]:
+    for name in files_with_version(VERSION):
+        yield f"{name} has another version; run scripts/release/release.sh version {VERSION}"
     if not re.search(rf"^## {re.escape(VERSION)}\b", read("CHANGELOG.md"), re.M):
         yield f"CHANGELOG.md has no entry for {VERSION}"
 
@@ -81,4 +104,7 @@ def find_errors(tag: str | None) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    sys.exit("\n".join(find_errors(sys.argv[1] if len(sys.argv) > 1 else None)) or 0)
+    if sys.argv[1:2] == ["--set"]:
+        set_version(" ".join(sys.argv[2:]))
+    else:
+        sys.exit("\n".join(find_errors(sys.argv[1] if len(sys.argv) > 1 else None)) or 0)

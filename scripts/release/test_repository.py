@@ -1,4 +1,4 @@
-"""One command sets the repository's address, and leaves a tree that passes the checks."""
+"""One command sets the repository's address, and one the version. The tree then passes checks."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from lint_packages import VERSION
 from repository import READMES, ROOT, current_address
 
 # The first sorts after most of Go's imports, and the second before them.
@@ -167,7 +168,7 @@ def test_other_entries_of_a_manifest_follow_a_change(tmp_path: Path) -> None:
     assert urls == {"Issues": f"{LATE}/issues", "Other": f"{EARLY}-other", "Repository": LATE}
 
 
-def test_new_version_is_demanded_of_each_file_that_names_it(tmp_path: Path) -> None:
+def test_one_command_sets_the_version_that_each_manifest_must_have(tmp_path: Path) -> None:
     tree = copy_of_the_tree(tmp_path)
     for name, pattern, line in (
         ("Cargo.toml", '^version = ".*"', 'version = "9.9.9"'),
@@ -176,21 +177,17 @@ def test_new_version_is_demanded_of_each_file_that_names_it(tmp_path: Path) -> N
         (tree / name).write_text(re.sub(pattern, line, (tree / name).read_text(), flags=re.M))
     errors = run(tree, sys.executable, "scripts/release/lint_manifests.py", "v9.9.9").stderr
     assert "the repository has no address" in errors
-    assert {line.split()[0] for line in errors.splitlines()} >= {
-        "Cargo.lock",
-        "CHANGELOG.md",
-        "bindings/go/cmd/fencelock-check/main.go",
-        "bindings/go/otelfencelock/otel.go",
-        "bindings/go/redsync/go.mod",
-        "bindings/jvm/pom.xml",
-        "bindings/jvm/shedlock/pom.xml",
-        "conformance/drivers/go/go.mod",
-        "conformance/drivers/jvm/pom.xml",
-        "docs/examples/migrating/redisson/change.diff",
-        "node/README.md",
-        "node/package.json",
-        "package.json",
-    }
+    output(tree, "git", "checkout", ".")
+    for wrong in ("", "9.9", "v9.9.9", "9.09.9"):
+        assert "no version" in run(tree, "scripts/release/release.sh", "version", wrong).stderr
+    output(tree, "scripts/release/release.sh", "version", "9.9.9")
+    changed = set(output(tree, "git", "diff", "--name-only").split())
+    named = {line.split()[0] for line in errors.splitlines()}
+    assert changed - {"Cargo.toml"} | {"CHANGELOG.md"} <= named
+    assert {"bindings/ruby/lib/fencelock/version.rb", "node/package-lock.json"} < changed
+    manifests = ["*pom.xml", "*go.mod", "*package.json", "*.diff", "*.sh", "docs/start"]
+    assert run(tree, "git", "grep", "-wE", f"v?{re.escape(VERSION)}", "--", *manifests).stdout == ""
+    output(tree, "cargo", "tree", "--locked", "--offline", "--package=fencelock")
 
 
 def test_manifest_with_another_address_is_refused(tmp_path: Path) -> None:
