@@ -6,7 +6,9 @@ These tests need Rust, the C toolchain and Redis, but not the Python package.
 from __future__ import annotations
 
 import os
+import re
 import shlex
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,8 @@ from programs import PYTHON, ExitError, build, interrupt_worker, run
 
 C = ROOT / "bindings/c"
 INSTALL = ROOT / "scripts/install/c-library.sh"
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+MAJOR, MINOR = map(int, VERSION.split(".")[:2])
 CLAIMED = {f"examples/{name}" for name in marked("examples/") if name.endswith((".c", ".cpp"))}
 # This example runs until it is stopped.
 WORKER = "examples/stopping.c"
@@ -109,6 +113,8 @@ def test_first_example_is_clean_under_valgrind(
     except ExitError as error:
         # On a busy machine, valgrind can outlast the example's timeouts. That path is clean, too.
         output = str(error)
+        if not re.search(r"(?s)exited with (1:.*a longer timeout|5:.* in time)", output):
+            raise
     assert "ERROR SUMMARY: 0 errors" in output
     assert "suppressed: 0 from 0" not in output
 
@@ -145,10 +151,10 @@ def find_package(version: str, prefix: Prefix, project: Path) -> None:
 
 
 def test_cmake_accepts_the_installed_version(prefix: Prefix, tmp_path: Path) -> None:
-    find_package("0.1", prefix, tmp_path)
+    find_package(f"{MAJOR}.{MINOR}", prefix, tmp_path)
 
 
-@pytest.mark.parametrize("version", ["0.2", "1.0"])
+@pytest.mark.parametrize("version", [f"{MAJOR}.{MINOR + 1}", f"{MAJOR + 1}.0"])
 def test_cmake_refuses_a_later_version(version: str, prefix: Prefix, tmp_path: Path) -> None:
     with pytest.raises(ExitError, match=r"requested\s+version"):
         find_package(version, prefix, tmp_path)
