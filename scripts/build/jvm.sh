@@ -6,6 +6,7 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
+log="$CARGO_TARGET_DIR/maven.log"
 
 # is_stale FILE FOLDER…: succeeds if FILE is missing, or older than a file in the folders.
 is_stale() {
@@ -13,7 +14,6 @@ is_stale() {
 }
 
 maven() {
-    local log="$CARGO_TARGET_DIR/maven.log"
     mvn --batch-mode "$@" >"$log" 2>&1 || {
         grep -E 'ERROR|FAIL|Tests run' "$log" | head -60 >&2
         fail "mvn $* (full log: $log)"
@@ -50,12 +50,13 @@ build_driver curator
 cargo_native -p fencelock-uniffi
 library="$(native_folder)/libfencelock_uniffi.so"
 stamp="$CARGO_TARGET_DIR/jvm/installed"
-if is_stale "$stamp" bindings/jvm "$library" || [[ "$(cat "$stamp")" != "$library" ]]; then
+# The stamp has checksums of the library and of the installed jars, which another checkout may have replaced.
+if is_stale "$stamp" bindings/jvm || ! is_current "$stamp" || ! grep -qF "$library" "$stamp"; then
     say "building fencelock for the JVM (mvn install)"
     # The Kotlin compiler would find the declarations of deleted files in their old classes.
     rm -rf bindings/jvm/*/target/{classes,test-classes}
     maven --file bindings/jvm -Dnative.profile="$FENCELOCK_PROFILE" -DskipTests install
     mkdir -p "$(dirname "$stamp")"
-    echo "$library" >"$stamp"
+    sed -n 's/.* Installing .* to //p' "$log" | xargs -d '\n' sha256sum "$library" >"$stamp"
 fi
 build_driver jvm "$stamp"
