@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
 from metrics import server
-from shell import HANG_LIMIT, PROGRAM, Terminal, compile_c
+from shell import HANG_LIMIT, PROGRAM, Terminal
+
+if not shutil.which(PROGRAM):
+    sys.exit("the command is not built: run `make test-cli` in the repository's top folder")
 
 TIER = os.environ.get("FENCELOCK_TIER", "")
 """`quick` selects the tests without the mark `ci`, and `rest` those with it. By default all run."""
@@ -45,28 +48,6 @@ def pytest_runtest_protocol() -> Generator[None, object, object]:
         return (yield)
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-
-
-CLOCK_OFFSET = int(time.time() - time.monotonic())
-
-
-@pytest.fixture(scope="session")
-def steady_clock_library(tmp_path_factory: pytest.TempPathFactory) -> str:
-    options = ["-shared", "-fPIC", f"-DOFFSET={CLOCK_OFFSET}"]
-    return compile_c("steady_clock", tmp_path_factory.mktemp("c"), *options)
-
-
-@pytest.fixture(autouse=True)
-def steady_clock(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> Callable[[], float]:
-    """Gives the test's programs a wall clock that never jumps, and returns it. Redis expires its
-    keys by the wall clock, and the ages of holders and waiters come from it."""
-    # Tests with the mark `ci` share servers, and run programs as other users.
-    if sys.platform != "linux" or request.node.get_closest_marker("ci"):
-        return time.time
-    monkeypatch.setenv("LD_PRELOAD", request.getfixturevalue("steady_clock_library"), prepend=":")
-    return lambda: time.monotonic() + CLOCK_OFFSET
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-PROGRAM = os.environ["FENCELOCK_CLI"]
+PROGRAM = os.environ.get("FENCELOCK_CLI", f"{Path(__file__).parents[3]}/target/debug/fencelock")
 HAS_PROC = Path("/proc/self/stat").exists()
 
 HANG_LIMIT = 60.0

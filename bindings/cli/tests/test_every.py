@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -51,11 +52,11 @@ def test_options_that_contradict_every_are_refused(others: list[str]) -> None:
     assert (done.returncode, done.stdout, others[0] in done.stderr) == (64, "", True)
 
 
-def test_show_has_the_last_success_and_its_host(steady_clock: Callable[[], float]) -> None:
+def test_show_has_the_last_success_and_its_host() -> None:
     assert "last_success" not in json.loads(fencelock("show", "report", "--json").stdout)
-    before = steady_clock()
+    before = time.time()
     assert fencelock(*EVERY, "--label", "web 1\x1b", "--", "true").returncode == 0
-    after = steady_clock()
+    after = time.time()
     free, success = fencelock("show", "report").stdout.splitlines()
     assert free == "nobody holds the lock"
     assert success.startswith("the job last succeeded on web 1\\") and "every 1 h" in success

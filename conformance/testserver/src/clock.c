@@ -1,5 +1,8 @@
-/* Preloaded into a test server to control its wall clock. A shared file holds two numbers in us: an
-   offset, and a time at which the clock is frozen unless that number is 0. */
+/* Preloaded into a process to control its wall clock, by these variables:
+   FENCELOCK_TEST_BOOTED_US  The time of the boot. The wall clock then follows the boot clock, so
+                             that no setting of the machine's clock reaches the process.
+   FENCELOCK_TEST_CLOCK      A shared file with two numbers in us: an offset, and a time at which
+                             the clock is frozen unless that number is 0. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -14,11 +17,15 @@
 #include <time.h>
 #include <unistd.h>
 
-static volatile long long *offset, *frozen_at;
+static long long booted_us, zero;
+static volatile long long *offset = &zero, *frozen_at = &zero;
 
 __attribute__((constructor)) static void open_offset(void) {
-  const char *path = getenv("FENCELOCK_TEST_CLOCK");
-  int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+  const char *booted = getenv("FENCELOCK_TEST_BOOTED_US"), *path = getenv("FENCELOCK_TEST_CLOCK");
+  booted_us = booted ? atoll(booted) : 0;
+  if (!path)
+    return;
+  int file = open(path, O_RDONLY | O_CLOEXEC);
   void *page = file < 0 ? MAP_FAILED : mmap(NULL, 16, PROT_READ, MAP_SHARED, file, 0);
   if (page == MAP_FAILED)
     abort();
@@ -40,8 +47,9 @@ FILE *fopen(const char *path, const char *mode) { return open_by("fopen", path, 
 FILE *fopen64(const char *path, const char *mode) { return open_by("fopen64", path, mode); }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
-  long failed = syscall(SYS_clock_gettime, clock, time);
-  if (failed || (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE))
+  int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
+  long failed = syscall(SYS_clock_gettime, is_wall && booted_us ? CLOCK_BOOTTIME : clock, time);
+  if (failed || !is_wall)
     return (int)failed;
   long long stopped = *frozen_at;
   if (stopped) {
@@ -49,8 +57,8 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     time->tv_nsec = (long)(stopped % 1000000) * 1000;
     return 0;
   }
-  long long ns = time->tv_nsec + (*offset % 1000000) * 1000;
-  time->tv_sec += *offset / 1000000;
+  long long ahead = booted_us + *offset, ns = time->tv_nsec + (ahead % 1000000) * 1000;
+  time->tv_sec += ahead / 1000000;
   if (ns < 0 || ns >= 1000000000) {
     time->tv_sec += ns < 0 ? -1 : 1;
     ns += ns < 0 ? 1000000000 : -1000000000;

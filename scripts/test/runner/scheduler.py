@@ -81,12 +81,13 @@ class Run:
                 # Builds and checks only get the processor time that the suites leave.
                 factor = {Pool.TESTS: 1, Pool.ALONE: 8}.get(process.step.pool, 2)
                 limit_s = self.step_limit_s * factor
-                if status is None and process.seconds < limit_s:
+                if status is None and process.seconds < limit_s and not process.is_silent():
                     continue
                 process.stop()
                 self._running.remove(process)
                 if status is None:
-                    hang = Failure(f"no end after {limit_s:g} s", process.output())
+                    waited_s = min(limit_s, round(process.seconds))
+                    hang = Failure(f"no end after {waited_s:g} s", process.output())
                     return process, Report(failures=[hang])
                 is_ci = bool(self.environment.get("CI"))
                 return process, verdict.read_report(process, status, is_ci=is_ci)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import math
 import os
 import resource
 import shutil
@@ -46,6 +47,8 @@ class Step:
     framework: Framework | None = None
     selection: str = ""
     """The command's last arguments, which select tests. The command line can replace them."""
+    silence_limit_s: float = math.inf
+    """The time without output after which a test counts as hung."""
 
 
 def _children_cpu_seconds() -> float:
@@ -76,13 +79,20 @@ class Process:
                 # Only the terminal's own process group can ask for sudo's password.
                 process_group=None if step.pool is Pool.DOWNLOAD else 0,
             )
-        self._started = time.monotonic()
+        self._started = self._printed_at = time.monotonic()
+        self._log_bytes = 0
         self.cpu_seconds = 0.0
 
     @property
     def seconds(self) -> float:
         """The time since the start."""
         return time.monotonic() - self._started
+
+    def is_silent(self) -> bool:
+        """Returns whether the step has printed nothing for longer than it may."""
+        if (size := self.log.stat().st_size) != self._log_bytes:
+            self._log_bytes, self._printed_at = size, time.monotonic()
+        return time.monotonic() - self._printed_at > self.step.silence_limit_s
 
     def poll(self) -> int | None:
         """Returns the exit status, or None while the step runs."""

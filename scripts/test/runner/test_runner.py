@@ -108,6 +108,10 @@ def test_a_step_that_hangs_fails(run, suite):
     assert run(suite(SCRIPT, "sleep 600", {}), step_limit_s=0.1).failures
 
 
+def test_a_suite_that_falls_silent_fails_before_its_limit(run, suite):
+    assert run(suite(SCRIPT, "sleep 60", {}, silence_limit_s=0.1)).failures
+
+
 def test_a_suite_without_tests_fails(run, suite):
     assert run(suite(CARGO, "echo 'test result: ok. 0 passed; 0 failed'", {})).failures
 
