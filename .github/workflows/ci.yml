@@ -25,6 +25,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/tools
       - run: .ci/run
+      # This suite needs RubyGems' registry, which .ci/run does without.
+      - run: CARGO_INCREMENTAL=0 scripts/test/run.sh ruby-otel
       - if: failure()
         uses: actions/upload-artifact@v7
         with: { name: test-logs, path: target/test-logs, overwrite: true }

@@ -73,7 +73,8 @@ set_up_orms() {
 }
 
 set_up_rails() {
-    install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
+    install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma \
+        newer-gems newer-rails
 }
 
 # `make release-check` checks the language tabs and the search of the site in a browser.

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Tests of the installed packages with real clients, Spring and servers: scripts/test/jvm-libraries.sh.
+<!-- Tests of the installed packages with real clients, Spring and servers: scripts/test/run.sh jvm-spring.
      Each profile has one generation of the libraries. Boot chooses the versions of Lettuce and Jedis. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>

@@ -42,7 +42,7 @@ tool newer-rails unpack_gems ruby-active{job,record,model,support}'=2:7.2.*' rub
 from_rubygems() {
     local gem
     for gem in "$@"; do
-        GEM_PATH="$into:$(gem env gempath)" limited 300 gem install --quiet --no-document --conservative --minimal-deps --install-dir "$into" "$gem"
+        GEM_PATH="$into/gems:$(gem env gempath)" limited 300 gem install --quiet --no-document --conservative --minimal-deps --install-dir "$into/gems" "$gem"
     done
 }
 # These are the last versions for Ruby 3.1.

@@ -18,6 +18,7 @@ from suites import (
     rust,
     scenarios,
     script,
+    spring,
     with_variables,
 )
 
@@ -35,6 +36,7 @@ def _package(name: str, needs: str) -> Step:
 BUILDS = [
     *(Step(f"setup-{p}", f"scripts/setup/setup.sh {p}", Pool.DOWNLOAD) for p in _PARTS.split()),
     *(Step(f"setup-{t}", f"scripts/setup/tool.sh {t}", Pool.DOWNLOAD) for t in _TOOLS.split()),
+    Step("setup-gems", "scripts/setup/tool.sh ruby opentelemetry-gems", Pool.DOWNLOAD),
     # Suites that load a WebAssembly module need this step, so that none passes on a stale one.
     Step("modules", "scripts/build/wasm.sh --check", Pool.BUILD),
     Step("build-rust", f"{_WORKSPACE} {_FIRST_TIER}", Pool.CARGO, ["setup-rust"]),
@@ -96,8 +98,26 @@ _QUICK_DRIVERS = {"python": "python-sync,python-aio", "node": "node", "c": "c"}
 
 # With these variables, a test that needs another server also fails on a machine that has it.
 _ONLY_REDIS = "FENCELOCK_POSTGRES_BIN=/nonexistent FENCELOCK_ZOOKEEPER=/nonexistent"
+# A step of the wall clock would expire keys in Redis, and make clients confirm their leases. The
+# library is a temporary file, as LD_PRELOAD can't name a checkout with a space in its path.
+_STEADY_CLOCK = (
+    """clock="$(mktemp)"; trap 'rm -f "$clock"' EXIT; python="$(find_python)";"""
+    ' cc -shared -fPIC -O1 -o "$clock" conformance/testserver/src/clock.c -ldl;'
+    """ chmod a+rx "$clock"; FENCELOCK_TEST_BOOTED_US="$("$python" -c 'from time import *;"""
+    """ print((time_ns() - clock_gettime_ns(CLOCK_BOOTTIME)) // 1000)')";"""
+    ' LD_PRELOAD="$clock${LD_PRELOAD:+ $LD_PRELOAD}"'
+)
+
+
+def _quick(step: Step) -> Step:
+    if sys.platform == "linux":
+        step = with_variables(step, _STEADY_CLOCK)
+    # pytest's own limit of 300 s comes first, as it prints where the test hangs.
+    return dataclasses.replace(with_variables(step, _ONLY_REDIS), silence_limit_s=330)
+
+
 TEST = [
-    with_variables(step, _ONLY_REDIS)
+    _quick(step)
     for step in (
         rust("core", _CORE, _ONLY_QUICK),
         with_variables(PYTHON, "FENCELOCK_TIER=quick"),
@@ -158,6 +178,8 @@ BACKENDS = [
 
 GO_MODULES = ["otelfencelock", "goredisfencelock", "redsync", "gocronfencelock"]
 GO_NATIVE = "-tags fencelock_native"
+# Some tests in these files need later gems than Debian's.
+RUBY_NEWER = ["redis_clients", "fenced", "credentials", "sidekiq_endings"]
 _NODE_REST = [file for file in NODE_FILES if file not in _NODE_QUICK.split()]
 _CLI_NEEDS = f"{SERVERS} setup-kubernetes setup-cli setup-python"
 _LANGUAGES = [
@@ -189,28 +211,16 @@ _LANGUAGES = [
     ),
     jvm("jvm", "fencelock"),
     jvm("jvm-shedlock", "shedlock"),
-    script(
-        "jvm-spring",
-        "mvn --batch-mode --no-transfer-progress --file bindings/jvm/libraries -P boot4"
-        " -Dtest='KeptLockTest,StarterTest#theBeans*+theParameters*' test",
-        "setup-redis build-jvm",
-        Pool.TESTS,
-    ),
+    spring("jvm-spring", "boot4"),
     script("jvm-api", "scripts/lint/api.sh jvm", "setup-pytest build-jvm"),
-    ruby("ruby", "fencelock", "setup-postgres"),
-    # These load libraries that would change the other tests.
-    *(
-        ruby(f"ruby-{file.replace('_', '-')}", file)
-        for file in [
-            "measurements",
-            "redis_clients",
-            "fenced",
-            "credentials",
-            "handover",
-            "job_lock",
-        ]
-    ),
-    ruby("ruby-sidekiq-endings", "sidekiq_endings", "setup-rails"),
+    ruby("fencelock", name="ruby"),
+    *(ruby(file) for file in ("sidekiq", "railtie", "active_job", "advisory_locks")),
+    *(ruby(file) for file in ("measurements", "handover", "job_lock")),
+    *(ruby(file, "newer-gems") for file in (*RUBY_NEWER, "advisory_rollout")),
+    ruby("job_transactions", "newer-rails newer-gems"),
+    # The gem has other code for redis-rb 4, which Debian has.
+    ruby("redis_clients", name="ruby-redis-4", tests="--exclude '/cluster|sentinels/'"),
+    ruby("fenced", name="ruby-fenced-redis-4", tests="--exclude '/cluster|large/'"),
     script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
 ]
 

@@ -7,7 +7,18 @@ import dataclasses
 import ci_steps as ci
 from reports import CARGO
 from steps import Pool, Step
-from suites import DRIVERS, PREBUILT, go, node, rust, scenarios, script, with_variables
+from suites import (
+    DRIVERS,
+    PREBUILT,
+    go,
+    node,
+    ruby,
+    rust,
+    scenarios,
+    script,
+    spring,
+    with_variables,
+)
 
 _EVERYTHING = f"{ci.PACKAGES} {ci.SERVERS} setup-redis setup-python setup-runtimes"
 
@@ -50,7 +61,7 @@ _ON_REDIS = rust(
 )
 _SERVERS = [
     *(ci.on_server(_ON_REDIS, server) for server in ("valkey", "redis-8", "redis-6.2")),
-    ci.on_server(rust("engine", "core/engine", "kvrocks::"), "kvrocks"),
+    ci.on_server(rust("engine", "core/engine", "--ignored kvrocks::"), "kvrocks"),
     ci.on_server(rust("engine", "core/engine", "postgres::", ci.SERVERS), "postgres-18"),
     rust("engine-idle", "core/engine", "--ignored postgres::", ci.SERVERS),
     rust("kubernetes-slow", "core/kubernetes", "slow::", "setup-kubernetes"),
@@ -87,6 +98,8 @@ _NODE_WASM = with_variables(
     node("node-wasm", f"{ci.NODE_WASM} {_DROP_INS}".split(), "modules setup-python"),
     "FENCELOCK_MODULE=wasm",
 )
+# Only this suite needs RubyGems' registry, so ci.yml runs it beside `.ci/run`.
+_RUBY_OTEL = ruby("otel", "opentelemetry-gems", "ruby-otel")
 _RACE = f"-race {ci.GO_NATIVE}"
 VERSIONS = "python-3.11 python-3.14 python-3.14t python-3.15 ruby-3.1 ruby-4.0 jdk-17 jdk-25"
 VERSIONS += " go-1.24 go-1.26 rust-1.90"
@@ -104,16 +117,13 @@ _LANGUAGES = [
         for name in VERSIONS.split()
     ),
     _long(ci.DOCS, "build-examples setup-orms setup-rails setup-cli"),
-    *(
-        _alone(name, f"scripts/test/{name}.sh", "setup-rails setup-cli")
-        for name in [
-            "python-applications",
-            "ruby-drop-ins",
-            "ruby-otel",
-            "jvm-libraries",
-            "monitoring",
-        ]
-    ),
+    _alone("python-applications", "scripts/test/python-applications.sh"),
+    _alone("monitoring", "scripts/test/monitoring.sh", "setup-cli"),
+    spring("jvm-spring-boot3", "boot3"),
+    *(ruby(file) for file in (*ci.RUBY_NEWER, "job_transactions")),
+    *(ruby(file, "newer-gems") for file in ("sidekiq", "active_job")),
+    *(ruby(file, "newer-rails newer-gems") for file in ("active_job", "advisory_locks")),
+    dataclasses.replace(_RUBY_OTEL, needs=["setup-gems", "build-ruby"]),
 ]
 
 _BACKENDS = "redis file sentinel cluster zookeeper kubernetes postgres"

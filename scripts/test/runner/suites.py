@@ -112,21 +112,40 @@ def go(name: str, module: str, options: str = "", variables: str = "") -> Step:
     return Step(name, command, Pool.TESTS, ["setup-redis", "build-go"], GO)
 
 
+def _maven(name: str, target: str, arguments: str, needs: str = "") -> Step:
+    command = (
+        f'reports=bindings/jvm/{target}/surefire-reports; rm -rf "$reports";'
+        """ trap 'cp "$reports"/TEST-*.xml "$results"' EXIT;"""
+        ' mvn --batch-mode -DfailIfNoTests ${FENCELOCK_JAVA:+"-Djvm=$FENCELOCK_JAVA"}'
+        f" --no-transfer-progress {arguments}"
+    )
+    return Step(name, command, Pool.TESTS, ["setup-redis", "build-jvm", *needs.split()], SUREFIRE)
+
+
 def jvm(name: str, module: str) -> Step:
     """The tests of a module in bindings/jvm."""
     # build-jvm has compiled the tests. Any phase of Maven's would compile all Kotlin again.
+    return _maven(name, f"{module}/target", f"-f bindings/jvm --projects {module} surefire:test")
+
+
+def spring(name: str, profile: str) -> Step:
+    """The tests with Spring and Redis clients, in the versions of `boot3` or `boot4`."""
+    arguments = f"-f bindings/jvm/libraries -P {profile} test"
+    return _maven(name, f"libraries/target/{profile}", arguments, "setup-core")
+
+
+def ruby(file: str, gems: str = "", name: str = "", tests: str = "") -> Step:
+    """A file of bindings/ruby/test. The gems of the tools in `gems` take the place of Debian's.
+
+    Each file has a process of its own, as it loads libraries that would change the other tests.
+    """
+    path = "".join(f"$TOOLS/{tool}/gems:" for tool in gems.split())
+    # Rails has a plugin for Minitest, which would change the format of failures.
     command = (
-        f'reports=bindings/jvm/{module}/target/surefire-reports; rm -rf "$reports";'
-        """ trap 'cp "$reports"/TEST-*.xml "$results"' EXIT;"""
-        f" mvn --batch-mode --file bindings/jvm --projects {module} -DfailIfNoTests"
-        ' ${FENCELOCK_JAVA:+"-Djvm=$FENCELOCK_JAVA"} surefire:test'
+        f'GEM_PATH="{path}$(gem env gempath)" MT_NO_PLUGINS=1'
+        ' FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver"'
+        f' ruby -W bindings/ruby/test/test_{file}.rb --seed "$FENCELOCK_SEED" -v'
     )
-    return Step(name, command, Pool.TESTS, ["setup-redis", "build-jvm"], SUREFIRE)
-
-
-def ruby(name: str, file: str, needs: str = "") -> Step:
-    """A file of bindings/ruby/test, named without `test_` and its ending."""
-    server = 'FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver"'
-    command = f'{server} ruby -W bindings/ruby/test/test_{file}.rb --seed "$FENCELOCK_SEED" -v'
-    required = ["setup-redis", "build-ruby", *needs.split()]
-    return Step(name, command, Pool.TESTS, required, MINITEST)
+    name = name or "-".join(["ruby", *file.split("_"), *gems.split()[:1]])
+    required = ["setup-redis", "setup-postgres", "setup-rails", "build-ruby"]
+    return Step(name, command, Pool.TESTS, required, MINITEST, tests)

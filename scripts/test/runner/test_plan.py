@@ -78,6 +78,21 @@ def test_every_test_program_in_rust_belongs_to_a_suite():
     assert built == selected
 
 
+def test_ci_runs_each_test_file_of_ruby_and_the_jvm_whole():
+    added = re.findall(r"run\.sh (\S+)", (ROOT / ".github/workflows/ci.yml").read_text())
+    steps = plan.steps_for(["test-rest", *added])
+    commands = " ".join(step.command for step in steps if not step.selection)
+    for file in ROOT.glob("bindings/ruby/test/**/test_*.rb"):
+        assert str(file.relative_to(ROOT)) in commands
+    assert "-Dtest" not in commands
+    for file in ROOT.glob("bindings/jvm/*/src/test/**/*.*"):
+        if re.search(rb"@\w*Test\b", file.read_bytes()):
+            module, _, _, folder, *_ = file.relative_to(ROOT / "bindings/jvm").parts
+            assert file.stem.endswith("Test"), "Surefire selects classes by their names"
+            assert f"bindings/jvm/{module}/target" in commands
+            assert folder in ("java", "kotlin") or f"-P {folder}" in commands
+
+
 @pytest.mark.parametrize("language", ["go", "jvm", "ruby"])
 def test_only_its_own_target_builds_a_slow_package(language):
     parts = "core python node c cli go jvm ruby kubernetes"
