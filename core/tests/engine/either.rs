@@ -15,14 +15,16 @@ use fencelock::{ClientOptions, EventLoop, Inspection, Result, TokenAction, block
 
 /// Declares a module with two tests, which call the function of that name with each [`Kind`].
 macro_rules! on_both_clients {
-    ($test:ident) => {
+    ($test:ident $(, $attribute:meta)?) => {
         mod $test {
             #[test]
+            $(#[$attribute])?
             fn native() {
                 super::$test(crate::either::Kind::Native);
             }
 
             #[test]
+            $(#[$attribute])?
             fn portable() {
                 super::$test(crate::either::Kind::Portable);
             }

@@ -53,7 +53,7 @@ impl Drop for Kvrocks {
     }
 }
 
-on_both_clients!(a_lease_is_renewed_and_waiters_are_served_in_order);
+on_both_clients!(a_lease_is_renewed_and_waiters_are_served_in_order, ignore = "make test-all");
 fn a_lease_is_renewed_and_waiters_are_served_in_order(kind: Kind) {
     let (server, ttl) = (Kvrocks::start(), RENEWED_TTL);
     let settings = LockSettings { ttl: Some(ttl), ..LockSettings::default() };
@@ -75,7 +75,7 @@ fn a_lease_is_renewed_and_waiters_are_served_in_order(kind: Kind) {
     assert!(fences.is_sorted_by(|a, b| a < b), "[broken promise] {fences:?}");
 }
 
-on_both_clients!(readers_and_slot_holders_share_a_lock);
+on_both_clients!(readers_and_slot_holders_share_a_lock, ignore = "make test-all");
 fn readers_and_slot_holders_share_a_lock(kind: Kind) {
     let server = Kvrocks::start();
     let client = kind.connect(&server.url).unwrap();
@@ -85,7 +85,7 @@ fn readers_and_slot_holders_share_a_lock(kind: Kind) {
     assert_eq!(leases.each_ref().map(Option::is_some), [true, true, false]);
 }
 
-on_both_clients!(a_holder_learns_of_a_forced_release);
+on_both_clients!(a_holder_learns_of_a_forced_release, ignore = "make test-all");
 fn a_holder_learns_of_a_forced_release(kind: Kind) {
     let server = Kvrocks::start();
     let settings = LockSettings { ttl: Some(Duration::from_secs(300)), ..LockSettings::default() };
@@ -98,6 +98,7 @@ fn a_holder_learns_of_a_forced_release(kind: Kind) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn both_clients_exclude_each_other_in_both_protocols() {
     let (server, count) = (Kvrocks::start(), AtomicU64::new(0));
     thread::scope(|scope| {
@@ -121,7 +122,7 @@ fn both_clients_exclude_each_other_in_both_protocols() {
 }
 
 // A client may join the queue as a listener before it finds out that Kvrocks' scripts can't count listeners.
-on_both_clients!(a_waiter_that_expects_a_message_fails_no_other_call);
+on_both_clients!(a_waiter_that_expects_a_message_fails_no_other_call, ignore = "make test-all");
 fn a_waiter_that_expects_a_message_fails_no_other_call(kind: Kind) {
     let server = Kvrocks::start();
     let (seconds, _): (u64, u64) = server.send(&["TIME"]).unwrap();
