@@ -102,6 +102,20 @@ def test_an_orphan_outlives_neither_the_program_nor_its_guard(run: Run, killed: 
     running.wait(HANG_LIMIT)
 
 
+def test_the_last_orphans_exit_is_noticed_among_frequent_events(run: Run) -> None:
+    running = run("sh worker &")
+    pid_in(PID)
+    assert stays_taken("x")
+    Path("worker").unlink()
+
+    def has_exited() -> bool:
+        # Like a renewal, each signal makes `run` send a message to its guard.
+        running.terminate()
+        return running.poll() is not None
+
+    eventually(has_exited, "the run ends")
+
+
 def test_a_daemon_is_not_waited_for(run: Run) -> None:
     detach = "import os; os.setsid(); os.execlp('sh', 'sh', 'worker')"
     running = run(shlex.join([sys.executable, "-c", detach]) + " &")

@@ -240,16 +240,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 struct Backoff {
     pause: Duration,
     max: Duration,
+    /// When the interval began. Events don't restart it, or frequent ones would prevent all scans.
+    since: Instant,
 }
 
 impl Backoff {
     fn new(max: Duration) -> Self {
-        Self { pause: Duration::from_millis(1), max }
+        Self { pause: Duration::from_millis(1), max, since: Instant::now() }
+    }
+
+    fn remaining(&self) -> Duration {
+        self.pause.saturating_sub(self.since.elapsed())
     }
 
     /// Doubles the interval. It is at least 20 times the scan's duration, as a large table is slow.
     fn next(&mut self, scan_time: Duration) {
         self.pause = (self.pause * 2).min(self.max).max(scan_time * 20);
+        self.since = Instant::now();
     }
 }
 
@@ -275,7 +282,7 @@ impl Parent {
             let is_over = has_run_exited || left.is_some_and(|left| left.is_zero());
             let should_scan = is_over || has_ended || may_detach || self.family.is_tracked();
             let max = if is_over { POLL_INTERVAL } else { Duration::MAX };
-            let pause = should_scan.then(|| backoff.pause.min(max));
+            let pause = should_scan.then(|| backoff.remaining().min(max));
             let pause = [pause, left.filter(|left| !left.is_zero())].into_iter().flatten().min();
             if is_over {
                 self.family.signal(Signal::KILL, SignalScope::All, None);

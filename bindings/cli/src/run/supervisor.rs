@@ -141,8 +141,7 @@ impl Supervisor<'_> {
                 kill_at = Some(Instant::now() + kill_interval);
                 kill_interval = (kill_interval * 2).min(Duration::from_secs(1));
             }
-            if left_behind.is_some_and(|since| since.elapsed() >= NOTICE_DELAY) {
-                left_behind = None;
+            if left_behind.take_if(|since| since.elapsed() >= NOTICE_DELAY).is_some() {
                 report_background();
             }
         }
