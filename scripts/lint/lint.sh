@@ -149,7 +149,8 @@ cargo_fmt() {
     local manifest
     for manifest in "${manifests[@]}"; do check cargo fmt --all --manifest-path "$manifest" "$@"; done
 }
-clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
+# Without the variable, clippy and the tests' build would make each other compile PyO3 again.
+clippy() { PYO3_NO_PYTHON=1 cargo clippy --quiet --locked "$@" -- -D warnings; }
 format_rust() { cargo_fmt --check; }
 lint_rust() {
     check "$(find_python)" scripts/lint/layers.py

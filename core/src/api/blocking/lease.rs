@@ -147,7 +147,7 @@ impl Lease {
     }
 
     /// Ends the lease as the end of a scope does. This is a [`release`](Self::release), which waits
-    /// for the server's response unless the lock has [`confirm_release`](Lock::confirm_release)
+    /// for the server's response unless the lock has [`confirm_release`](super::Lock::confirm_release)
     /// off.
     ///
     /// # Errors
