@@ -203,7 +203,7 @@ pub use {
     process::exit::{close_at_end, is_ending as process_is_ending},
     process::fork::generation as fork_generation,
     process::per_process::PerProcess,
-    process::signals::{forward_raised_signals, without_sigpipe},
+    process::signals::{SignalMask, forward_raised_signals, without_sigpipe},
     process::threads::spawn_thread,
     protocol::redis::eviction::{Eviction, Hazard, eviction, evicts, hazard},
 };

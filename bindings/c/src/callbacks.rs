@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::ffi::{c_char, c_void};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use fencelock::{LossReason, forward_raised_signals, process_is_ending, spawn_thread};
+use fencelock::{LossReason, SignalMask, forward_raised_signals, process_is_ending, spawn_thread};
 use fencelock_bridge::{Event, PerProcess, Record, queue};
 
 use crate::error::{Failure, loss_code};
@@ -38,7 +38,7 @@ pub(crate) struct Callbacks {
 struct State {
     started: bool,
     last: u64,
-    lost: HashMap<u64, (Callback, Option<LossReason>)>,
+    lost: HashMap<u64, (Callback, SignalMask, Option<LossReason>)>,
     log: Option<Callback<Writer>>,
     running: Option<Running>,
 }
@@ -97,17 +97,19 @@ impl Callbacks {
             match event {
                 // During exit, the program's `userdata` may already be destroyed.
                 _ if process_is_ending() => {}
-                Event::Lost(number) => forward_raised_signals(|| self.call_lost(number)),
+                Event::Lost(number) => self.call_lost(number),
                 Event::Log(record) => forward_raised_signals(|| self.call_log(&record)),
             }
         }
     }
 
+    /// Registers a loss callback, to run with the calling thread's signal mask. Such callbacks raise
+    /// signals or run scripts, and a shell that inherits a blocked SIGCHLD can hang.
     pub(crate) fn register(&self, callback: Callback) -> u64 {
         let mut state = self.state();
         state.last += 1;
         let number = state.last;
-        state.lost.insert(number, (callback, None));
+        state.lost.insert(number, (callback, SignalMask::current(), None));
         number
     }
 
@@ -117,7 +119,7 @@ impl Callbacks {
         let mut state = self.state();
         if reason.is_none() {
             state.lost.remove(&number);
-        } else if let Some((_, known)) = state.lost.get_mut(&number) {
+        } else if let Some((_, _, known)) = state.lost.get_mut(&number) {
             *known = reason;
             drop(state);
             queue().push(Event::Lost(number));
@@ -146,12 +148,12 @@ impl Callbacks {
 
     fn call_lost(&self, number: u64) {
         let mut state = self.state();
-        let Some((callback, reason)) = state.lost.remove(&number) else { return };
+        let Some((callback, mask, reason)) = state.lost.remove(&number) else { return };
         state.running = Some(Running::Lost(number));
         drop(state);
         // SAFETY: the program registered this function with this `userdata`, and no call that frees
         // the lease has returned.
-        unsafe { (callback.function)(pointer(callback.userdata), loss_code(reason)) };
+        mask.run(|| unsafe { (callback.function)(pointer(callback.userdata), loss_code(reason)) });
         self.finish_callback();
     }
 

@@ -37,24 +37,42 @@ static void credentials_run_with_signals_blocked(int connects) {
   CHECK(sem_wait(&called) == 0);
 }
 
-static void stop_program(void *userdata, int32_t reason) {
-  (void)reason;
+static void raise_at_log(void *userdata, int32_t level, const char *message) {
+  (void)level, (void)message;
   check_mask(userdata);
   raise(SIGTERM);
 }
 
-static void a_signal_that_a_callback_raises_reaches_the_program(fencelock_client *client) {
+static void raise_at_loss(void *lost, int32_t reason) {
+  (void)reason;
+  CHECK(is_blocked(SIGTERM) && !is_blocked(SIGCHLD));
+  raise(SIGUSR1);
+  sem_post(lost);
+}
+
+static volatile sig_atomic_t handled;
+
+static void handle(int number) { handled = number; }
+
+static void signals_that_callbacks_raise_reach_the_program(fencelock_client *client) {
+  static sem_t lost;
   fencelock_lease *lease = taken(client, "a");
   sigset_t term;
   int number = 0;
   int32_t was_held = 0;
-  OK(fencelock_lease_on_lost(lease, stop_program, NULL, &error));
+  CHECK(sem_init(&lost, 0, 0) == 0);
+  signal(SIGUSR1, handle);
+  // This starts the callbacks' thread before the program blocks its signal.
+  OK(fencelock_set_log(FENCELOCK_LOG_OFF, raise_at_log, NULL, &error));
   CHECK(!is_blocked(SIGTERM));
   sigemptyset(&term);
   sigaddset(&term, SIGTERM);
   CHECK(pthread_sigmask(SIG_BLOCK, &term, NULL) == 0);
+  OK(fencelock_set_log(FENCELOCK_LOG_WARN, raise_at_log, NULL, &error));
+  OK(fencelock_lease_on_lost(lease, raise_at_loss, &lost, &error));
   OK(fencelock_force_release(client, "a", 1, &was_held, &error));
   CHECK(sigwait(&term, &number) == 0 && number == SIGTERM);
+  CHECK(sem_wait(&lost) == 0 && handled == SIGUSR1);
   CHECK(!fencelock_lease_free(lease));
 }
 
@@ -80,7 +98,7 @@ int main(void) {
 #endif
   credentials_run_with_signals_blocked(0);
   credentials_run_with_signals_blocked(1);
-  a_signal_that_a_callback_raises_reaches_the_program(client);
+  signals_that_callbacks_raise_reach_the_program(client);
   CHECK(!fencelock_client_free(client));
   return 0;
 }

@@ -4,7 +4,6 @@
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
-use std::ptr;
 
 /// The signals that a thread causes by its own instructions. If they were blocked, the kernel would
 /// kill the process without running the handler of a crash reporter or a virtual machine.
@@ -31,14 +30,14 @@ pub fn without_sigpipe<T>(write: impl FnOnce() -> T) -> T {
 }
 
 /// Runs a callback of the program on one of our threads, and then sends the signals that it has
-/// raised to the process. Otherwise, a `raise(SIGTERM)` after a lost lease would stay blocked.
+/// raised to the process. Otherwise, a `raise(SIGTERM)` would stay blocked. SIGPIPE is discarded.
 pub fn forward_raised_signals(callback: impl FnOnce()) {
     let before = SignalSet::pending();
     callback();
     let after = SignalSet::pending();
     // Real-time signals begin at 32. They are left alone, as they would lose their values.
     for signal in (1..32).filter(|signal| after.contains(*signal) && !before.contains(*signal)) {
-        if signal != libc::SIGPIPE && take_pending(signal) {
+        if take_pending(signal) && signal != libc::SIGPIPE {
             // SAFETY: neither call takes a pointer.
             unsafe { libc::kill(libc::getpid(), signal) };
         }
@@ -50,7 +49,9 @@ pub fn forward_raised_signals(callback: impl FnOnce()) {
 fn take_pending(signal: c_int) -> bool {
     let (set, no_wait) = (SignalSet::of(signal), MaybeUninit::<libc::timespec>::zeroed());
     // SAFETY: the set and the timeout are valid for the call, and the second argument may be null.
-    unsafe { libc::sigtimedwait(&raw const set.0, ptr::null_mut(), no_wait.as_ptr()) == signal }
+    unsafe {
+        libc::sigtimedwait(&raw const set.0, std::ptr::null_mut(), no_wait.as_ptr()) == signal
+    }
 }
 
 /// Removes a blocked signal that was seen pending. macOS lacks `sigtimedwait`, but its `sigpending`
@@ -60,6 +61,28 @@ fn take_pending(signal: c_int) -> bool {
     let (set, mut taken) = (SignalSet::of(signal), 0);
     // SAFETY: both pointers are valid for the call.
     unsafe { libc::sigwait(&raw const set.0, &raw mut taken) == 0 }
+}
+
+/// The signals that a thread of the program has blocked.
+pub struct SignalMask(SignalSet);
+
+impl SignalMask {
+    /// Returns the calling thread's mask.
+    pub fn current() -> Self {
+        Self(SignalSet::empty().apply(libc::SIG_BLOCK))
+    }
+
+    /// Runs a callback of the program with this mask.
+    pub fn run(&self, callback: impl FnOnce()) {
+        let _restore = RestoreMask(self.0.apply(libc::SIG_SETMASK));
+        callback();
+    }
+}
+
+impl std::fmt::Debug for SignalMask {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SignalMask").finish_non_exhaustive()
+    }
 }
 
 struct SignalSet(libc::sigset_t);
@@ -107,10 +130,15 @@ impl SignalSet {
 
     /// Blocks these signals on this thread, until the guard is dropped.
     fn block(&self) -> RestoreMask {
+        RestoreMask(self.apply(libc::SIG_BLOCK))
+    }
+
+    /// Changes this thread's mask as `how` says, and returns the earlier one.
+    fn apply(&self, how: c_int) -> Self {
         let mut before = Self::empty();
         // SAFETY: both sets are initialised, and only this thread's mask changes.
-        unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const self.0, &raw mut before.0) };
-        RestoreMask(before)
+        unsafe { libc::pthread_sigmask(how, &raw const self.0, &raw mut before.0) };
+        before
     }
 }
 
@@ -119,7 +147,6 @@ struct RestoreMask(SignalSet);
 
 impl Drop for RestoreMask {
     fn drop(&mut self) {
-        // SAFETY: the set is initialised, and only this thread's mask changes.
-        unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &raw const self.0.0, ptr::null_mut()) };
+        self.0.apply(libc::SIG_SETMASK);
     }
 }

@@ -13,3 +13,19 @@ pub fn without_sigpipe<T>(write: impl FnOnce() -> T) -> T {
 pub fn forward_raised_signals(callback: impl FnOnce()) {
     callback();
 }
+
+/// Stands for a thread's signal mask.
+#[derive(Debug)]
+pub struct SignalMask;
+
+impl SignalMask {
+    /// Returns the only value.
+    pub fn current() -> Self {
+        Self
+    }
+
+    /// Runs the callback.
+    pub fn run(&self, callback: impl FnOnce()) {
+        callback();
+    }
+}
