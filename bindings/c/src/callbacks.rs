@@ -97,7 +97,7 @@ impl Callbacks {
             match event {
                 // During exit, the program's `userdata` may already be destroyed.
                 _ if process_is_ending() => {}
-                Event::Lost(number) => self.call_lost(number),
+                Event::Lost(number) => forward_raised_signals(|| self.call_lost(number)),
                 Event::Log(record) => forward_raised_signals(|| self.call_log(&record)),
             }
         }

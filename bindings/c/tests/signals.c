@@ -47,6 +47,7 @@ static void raise_at_loss(void *lost, int32_t reason) {
   (void)reason;
   CHECK(is_blocked(SIGTERM) && !is_blocked(SIGCHLD));
   raise(SIGUSR1);
+  raise(SIGUSR2);
   sem_post(lost);
 }
 
@@ -57,7 +58,7 @@ static void handle(int number) { handled = number; }
 static void signals_that_callbacks_raise_reach_the_program(fencelock_client *client) {
   static sem_t lost;
   fencelock_lease *lease = taken(client, "a");
-  sigset_t term;
+  sigset_t term, user;
   int number = 0;
   int32_t was_held = 0;
   CHECK(sem_init(&lost, 0, 0) == 0);
@@ -68,10 +69,14 @@ static void signals_that_callbacks_raise_reach_the_program(fencelock_client *cli
   sigemptyset(&term);
   sigaddset(&term, SIGTERM);
   CHECK(pthread_sigmask(SIG_BLOCK, &term, NULL) == 0);
+  sigemptyset(&user);
+  sigaddset(&user, SIGUSR2);
+  CHECK(pthread_sigmask(SIG_BLOCK, &user, NULL) == 0);
   OK(fencelock_set_log(FENCELOCK_LOG_WARN, raise_at_log, NULL, &error));
   OK(fencelock_lease_on_lost(lease, raise_at_loss, &lost, &error));
   OK(fencelock_force_release(client, "a", 1, &was_held, &error));
   CHECK(sigwait(&term, &number) == 0 && number == SIGTERM);
+  CHECK(sigwait(&user, &number) == 0 && number == SIGUSR2);
   CHECK(sem_wait(&lost) == 0 && handled == SIGUSR1);
   CHECK(!fencelock_lease_free(lease));
 }
