@@ -111,6 +111,7 @@ def test_exit_while_calls_are_stuck(tmp_path: Path, name: str) -> None:
             stuck.expect("ready")
             code, output = stuck.end()
             assert code == 0, output
+            assert "Traceback" not in output
         finally:
             server.stop()
 

@@ -9,11 +9,26 @@ from fencelock import client
 from fencelock._process import _clients, _events, _leases, _workers
 
 
+def _silence_daemon_threads() -> None:
+    """Drops the uncaught errors of daemon threads, whose calls the close is about to fail.
+
+    Python aborts if it stops such a thread while that prints its traceback.
+    """
+    report = threading.excepthook
+
+    def report_unless_daemon(uncaught: threading.ExceptHookArgs) -> None:
+        if not threading.current_thread().daemon:
+            report(uncaught)
+
+    threading.excepthook = report_unless_daemon
+
+
 def _shut_down() -> None:
     try:
         client.wait_for_grace_periods()
     finally:
         _clients.has_shut_down = True
+        _silence_daemon_threads()
         # This releases all leases and ends all waits. Pending callbacks then run in `stop`.
         client.close_all()
         _events.stop()
