@@ -149,7 +149,7 @@ def fenced(
         client: A client or a cluster client of redis-py or valkey-py.
         lease: The lease to write under.
         mark: A key that keeps the greatest fencing token. The commands then run unless a greater
-            token has used that key, so the lock may be on any backend. Reads must be fenced, too.
+            token has used that key, so the lock may be on any store. Reads must be fenced, too.
             By default, they run if the lease holds at that instant: the data must be in the lock's
             database, and in a cluster in its slot.
         name: With `fence`, in place of a lease: the lock's name, with the client's prefix.

@@ -49,7 +49,7 @@ class FencedFile:
     """A file that a holder reads and replaces as a whole, and that no late holder can change.
 
     Once a holder has opened the file, the calls of all holders with a smaller fencing token fail.
-    So open it before you read. The lock may be on any backend, but must be exclusive. The folder
+    So open it before you read. The lock may be on any store, but must be exclusive. The folder
     `PATH.fence` keeps the greatest token: don't delete it.
 
     Calls block the calling thread; under gevent or eventlet, only the calling greenlet. The

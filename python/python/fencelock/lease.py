@@ -24,7 +24,7 @@ class Lease(LeaseBase):
     the server no longer has it, or for another `LossReason`. A lost lease never comes back.
     `check`, `is_held` and `on_lost` report a loss without a round trip.
 
-    While `is_held()` is true and the backend's assumptions hold, no other client holds the lock.
+    While `is_held()` is true and the store's assumptions hold, no other client holds the lock.
     But a process can be paused between that check and its write. Where correctness matters, pass
     `fence` to the resource, and have the resource reject tokens below the largest that it has seen.
 

@@ -22,7 +22,7 @@
 //   NULL does nothing. Where a function allows NULL for options, it means the defaults.
 // Texts. Names, prefixes, labels and PEM texts are a pointer and a length in bytes; a length of 0
 //   needs no pointer. URLs, paths, host names and TLS versions end in NUL. Texts are UTF-8, at most
-//   64 KiB, PEM texts at most 16 MiB. They must not change during the call. fencelock copies what
+//   64 KiB, PEM texts at most 4 MB. They must not change during the call. fencelock copies what
 //   it keeps. A file's content, a mark and the words of a command may be any bytes, and longer.
 //   For a C string, give FENCELOCK_AUTO_LENGTH as the length. `sizeof` counts the NUL, and so names
 //   another lock. The first name with a NUL gets a warning, on standard error if no log was set.

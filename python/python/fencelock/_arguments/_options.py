@@ -36,12 +36,12 @@ DEFAULT_GROUP: Final = "default"
 
 
 class _DefaultTtl(float):
-    """A TTL that was not given. As a number, it is the default of most backends."""
+    """A TTL that was not given. As a number, it is the default of most stores."""
 
     __slots__ = ()
 
     def __repr__(self) -> str:
-        return "<the backend's default>"
+        return "<the store's default>"
 
     def __str__(self) -> str:
         return str(float(self))
