@@ -25,6 +25,7 @@ rm -rf "$CARGO_TARGET_DIR/site"
 "$mdbook" build "$book"
 # Each generator replaces the page that mdBook has made of its introduction.
 scripts/build/reference.sh "$CARGO_TARGET_DIR/site/docs/api"
+"${PYTHON:-python3}" scripts/build/api_links.py "$CARGO_TARGET_DIR/site"
 "${PYTHON:-python3}" scripts/test/site_pages.py "$CARGO_TARGET_DIR/site"
 # The search of Python's reference does not work in pages that are opened as files.
 say "to read it, run: python3 -m http.server --bind 127.0.0.1 --directory $CARGO_TARGET_DIR/site"

@@ -33,6 +33,11 @@ def on_files(files: Any, config: Any) -> None:
         config.nav.append({module.path: f"{module.path}.md"})
 
 
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """Turns the overview's links to source files into links to the entries that they name."""
+    return re.sub(r"\]\([^)#]+\.py#([\w.]+)\)", r"][\1]", markdown)
+
+
 def on_page_content(html: str, **_: object) -> str:
     """Removes the paragraph of the package's docstring that is addressed to pytest."""
     return re.sub(r"<p>[^<]*PYTEST_DONT_REWRITE[^<]*</p>", "", html)
