@@ -165,13 +165,11 @@ def render_overview(page: str) -> str:
     trips = [row for row in read_rows(page, "M12") if row["contender"] == "trip"]
     if trips and any(column.measure == "M12" for column in columns):
         unconfirmed, confirmed = _read_trips_per_section()
-        cells = [f"{unconfirmed} trips" if column.measure == "M12" else "" for column in columns]
-        lines.append("| " + " | ".join(["**fencelock, `confirm_release=False`**", *cells]) + " |")
         legends.insert(
             [column.measure for column in columns].index("M12") + 1,
             f"- **One round trip** through that proxy took {float(trips[0]['p50 µs']) / 1000:.2f} "
-            "ms. The last row counts round trips, as it is from [another run]"
-            f"(../../bench/results/other.md#at-a-distance), in which the default took {confirmed}.",
+            f"ms. A pair [takes](../../bench/results/other.md#at-a-distance) {confirmed} round "
+            f"trips, or {unconfirmed} with `confirm_release=False`.",
         )
     lines += ["", *legends]
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]

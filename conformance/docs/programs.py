@@ -161,7 +161,7 @@ class Program:
 def interrupt_worker(command: Command, folder: Path, url: str) -> None:
     """Sends SIGTERM to a worker of docs/guides/stopping.md, which must finish its piece of work."""
     with Program(command, folder, FENCELOCK_URL=url) as worker:
-        worker.wait_for_output("begun under fence", times=2)
+        worker.wait_for_output("begun with fencing token", times=2)
         # Some supervisors send the signal twice.
         worker.process.send_signal(signal.SIGTERM)
         worker.stop()

@@ -143,4 +143,4 @@ def test_go_project_uses_the_clone_without_a_download(redis_url: str, tmp_path: 
     env = {"GOPROXY": "off", "FENCELOCK_URL": redis_url}
     build([GO, "mod", "init", "example.com/shop"], tmp_path, env)
     build(["sh", "-ec", re.sub(r"^go ", f"{shlex.quote(GO)} ", script, flags=re.M)], tmp_path, env)
-    assert "writing under fence" in build([GO, "run", "."], tmp_path, env)
+    assert "writing with fencing token" in build([GO, "run", "."], tmp_path, env)

@@ -57,7 +57,7 @@ def test_example_writes_under_a_fence(
     (tmp_path / "token").write_text("any")
     variables = {"FENCELOCK_URL": redis_url, "REDIS_URL": redis_url}
     output = run(prepare(name, tmp_path, request), tmp_path, variables)
-    assert "writing under fence" in output
+    assert "writing with fencing token" in output
 
 
 def test_go_service_waits_for_the_lock_and_releases_it(
@@ -80,6 +80,6 @@ def test_go_service_waits_for_the_lock_and_releases_it(
             )
             if response.done():
                 pytest.fail(f"[broken promise] the lock is taken, but: {response.result()}")
-        assert "paid under fence" in response.result()
+        assert "paid with fencing token" in response.result()
         service.stop()
         assert client.inspect("invoice-17").holders == ()

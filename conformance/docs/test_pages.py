@@ -14,6 +14,7 @@ import test_passing
 import test_postgres
 import test_postgres_schema
 import test_recipes
+import test_reentrant
 import test_schedulers
 import test_services
 from pages import ROOT, all_examples, marked
@@ -28,6 +29,7 @@ MODULES = [
     test_postgres,
     test_postgres_schema,
     test_recipes,
+    test_reentrant,
     test_schedulers,
     test_services,
 ]

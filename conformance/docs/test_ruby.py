@@ -14,7 +14,9 @@ FOLDER = "bindings/ruby/examples"
 
 def run_example(name: str, url: str, folder: Path) -> None:
     command = ["ruby", f"-I{ROOT}/bindings/ruby/lib", f"{ROOT}/{FOLDER}/{name}.rb"]
-    assert "writing under fence" in run(command, folder, {"FENCELOCK_URL": url, "REDIS_URL": url})
+    assert "writing with fencing token" in run(
+        command, folder, {"FENCELOCK_URL": url, "REDIS_URL": url}
+    )
 
 
 @pytest.mark.parametrize("name", ["leader", "passing"])

@@ -180,6 +180,6 @@ def test_celery_retries_a_task_whose_lock_is_taken(redis_url: str, tmp_path: Pat
             with client.lock("customer-17", ttl=300):
                 run(send, tmp_path, env)
                 worker.wait_for_output("Retry in 1.0s")
-            worker.wait_for_output("sending under fence")
+            worker.wait_for_output("sending with fencing token")
             worker.stop()
         assert client.inspect("customer-17").holders == ()

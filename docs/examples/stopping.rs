@@ -25,7 +25,7 @@ async fn main() -> Result<()> {
 }
 
 async fn work(lease: Lease) -> Result<()> {
-    println!("begun under fence {}", lease.fence());
+    println!("begun with fencing token {}", lease.fence());
     tokio::time::sleep(Duration::from_millis(500)).await; // your work
     println!("finished");
     lease.release().await

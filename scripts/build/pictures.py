@@ -80,25 +80,25 @@ def fence() -> str:
     """Draws a holder that pauses past its lease, and the table that rejects its write."""
     picture = Picture(
         262,
-        "A holds the lock under fence 7 and is paused. Its lease ends, and B gets the lock under "
-        "fence 8 and writes. When A wakes up, its write under fence 7 is rejected.",
+        "A holds the lock with token 7 and is frozen. Its lease ends, and B gets the lock with "
+        "token 8 and writes. When A wakes up, its write with token 7 is rejected.",
     )
     for y, name in (45, "A"), (105, "B"), (205, "your table"):
         picture.text(22, y, name, attributes='font-weight="600" font-size="14"')
-    picture.bar(110, 25, 120, "holds, fence 7", GREEN, HELD)
+    picture.bar(110, 25, 120, "holds, token 7", GREEN, HELD)
     picture.bar(230, 25, 415, "", QUIET, IDLE)
-    picture.text(322, 45, "paused, and does not know how long", QUIET)
+    picture.text(322, 45, "frozen, and does not know how long", QUIET)
     picture.line(310, 18, 310, 178, AMBER)
     picture.text(316, 76, "A's lease ends", AMBER, 'font-size="13"')
     picture.bar(110, 85, 200, "waits", QUIET, CARD)
-    picture.bar(310, 85, 190, "holds, fence 8", GREEN, HELD)
+    picture.bar(310, 85, 190, "holds, token 8", GREEN, HELD)
     picture.line(110, 200, 790, 200)
     picture.arrow(420, 115, 186, GREEN)
-    picture.text(430, 156, "writes under fence 8", GREEN)
+    picture.text(430, 156, "writes with token 8", GREEN)
     picture.text(420, 222, "fence = 8", INK, 'text-anchor="middle" font-family="monospace"')
     picture.arrow(645, 56, 186, RED)
-    picture.text(655, 136, "writes under", RED)
-    picture.text(655, 156, "fence 7, too late", RED)
+    picture.text(655, 136, "writes with", RED)
+    picture.text(655, 156, "token 7, too late", RED)
     picture.text(645, 222, "rejected: 7 < 8", RED, 'text-anchor="middle" font-weight="600"')
     picture.text(790, 248, "time →", QUIET, 'text-anchor="end" font-size="13"')
     return picture.to_svg()

@@ -2,7 +2,7 @@
 # Installs fencelock from its sources as users do, and takes a lock on a file and on Redis: from a clone of HEAD, as in
 # docs/start/install.md, from its git URL, and from the source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's
 # profile, by default dev.
-#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo git command c maven sdists crate; by default all
+#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip dockerfile bundler cargo git command c maven sdists crate; by default all
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -44,7 +44,7 @@ go_project() {
     [[ "$1" != main ]] || "$GO" mod edit -replace "$module=$module@main"
     "$GO" get "$module/otelfencelock@$1"
     "$GO" mod tidy
-    "$GO" run ./otel | grep 'under fence'
+    "$GO" run ./otel | grep 'with fencing token'
     [[ "$1" != main ]] || "$GO" mod edit -replace "$module/goredisfencelock=$module/goredisfencelock@main"
     "$GO" get "$module"/{redsync/...,gocronfencelock}"@$1"
     "$GO" build "$module"/{redsync/...,gocronfencelock}
@@ -103,6 +103,38 @@ from_pip() {
     pip_install "$clone/python" "$clone/bindings/cli"
     venv/bin/fencelock run a -- true
 }
+
+# Follows the manual's Dockerfile without Docker. A folder and a virtual environment stand in for each stage, and this
+# machine's Rust for the one that the first stage copies and puts on its PATH.
+from_dockerfile() (
+    local context="$work/context" stage='' instruction rest words
+    git clone --quiet "$url" "$context/fencelock"
+    example python README.md "$context/app.py"
+    example dockerfile docs/recipes/docker.md Dockerfile
+    while read -r -u 3 instruction rest; do
+        read -r -a words <<<"$rest"
+        case "$instruction $rest" in
+            ' ' | 'COPY --from=rust:'* | 'ENV RUSTUP_HOME='*) ;;
+            'FROM python:'*)
+                [[ -z "$stage" ]] || forbid_rust
+                stage="$work/stage-${words[2]:-final}"
+                python3 -m venv "$stage/venv"
+                ;;
+            WORKDIR*)
+                mkdir -p "$stage$rest"
+                cd "$stage$rest"
+                ;;
+            'COPY --from='*) cp -R "$work/stage-${words[0]#--from=}${words[1]}" "${words[2]}" ;;
+            COPY*) cp -R "$context/${words[0]}" "${words[1]}" ;;
+            RUN*) quiet env PATH="$stage/venv/bin:$PATH" sh -ec "$rest" ;;
+            CMD*)
+                rm -rf "$work/stage-build"
+                on_each_store env PATH="$stage/venv/bin:$PATH" sh -ec "$(tr -d '[],' <<<"$rest")"
+                ;;
+            *) fail "this test can't follow the Dockerfile's step: $instruction $rest" ;;
+        esac
+    done 3<Dockerfile
+)
 
 from_sdists() {
     pip_install "$dist"/fencelock{,_cli}-"$version.tar.gz"
@@ -170,7 +202,7 @@ from_maven() {
     java_lock
 }
 
-[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo git command c maven sdists crate
+[[ $# != 0 ]] || set -- go npm_without_rust npm pip dockerfile bundler cargo git command c maven sdists crate
 for part; do
     declare -F "from_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"
     first_lock "from the sources, $part" "from_$part"

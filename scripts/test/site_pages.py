@@ -44,6 +44,10 @@ const open = (page) => new Promise((opened) => {
 SEARCHES = {
     "extend": "/docs/start/leases.html",
     "Lease": "/docs/start/leases.html",
+    "lock stuck": "/docs/operate/troubleshooting.html",
+    "production": "/docs/start/production.html",
+    "timeout": "/docs/reference/options.html",
+    "unlock": "/docs/start/leases.html",
     "who holds": "/docs/operate/troubleshooting.html",
 }
 

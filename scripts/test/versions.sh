@@ -60,7 +60,7 @@ test_ruby() {
 # Runs the documentation's example, which must print its line and no warning.
 starts_silently() {
     local output
-    output="$(FENCELOCK_URL=memory: "$home/bin/java" "$@" 2>&1)" && [[ "$output" =~ ^writing\ under\ fence\ [0-9]+$ ]] && return
+    output="$(FENCELOCK_URL=memory: "$home/bin/java" "$@" 2>&1)" && [[ "$output" =~ ^writing\ with\ fencing\ token\ [0-9]+$ ]] && return
     printf 'java %s:\n%s\n' "$*" "$output" >&2
     status=1
 }

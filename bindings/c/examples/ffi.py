@@ -22,7 +22,7 @@ name = b"invoice-17"
 length = ctypes.c_size_t(len(name))
 call(lib.fencelock_acquire, client, name, length, FOREVER, None, ctypes.byref(lease))
 call(lib.fencelock_lease_fence, lease, ctypes.byref(fence))
-print("writing under fence", fence.value)
+print("writing with fencing token", fence.value)
 call(lib.fencelock_release, lease)
 lib.fencelock_lease_free(lease)
 lib.fencelock_client_free(client)

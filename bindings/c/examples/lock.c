@@ -20,7 +20,7 @@ static int work(fencelock_client *client, const char *name) {
 
   uint64_t fence = 0;
   fencelock_lease_fence(lease, &fence, NULL);
-  printf("writing under fence %" PRIu64 "\n", fence);
+  printf("writing with fencing token %" PRIu64 "\n", fence);
   // Before each step, check that the lock is still held.
   int status = 0;
   if (fencelock_lease_check(lease, &error) != FENCELOCK_OK)

@@ -9,7 +9,7 @@ int main() {
     auto client = fencelock::Client::connect(); // FENCELOCK_URL, or connect("redis://…")
     {
       auto lease = client.acquire("invoice-17", fencelock::Options().ttl(10s), 5s);
-      std::cout << "writing under fence " << lease.fence() << '\n';
+      std::cout << "writing with fencing token " << lease.fence() << '\n';
       lease.check();   // throws once the lease is lost
       lease.release(); // reports errors; without it the scope's end releases
     }

@@ -38,7 +38,7 @@ int main(void) {
       break;
     uint64_t fence = 0;
     fencelock_lease_fence(lease, &fence, NULL);
-    printf("begun under fence %" PRIu64 "\n", fence);
+    printf("begun with fencing token %" PRIu64 "\n", fence);
     fflush(stdout);
     usleep(500000); // your work
     printf("finished\n");

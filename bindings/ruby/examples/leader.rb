@@ -6,6 +6,6 @@ lease = election.campaign # waits through an outage of any length
 election.watch do |leader| # the present leader, then each change; nil while nobody leads
   break unless leader
 
-  puts "#{leader.label} is writing under fence #{leader.fence}"
+  puts "#{leader.label} is writing with fencing token #{leader.fence}"
   lease.release
 end

@@ -9,5 +9,5 @@ Fencelock::Measurements.subscribe do |taken| # every second
 end
 
 Fencelock.connect.lock("invoice-17", group: "invoices").synchronize do |lease|
-  puts "writing under fence #{lease.fence}, after #{lease.waited} s in the queue"
+  puts "writing with fencing token #{lease.fence}, after #{lease.waited} s in the queue"
 end

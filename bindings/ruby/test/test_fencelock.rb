@@ -44,7 +44,7 @@ class TestFencelock < Minitest::Test
     %w[client lock lease].each do |name|
       comment = File.read("#{__dir__}/../lib/fencelock/#{name}.rb")[/# @example\n((?: *#.*\n)+)/, 1]
       scope = binding.tap { _1.local_variable_set(:client, @client) }
-      assert_output(/\Awriting under fence \d+\n\z/) { scope.eval(comment.gsub(/^ *#/, ""), "#{name}.rb") }
+      assert_output(/\Awriting with fencing token \d+\n\z/) { scope.eval(comment.gsub(/^ *#/, ""), "#{name}.rb") }
     end
   end
 

@@ -31,6 +31,6 @@ func run(ctx context.Context) error {
 	}
 	defer lease.Unlock(ctx)
 
-	fmt.Println("writing under fence", lease.Fence())
+	fmt.Println("writing with fencing token", lease.Fence())
 	return lease.Err() // ErrLost if the lease was lost
 }

@@ -30,7 +30,7 @@ func pay(client *fencelock.Client) http.HandlerFunc {
 			http.Error(w, "please try again", http.StatusServiceUnavailable)
 			return
 		}
-		fmt.Fprintf(w, "paid under fence %d\n", fence)
+		fmt.Fprintf(w, "paid with fencing token %d\n", fence)
 	}
 }
 

@@ -35,7 +35,7 @@ func run(ctx context.Context) error {
 	}
 	defer client.Close()
 	return client.WithLock(ctx, "invoice-17", func(_ context.Context, lease *fencelock.Lease) error {
-		fmt.Println("writing under fence", lease.Fence(), "after", lease.Waited())
+		fmt.Println("writing with fencing token", lease.Fence(), "after", lease.Waited())
 		return nil
 	}, fencelock.Group("invoices"))
 }

@@ -12,7 +12,7 @@ public class FencedWrites {
     try (JedisPooled redis = new JedisPooled(System.getenv("REDIS_URL"));
         Client client = Fencelock.connect();
         Lease lease = client.lock("invoice-17").acquire()) {
-      System.out.println("writing under fence " + lease.getFence());
+      System.out.println("writing with fencing token " + lease.getFence());
       Fenced data = Fencelock.fenced(redis, lease);
       List<Object> replies = data.run(
           List.of("INCRBY", "{invoice-17}:total", 5),

@@ -13,7 +13,7 @@ public class Following {
       System.out.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
       try (Lease lease = election.campaign()) {
         System.out.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
-        System.out.println("writing under fence " + lease.getFence());
+        System.out.println("writing with fencing token " + lease.getFence());
       }
     }
   }

@@ -8,7 +8,7 @@ public class Invoice {
     // Without a URL, connect uses the one in FENCELOCK_URL.
     try (Client client = Fencelock.connect();
         Lease lease = client.lock("invoice-17").acquire(Duration.ofSeconds(5))) {
-      System.out.println("writing under fence " + lease.getFence());
+      System.out.println("writing with fencing token " + lease.getFence());
       lease.check(); // throws LockLostException if the lease was lost
     }
   }

@@ -8,7 +8,7 @@ public class Measured {
     Measurements.subscribe(taken -> taken.forEach(System.out::println)); // every second
     try (Client client = Fencelock.connect();
         Lease lease = client.lock("invoice-17").group("invoices").acquire()) {
-      System.out.println("writing under fence " + lease.getFence() + ", after " + lease.getWaited());
+      System.out.println("writing with fencing token " + lease.getFence() + ", after " + lease.getWaited());
     }
   }
 }

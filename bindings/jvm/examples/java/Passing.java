@@ -12,7 +12,7 @@ public class Passing {
       }
       // In the worker:
       try (Lease lease = client.adopt(text, lock -> lock.label("worker-3"))) {
-        System.out.println("writing under fence " + lease.getFence());
+        System.out.println("writing with fencing token " + lease.getFence());
       }
     }
   }

@@ -8,7 +8,7 @@ public class Reentrant {
       ThreadLock lock = client.lock("invoice-17").reentrant();
       lock.lock();
       try {
-        System.out.println("writing under fence " + lock.getFence());
+        System.out.println("writing with fencing token " + lock.getFence());
         lock.getHold().check(); // throws LockLostException if the lock was lost
       } finally {
         lock.unlock();

@@ -12,7 +12,7 @@ public class Rotating {
         new ClientOptions().credentials(() -> new Credentials("default", Files.readString(Path.of("token")).strip()));
     try (Client client = Fencelock.connect(System.getenv("FENCELOCK_URL"), options);
         Lease lease = client.lock("invoice-17").acquire()) {
-      System.out.println("writing under fence " + lease.getFence());
+      System.out.println("writing with fencing token " + lease.getFence());
     }
   }
 }

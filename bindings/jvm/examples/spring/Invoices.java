@@ -8,6 +8,6 @@ public class Invoices {
   @Locked(value = "invoice-#{#id}", timeout = "5s")
   @Transactional
   public void settle(long id) {
-    System.out.println("writing under fence " + CurrentLease.get().getFence());
+    System.out.println("writing with fencing token " + CurrentLease.get().getFence());
   }
 }

@@ -61,7 +61,7 @@ module Fencelock
   #   # A memory: store needs no server. In production, use a URL such as redis://localhost:6379/0.
   #   client = Fencelock.connect("memory:")
   #   client.lock("invoice-17").synchronize(timeout: 5) do |lease|
-  #     puts "writing under fence #{lease.fence}"
+  #     puts "writing with fencing token #{lease.fence}"
   #   end
   #   client.close
   class Client

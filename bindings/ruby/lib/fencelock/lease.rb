@@ -14,7 +14,7 @@ module Fencelock
   #   begin
   #     lease.on_lost { |reason| warn "lost the lock: #{reason}" }
   #     lease.check # raises LockLostError after a loss
-  #     puts "writing under fence #{lease.fence}"
+  #     puts "writing with fencing token #{lease.fence}"
   #   ensure
   #     lease.release
   #   end

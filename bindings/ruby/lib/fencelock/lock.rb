@@ -9,7 +9,7 @@ module Fencelock
   # @example
   #   lock = client.lock("invoice-17", ttl: 30)
   #   begin
-  #     lock.synchronize(timeout: 5) { |lease| puts "writing under fence #{lease.fence}" }
+  #     lock.synchronize(timeout: 5) { |lease| puts "writing with fencing token #{lease.fence}" }
   #   rescue Fencelock::AcquireTimeoutError
   #     puts "another client still holds the lock"
   #   end

@@ -123,7 +123,7 @@ internal suspend fun openClient(url: String?, options: ClientOptions): Long {
  * // A memory: store needs no server. In production, use a URL such as redis://localhost:6379/0.
  * try (Client client = Fencelock.connect("memory:");
  *     Lease lease = client.lock("invoice-17").acquire(Duration.ofSeconds(5))) {
- *   System.out.println("writing under fence " + lease.getFence());
+ *   System.out.println("writing with fencing token " + lease.getFence());
  * }
  * ```
  *

@@ -23,7 +23,7 @@ import kotlin.time.Duration as KotlinDuration
  *   lease.onLost(reason -> System.err.println("lost the lock: " + reason));
  *   for (String step : List.of("charge", "ship")) {
  *     lease.check(); // throws LockLostException after a loss
- *     System.out.println(step + " under fence " + lease.getFence());
+ *     System.out.println(step + " with fencing token " + lease.getFence());
  *   }
  * }
  * ```

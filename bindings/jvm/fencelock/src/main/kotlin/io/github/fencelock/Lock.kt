@@ -26,7 +26,7 @@ import kotlin.time.Duration as KotlinDuration
  * ```java
  * Lock lock = client.lock("invoice-17").ttl(Duration.ofSeconds(30));
  * try (Lease lease = lock.acquire(Duration.ofSeconds(5))) {
- *   System.out.println("writing under fence " + lease.getFence());
+ *   System.out.println("writing with fencing token " + lease.getFence());
  * } catch (AcquireTimeoutException timeout) {
  *   System.out.println("another client still holds the lock");
  * }
@@ -37,7 +37,7 @@ import kotlin.time.Duration as KotlinDuration
  *
  * ```kotlin
  * client.lock("invoice-17", ttl = 30.seconds).withLock(timeout = 5.seconds) { lease ->
- *     println("writing under fence ${lease.fence}")
+ *     println("writing with fencing token ${lease.fence}")
  * }
  * ```
  *

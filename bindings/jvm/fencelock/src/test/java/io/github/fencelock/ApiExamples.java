@@ -11,14 +11,14 @@ final class ApiExamples {
     // A memory: store needs no server. In production, use a URL such as redis://localhost:6379/0.
     try (Client client = Fencelock.connect("memory:");
         Lease lease = client.lock("invoice-17").acquire(Duration.ofSeconds(5))) {
-      System.out.println("writing under fence " + lease.getFence());
+      System.out.println("writing with fencing token " + lease.getFence());
     }
   }
 
   static void lock(Client client) throws InterruptedException {
     Lock lock = client.lock("invoice-17").ttl(Duration.ofSeconds(30));
     try (Lease lease = lock.acquire(Duration.ofSeconds(5))) {
-      System.out.println("writing under fence " + lease.getFence());
+      System.out.println("writing with fencing token " + lease.getFence());
     } catch (AcquireTimeoutException timeout) {
       System.out.println("another client still holds the lock");
     }
@@ -29,7 +29,7 @@ final class ApiExamples {
       lease.onLost(reason -> System.err.println("lost the lock: " + reason));
       for (String step : List.of("charge", "ship")) {
         lease.check(); // throws LockLostException after a loss
-        System.out.println(step + " under fence " + lease.getFence());
+        System.out.println(step + " with fencing token " + lease.getFence());
       }
     }
   }

@@ -13,7 +13,7 @@ import kotlin.time.Duration.Companion.seconds
 class ApiExamplesTest {
     private suspend fun kotlinExample(client: Client) {
         client.lock("invoice-17", ttl = 30.seconds).withLock(timeout = 5.seconds) { lease ->
-            println("writing under fence ${lease.fence}")
+            println("writing with fencing token ${lease.fence}")
         }
     }
 
@@ -35,7 +35,7 @@ class ApiExamplesTest {
         } finally {
             System.setOut(stdout)
         }
-        val steps = Regex("(\\w+) under fence \\d+").findAll(output.toString()).map { it.groupValues[1] }
+        val steps = Regex("(\\w+) with fencing token \\d+").findAll(output.toString()).map { it.groupValues[1] }
         assertEquals(listOf("writing", "writing", "charge", "ship", "writing"), steps.toList())
     }
 
