@@ -207,6 +207,7 @@ struct Inner {
     ambiguous: bool,
     is_refusal: bool,
     is_pause: bool,
+    is_backlog: bool,
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
     elsewhere: Option<Redirect>,
@@ -241,6 +242,7 @@ impl Error {
             ambiguous: false,
             is_refusal: false,
             is_pause: false,
+            is_backlog: false,
             loss: None,
             detail: None,
             elsewhere: None,
@@ -262,6 +264,23 @@ impl Error {
             what,
             "check that the server runs and can be reached, then try again",
         )
+    }
+
+    /// The error of a request that was never sent, although its server answers.
+    pub(crate) fn backlog(count: usize) -> Self {
+        let mut error = Self::new(
+            ErrorKind::Unavailable,
+            format!(
+                "the request could not be sent in time, as this client has a backlog of {count} for the server"
+            ),
+            "try again later; if this lasts, make fewer calls at once, or use a faster server",
+        );
+        error.0.is_backlog = true;
+        error
+    }
+
+    pub(crate) fn is_backlog(&self) -> bool {
+        self.0.is_backlog
     }
 
     pub(crate) fn lost(reason: LossReason) -> Self {

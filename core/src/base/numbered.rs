@@ -104,6 +104,10 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
         self.iter_mut().map(|(_, value)| value)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len() - self.gaps
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

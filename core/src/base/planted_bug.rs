@@ -10,10 +10,22 @@ pub enum PlantedBug {
     AttemptAfterWithdrawal,
     /// A lock with a fixed expiry stores its attempt's token, which delayed requests also carry.
     AttemptTokenStored,
+    /// Polls and attempts leave a backlog only if no more urgent request waits.
+    AttemptsStarve,
+    /// A waiter leaves a backlog while earlier ones are still in flight on a lane.
+    BacklogOvertakesLane,
+    /// A waiter's request loses its place in a backlog after the response timeout.
+    BacklogTimesOut,
+    /// A connection with a late request counts as silent, although replies arrive on it.
+    BusyServerSilent,
     /// An abandoned attempt is cancelled on another connection, so the cancel can overtake it.
     CancelElsewhere,
     /// A single attempt ignores that it has overtaken a cancel by its own client.
     CancelOvertaken,
+    /// A cancelled attempt stays in its backlog, so it is sent after its cancel.
+    CancelOvertakesBacklog,
+    /// Cancels wait in a backlog behind new attempts.
+    CancelsLast,
     /// A lease that a message reports is valid for a TTL from the message's arrival, not from the
     /// request.
     DeadlineFromMessage,
@@ -41,6 +53,8 @@ pub enum PlantedBug {
     LaneNotChecked,
     /// A lane is used although it has reached another server than the shared connection.
     LaneOnOtherServer,
+    /// A waiter takes a lane while earlier ones from a backlog are still in flight.
+    LaneOvertakesBacklog,
     /// A new holder of a shared lock does not have the server admit the next waiters.
     NotAdmitted,
     /// A lease is not confirmed after a possible failover.
@@ -57,6 +71,12 @@ pub enum PlantedBug {
     ReleaseNotRepeated,
     /// A single attempt ignores that it has overtaken a release by its own client.
     ReleaseOvertaken,
+    /// Releases wait in a backlog behind new attempts.
+    ReleasesLast,
+    /// Renewals wait in a backlog behind all other requests.
+    RenewalsLast,
+    /// Renewals leave a backlog in the order of their arrival, and not of their expiry.
+    RenewalsUnsorted,
     /// A connection that is given up closes normally, so the kernel still delivers its requests.
     ResetOmitted,
     /// While one node of a cluster is silent, the requests to all nodes wait for a new slot map.
@@ -68,8 +88,14 @@ pub enum PlantedBug {
     /// A silent connection is closed, and its waiters are cancelled, before they have joined again.
     /// So a server that was only stalled passes them over.
     UnsubscribedInStall,
+    /// A poll leaves a backlog although its waiters have given up.
+    UnwantedRequestSent,
     /// The records of released locks expire after two minutes, although no watermark is kept.
     WatermarkOmitted,
+    /// All nodes of a cluster share one window.
+    WindowSharedByNodes,
+    /// Every request is sent at once.
+    WindowUnlimited,
     /// A grant message that overtakes an attempt's response gives a lease. Nobody waits for the
     /// attempt then, so it is withdrawn, which frees the lock under its holder.
     WithdrawnAttemptLeased,

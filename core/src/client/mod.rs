@@ -1,8 +1,8 @@
 //! The client without I/O, which every language runs, and the simulator too.
 //!
 //! It joins the [`Machine`] and a protocol. It validates calls, owns the requests in flight,
-//! cancels them, and decides which connection each one takes. Its *host* has the sockets, the
-//! threads and the clock: `native` in a process, or `portable` in WebAssembly and in tests.
+//! bounds and cancels them, and decides which connection each one takes. Its *host* has the sockets,
+//! the threads and the clock: `native` in a process, or `portable` in WebAssembly and in tests.
 //!
 //! After any input, the host drains [`poll_output`](Client::poll_output). A call never runs the
 //! protocol, so it is cheap on any thread. When the client [needs a poll](Client::needs_poll), or at
@@ -10,6 +10,7 @@
 //! [`poll_protocol`](Client::poll_protocol) and [`poll_transmit`](Client::poll_transmit).
 
 mod commands;
+mod flow;
 mod lanes;
 mod leases;
 #[cfg(feature = "model")]
@@ -22,6 +23,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub(crate) use self::commands::{Command, wait_limit};
+use self::flow::Flow;
 #[cfg(any(feature = "model", not(target_family = "wasm")))]
 pub(crate) use self::lanes::{Duty, LaneOutput, LaneUser};
 use self::lanes::{HAS_LANES, Lanes};
@@ -62,6 +64,8 @@ pub(crate) struct Client {
     /// Whether the protocol may have events, or bytes to send.
     needs_poll: bool,
     requests: Requests,
+    /// The model checker has too few callers to fill a window.
+    flow: Unhashed<Flow>,
     lanes: Lanes,
     outputs: VecDeque<Output>,
     /// The calls to report as [continuing](Output::Continues), after the outcomes.
@@ -103,6 +107,7 @@ impl Client {
             phase: Phase::Open,
             needs_poll: false,
             requests: Requests::default(),
+            flow: Unhashed::default(),
             lanes: Lanes::default(),
             outputs: VecDeque::new(),
             continuing: Vec::new(),
@@ -180,6 +185,9 @@ impl Client {
         if HAS_LANES && signal == Signal::Reconnected {
             self.lanes.close_retired_soon(self.now);
         }
+        if matches!(signal, Signal::Suspect(_)) {
+            self.flow.0.distrust_windows();
+        }
         let protocol = &self.protocol;
         self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);
     }
@@ -194,6 +202,10 @@ impl Client {
         if HAS_LANES {
             self.run_lane_timers();
         }
+        // The backlog goes first, so that a call that has timed out in it gets an error that says so.
+        if self.flow.0.next_deadline() <= now {
+            self.run_backlog();
+        }
         self.machine.handle_timeout(now);
         self.dispatch(Route::Background, None);
     }
@@ -207,7 +219,7 @@ impl Client {
     /// As [`poll_timeout`](Self::poll_timeout), but in constant time, and without the protocol's
     /// timeout. That changes only together with [`needs_poll`](Self::needs_poll).
     pub(crate) fn next_deadline(&self) -> Moment {
-        self.machine.poll_timeout().min(self.lanes.next_check())
+        self.machine.poll_timeout().min(self.lanes.next_check()).min(self.flow.0.next_deadline())
     }
 
     fn protocol_timeout(&self) -> Moment {
@@ -259,6 +271,9 @@ impl Client {
     /// themselves, a stalled host would make a healthy connection look dead.
     pub(crate) fn submit_queued(&mut self, now: Moment) {
         self.now = now;
+        if self.flow.0.has_backlog() {
+            self.run_backlog();
+        }
         while let Some(submission) = self.requests.queue.pop_front() {
             match submission {
                 Submission::Request(id, request, _) if self.is_closed() => {

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use super::Client;
+use super::flow::Sizes;
 use super::lanes::Limits;
 use super::requests::Receiver;
 use crate::base::clock::Moment;
@@ -56,7 +57,7 @@ impl Client {
     }
 
     pub(crate) fn is_at_rest(&self) -> bool {
-        !self.is_asking() && self.machine.is_at_rest()
+        !self.is_asking() && !self.has_backlog() && self.machine.is_at_rest()
     }
 
     pub(crate) fn is_lane(&self, connection: ConnectionId) -> bool {
@@ -72,6 +73,15 @@ impl Client {
     pub(crate) fn open_lanes_eagerly(&mut self) {
         let limits = &mut self.lanes.limits.0;
         (limits.misses_for_first, limits.misses_for_further) = (1, 1);
+    }
+
+    /// Fixes the size of all windows, so that a few callers have a backlog.
+    pub(crate) fn set_window(&mut self, size: usize) {
+        self.flow.0.sizes = Sizes { uncounted: 0, min: size, initial: size, max: size };
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.flow.0.has_backlog()
     }
 
     /// Keeps `count` lanes open, and sets timers only for requests, as each multiplies the states.

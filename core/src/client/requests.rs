@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::flow::Permit;
 use super::lanes::{HAS_LANES, LaneUser, OnLane};
 use super::{Client, Outcome, Output, Phase};
 use crate::base::clock::Moment;
@@ -11,6 +12,7 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::ids::{CallId, LoopId};
 use crate::base::numbered::Numbered;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::machine::{Action, Caller, ReplyTo, RequestTimer};
 use crate::protocol::{
     ConnectionId, Protocol, Released, Request, RequestId, Response, release_outcome, why,
@@ -52,7 +54,7 @@ pub(super) struct Requests {
     last_id: RequestId,
     /// What the protocol gets at its next poll, in order.
     pub(super) queue: VecDeque<Submission>,
-    /// The number of unawaited releases on the shared connections.
+    /// The number of unawaited releases on the shared connections, or in a backlog.
     pub(super) shared_releases: u32,
     /// The queries to send again. They wait until the protocol has no more events, as the failure
     /// of the old connection may be among them, and would fail them, too.
@@ -76,6 +78,8 @@ pub(super) struct InFlight {
     pub(super) lane: Option<OnLane>,
     /// Whether the caller's thread blocks only until the response.
     is_brief: bool,
+    /// `None` in a backlog, and for a request that no window counts.
+    pub(super) permit: Unhashed<Option<Permit>>,
 }
 
 /// The recipient of a response.
@@ -139,6 +143,23 @@ impl Requests {
         self.in_flight.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// The part of the machine that gets a request's response; `None` for a query.
+    pub(super) fn reply_to(&mut self, id: RequestId) -> Option<&mut ReplyTo> {
+        match &mut self.get_mut(id)?.receiver {
+            Receiver::Machine(reply_to, _) => Some(reply_to),
+            Receiver::Query(..) => None,
+        }
+    }
+
+    /// Removes an unsent request without a response.
+    pub(super) fn forget(&mut self, id: RequestId) {
+        self.in_flight.remove(&id);
+    }
+
     pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut InFlight> {
         self.in_flight.get_mut(&id)
     }
@@ -154,9 +175,10 @@ impl Requests {
         Some((*id, request.lane?.connection))
     }
 
-    fn insert(&mut self, id: RequestId, request: InFlight) {
+    fn insert(&mut self, id: RequestId, receiver: Receiver, sender: Sender, is_brief: bool) {
         self.last_id = self.last_id.max(id);
-        self.in_flight.insert(id, request);
+        let permit = Unhashed(None);
+        self.in_flight.insert(id, InFlight { receiver, sender, lane: None, is_brief, permit });
     }
 }
 
@@ -196,10 +218,7 @@ impl Client {
                     // A caller waits for one response at a time.
                     let is_own = call.take_if(|call| sender == Sender::Caller(*call)).is_some();
                     let is_brief = is_own && route == Route::Thread { stays: false };
-                    let timer = self.machine.request_begun(&reply_to, &request);
-                    let receiver = Receiver::Machine(reply_to, timer);
-                    self.requests
-                        .insert(request_id, InFlight { receiver, sender, lane: None, is_brief });
+                    self.enter(request_id, reply_to, &request, sender, is_brief);
                     self.send(request_id, request, deadline, sender, route);
                 }
                 Action::Cancel { request_id, reply_to } => self.withdraw(request_id, reply_to),
@@ -208,6 +227,20 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Enters a request of the machine into the table.
+    #[inline]
+    pub(super) fn enter(
+        &mut self,
+        id: RequestId,
+        reply_to: ReplyTo,
+        request: &Request,
+        sender: Sender,
+        is_brief: bool,
+    ) {
+        let timer = self.machine.request_begun(&reply_to, request);
+        self.requests.insert(id, Receiver::Machine(reply_to, timer), sender, is_brief);
     }
 
     fn send(
@@ -226,6 +259,9 @@ impl Client {
             self.respond(id, Ok(Response::Done));
         } else if self.settings.0.is_file {
             self.outputs.push_back(Output::Execute { id, request, deadline, sender });
+        } else if !self.admit(id, &request) {
+            self.requests.shared_releases += u32::from(sender == Sender::Unawaited);
+            self.defer(id, request, deadline);
         } else if HAS_LANES && let Some(lane) = self.choose_lane(&request, sender, route) {
             self.send_on_lane(lane, (id, request, deadline), sender, route);
         } else {
@@ -261,6 +297,7 @@ impl Client {
         match request.lane {
             Some(on_lane) if HAS_LANES => self.cancel_on_lane(id, on_lane, sender),
             _ if self.settings.0.is_file => {}
+            _ if self.flow.0.discard(id) => self.respond(id, Ok(Response::Done)),
             _ => self.queue(Submission::Cancel(id)),
         }
     }
@@ -289,11 +326,14 @@ impl Client {
 
     /// Ends a request with its last response.
     pub(super) fn respond(&mut self, id: RequestId, response: Result<Response>) {
-        let Some(InFlight { receiver, sender, lane, is_brief }) =
+        let Some(InFlight { receiver, sender, lane, is_brief, permit }) =
             self.requests.in_flight.remove(&id)
         else {
             return;
         };
+        if let Some(permit) = permit.0 {
+            self.return_permit((id, permit), &receiver, &response);
+        }
         self.continuing.extend(sender.call().filter(|_| is_brief));
         let is_shared = lane.is_none() && !self.settings.0.is_file;
         self.requests.shared_releases -= u32::from(is_shared && sender == Sender::Unawaited);
@@ -349,7 +389,7 @@ impl Client {
         let id = (self.requests.last_id + 1) | 1;
         let (request, deadline) = (query.request.clone(), self.now + query.timeout);
         let (receiver, sender) = (Receiver::Query(call, query.into()), Sender::Background);
-        self.requests.insert(id, InFlight { receiver, sender, lane: None, is_brief: false });
+        self.requests.insert(id, receiver, sender, false);
         self.send(id, request, deadline, sender, Route::Background);
     }
 

@@ -230,6 +230,13 @@ impl<H> LeaseSchedule<H> {
         Some(free)
     }
 
+    /// Records that a renewal leaves a backlog, so that it confirms the lease as of now.
+    pub(crate) fn note_sent(&mut self, token: &Token, now: Moment) {
+        if let Some(entry) = self.entries.get_mut(token) {
+            entry.sent_at = now;
+        }
+    }
+
     /// Handles the response to a renewal, and schedules the next one.
     pub(crate) fn handle_renewal_response(
         &mut self,

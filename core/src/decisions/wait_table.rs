@@ -186,6 +186,22 @@ impl<C> WaitTable<C> {
         self.waiters.get(&id).map(|waiter| &waiter.caller)
     }
 
+    /// When the waiter with this id times out, if it still waits.
+    pub(crate) fn until(&self, id: u64) -> Option<Moment> {
+        self.waiters.get(&id).map(|waiter| waiter.until)
+    }
+
+    /// Records that a waiter's request leaves a backlog, so that it covers all that has happened
+    /// meanwhile. Returns false if the waiter has left, or has another claim.
+    pub(crate) fn note_sent(&mut self, id: u64, claim: &Claim, now: Moment) -> bool {
+        match self.waiters.get_mut(&id).filter(|waiter| waiter.claim.token == claim.token) {
+            Some(waiter) if waiter.stage == WaitStage::Attempting => waiter.acquire_sent(now),
+            Some(waiter) => waiter.request_sent(),
+            None => return false,
+        }
+        true
+    }
+
     /// What blocks the waiter with this id, if it still waits.
     pub(crate) fn obstacle(&self, id: u64) -> Option<Obstacle> {
         self.waiters.get(&id).map(Waiter::obstacle)

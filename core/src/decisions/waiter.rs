@@ -23,7 +23,7 @@ pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_millis(200);
 /// Whether a failed request counts towards [`MAX_OUTAGE`]. A lock that moves to another server comes
 /// back by itself, however long that takes.
 pub(super) fn is_outage(error: &Error) -> bool {
-    error.is_retryable() && !error.is_split_by_migration()
+    error.is_retryable() && !error.is_split_by_migration() && !error.is_backlog()
 }
 
 /// One wait for a lock.

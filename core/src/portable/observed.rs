@@ -68,6 +68,16 @@ impl Client {
         self.inner.is_at_rest()
     }
 
+    /// Fixes how many requests may be in flight to a server. Call it before the first request.
+    pub fn set_window(&mut self, size: usize) {
+        self.inner.set_window(size);
+    }
+
+    /// Whether a request waits for room in a window.
+    pub fn has_backlog(&self) -> bool {
+        self.inner.has_backlog()
+    }
+
     /// As [`connected`](Self::connected), with the socket's own address, which bundles need.
     pub fn connected_from(&mut self, connection: u32, local: SocketAddr, now: Moment) {
         let connection = ConnectionId(connection);

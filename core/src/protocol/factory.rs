@@ -242,6 +242,10 @@ impl Protocol for AnyProtocol {
         forward!(self.status(lock))
     }
 
+    fn batches_renewal(&self, claim: &super::Claim) -> bool {
+        forward!(self.batches_renewal(claim))
+    }
+
     fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
         forward!(self.lanes())
     }

@@ -89,6 +89,19 @@ pub(crate) enum Response {
 }
 
 impl Request {
+    /// Renews leases, which must reach `wanted` replicas.
+    pub(crate) fn renewal(claims: Vec<Arc<Claim>>, wanted: u32) -> Self {
+        if wanted == 0 { Self::Extend { claims } } else { Self::Replicate { claims, wanted } }
+    }
+
+    /// The claims of the leases that the request renews.
+    pub(crate) fn renewed(&self) -> &[Arc<Claim>] {
+        match self {
+            Self::Extend { claims } | Self::Replicate { claims, .. } => claims,
+            _ => &[],
+        }
+    }
+
     /// The lock that the request is about.
     pub(crate) fn lock(&self) -> Option<&str> {
         match self {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::lane::{LaneEnd, LaneGroup, LaneSource};
-use super::{Request, Response, Signal};
+use super::{Claim, Request, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
@@ -47,6 +47,11 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
     /// Returns what is known about the server of a lock, without sending a request.
     fn status(&self, _lock: &str) -> ServerStatus {
         ServerStatus::default()
+    }
+
+    /// Whether the server renews this lease together with others, by one request.
+    fn batches_renewal(&self, _claim: &Claim) -> bool {
+        true
     }
 
     /// Returns the source of lanes; `None` if all requests use the shared connections.

@@ -215,7 +215,7 @@ impl Open {
 
     /// Sets when the host reads responses in a caller's place, and returns when the lane needs its
     /// next check. A borrower checks its lane by itself.
-    fn plan_check(&mut self, limits: &Limits, is_client_closing: bool, now: Moment) -> Moment {
+    fn plan_check(&mut self, limits: &Limits, needs_responses: bool, now: Moment) -> Moment {
         if self.loan != Loan::None {
             return Moment::NEVER;
         }
@@ -225,11 +225,10 @@ impl Open {
             return times.used_at + limits.idle_time;
         }
         let is_thread = self.user == LaneUser::Thread;
-        // A caller that closes the client may block its loop meanwhile.
         let has_reader = !is_thread
             && self.stage == Stage::Serving
             && self.in_flight == self.awaited
-            && !is_client_closing;
+            && !needs_responses;
         if has_reader {
             times.read_at = Moment::NEVER;
         } else if times.read_at == Moment::NEVER {
@@ -246,9 +245,15 @@ impl Client {
         self.outputs.push_back(Output::Lane(connection, output));
     }
 
+    /// Whether a close or a backlog waits for the responses on lanes, whose loops may be blocked.
+    fn needs_responses(&self) -> bool {
+        self.machine.is_closing() || self.flow.0.has_backlog()
+    }
+
     /// Updates all that follows from a lane's state: whether it closes, takes requests, or needs a
     /// check. Call it after every change.
     fn settle_lane(&mut self, connection: ConnectionId) {
+        let needs_responses = self.needs_responses();
         let Some(open) = self.lanes.open.get_mut(&connection) else { return };
         let is_lent = open.user == LaneUser::Thread && open.loan != Loan::None;
         if is_lent && !open.is_ready {
@@ -265,8 +270,13 @@ impl Client {
         if !is_ready && !is_lent && open.in_flight == 0 && is_over() {
             return self.close_lane(connection);
         }
-        let check_at = open.plan_check(&self.lanes.limits.0, self.machine.is_closing(), self.now);
+        let check_at = open.plan_check(&self.lanes.limits.0, needs_responses, self.now);
         self.lanes.check_by(check_at);
+    }
+
+    /// Has the host read the lanes of blocked event loops, as a backlog waits for their responses.
+    pub(super) fn check_lanes_now(&mut self) {
+        self.lanes.check_by(self.now);
     }
 
     pub(super) fn settle_all_lanes(&mut self) {
@@ -283,9 +293,9 @@ impl Client {
         self.lanes.next_check.0 = Moment::NEVER;
         self.close_overdue_sockets(self.now);
         for connection in self.lanes.open.keys().copied().collect::<Vec<_>>() {
+            let needs_responses = self.needs_responses();
             let Some(open) = self.lanes.open.get_mut(&connection) else { continue };
-            let is_closing = self.machine.is_closing();
-            if open.plan_check(&self.lanes.limits.0, is_closing, self.now) > self.now {
+            if open.plan_check(&self.lanes.limits.0, needs_responses, self.now) > self.now {
                 self.settle_lane(connection);
             } else if open.lane.is_busy() {
                 // The response may be there, so nothing times out before the lane was read.

@@ -81,6 +81,7 @@ impl Client {
             on_lane.listener = connection.into();
             *claim = Arc::new(Claim { listener: on_lane.listener, ..Claim::clone(claim) });
         }
+        let is_join = matches!(request, Request::Attempt { queue: true, .. });
         // If no caller waits for a response, there is nothing to batch this request with.
         let is_batched = is_awaited && open.awaited > 0;
         open.in_flight += 1;
@@ -100,6 +101,9 @@ impl Client {
         let is_lent = open.loan != Loan::None;
         if let Some(request) = self.requests.get_mut(id) {
             request.lane = Some(on_lane);
+            if let Some(permit) = request.permit.0.as_mut().filter(|_| is_join && !is_thread) {
+                self.flow.0.note_join_on_lane(permit);
+            }
         }
         if is_thread && is_awaited {
             return self.lend(connection, Loan::Response { id, stays });

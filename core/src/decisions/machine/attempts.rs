@@ -35,7 +35,7 @@ pub(super) struct Attempt {
     pub(super) claim: Arc<Claim>,
     /// The id in the wait table. A caller that may queue enters the table at the start, since the
     /// grant message may arrive before the response.
-    waiter: Option<u64>,
+    pub(super) waiter: Option<u64>,
     /// The request in flight; `None` once the wait loop has taken over, or while the attempt is
     /// held back.
     pub(super) request_id: Option<u64>,

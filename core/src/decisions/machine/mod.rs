@@ -33,6 +33,7 @@ mod timeout_tests;
 mod token_calls;
 mod tokens;
 mod unconfirmed;
+mod unsent;
 mod waits;
 mod warnings;
 mod watches;
@@ -52,6 +53,7 @@ pub use self::observed::Held;
 pub(crate) use self::pending_acquires::{AcquireParams, ONCE};
 pub(crate) use self::token_calls::TokenRequest;
 pub(crate) use self::tokens::Tokens;
+pub(crate) use self::unsent::Priority;
 
 use self::attempts::Attempt;
 use self::background_jobs::BackgroundJobs;
@@ -333,6 +335,11 @@ impl Machine {
         self.closing.is_some()
     }
 
+    /// Whether a close is past its grace period, so that no lease is held.
+    pub(crate) fn is_releasing_all(&self) -> bool {
+        self.closing.as_ref().is_some_and(|closing| !closing.is_in_grace_period())
+    }
+
     /// Fails once the client is closed.
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.is_closing() { Err(Error::closed()) } else { Ok(()) }
@@ -350,8 +357,7 @@ impl Machine {
     /// As [`check_open`](Self::check_open), but succeeds during the grace period, while holders
     /// finish.
     fn check_open_or_in_grace_period(&self) -> Result<()> {
-        let is_in_grace_period = self.closing.as_ref().is_some_and(Closing::is_in_grace_period);
-        if is_in_grace_period { Ok(()) } else { self.check_open() }
+        if self.is_releasing_all() { Err(Error::closed()) } else { Ok(()) }
     }
 
     fn fail(&mut self, call: CallId, error: Error) {
@@ -364,14 +370,14 @@ impl Machine {
 
     /// Queues a request for the host to send, and returns its id.
     fn send_request(&mut self, reply_to: ReplyTo, request: Request, deadline: Moment) -> u64 {
+        let request_id = self.next_request_id();
+        self.actions.push_back(Action::Request { request_id, reply_to, request, deadline });
+        request_id
+    }
+
+    pub(crate) fn next_request_id(&mut self) -> u64 {
         // The odd ids are left for the host's own requests.
         self.last_request_id += 2;
-        self.actions.push_back(Action::Request {
-            request_id: self.last_request_id,
-            reply_to,
-            request,
-            deadline,
-        });
         self.last_request_id
     }
 

@@ -307,7 +307,13 @@ impl Machine {
         let last = pending.until.max(pending.since + self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
         let mut request = pending.request.clone();
-        if let Request::Expire(request) = &mut request
+        self.update_age(call, &mut request);
+        self.send_request(ReplyTo::Token { call }, request, deadline);
+    }
+
+    /// Tells the server how long ago a call began, if its release goes on in the background.
+    pub(super) fn update_age(&self, call: CallId, request: &mut Request) {
+        if let (Request::Expire(request), Some(pending)) = (request, self.token_calls.get(&call))
             && pending.is_in_background
             && request.reads_limit()
         {
@@ -315,7 +321,6 @@ impl Machine {
             let age_ms = whole_ms(self.now.since(pending.since));
             Arc::make_mut(request).limit = Limit::Read { age_ms };
         }
-        self.send_request(ReplyTo::Token { call }, request, deadline);
     }
 
     pub(super) fn handle_token_response(&mut self, call: CallId, response: Result<Response>) {

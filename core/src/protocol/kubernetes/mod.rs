@@ -91,6 +91,8 @@ pub(crate) fn protocol(cluster: Arc<Cluster>, options: &ClientOptions) -> Box<dy
 }
 
 impl Service for Leases {
+    const BATCHES_RENEWALS: bool = false;
+
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             name: "kubernetes",

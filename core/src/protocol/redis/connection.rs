@@ -83,6 +83,9 @@ pub struct ConnectionState<T> {
     /// When the server was last known to be alive.
     alive_at: Moment,
     has_received: bool,
+    /// When the last reply came, if requests were outstanding behind it. [`Moment::NEVER`] until
+    /// [`ConnectionState::measure_round_trip`] has told the time.
+    replied_at: Moment,
     /// When the request was sent whose reply measures the round trip. Set until
     /// [`ConnectionState::measure_round_trip`] is called.
     measured_sent: Option<Moment>,
@@ -179,6 +182,7 @@ impl<T> ConnectionState<T> {
             has_served: false,
             alive_at: times.sent,
             has_received: false,
+            replied_at: Moment::PAST,
             measured_sent: None,
             refuses_watermark: false,
             is_known_primary: false,
@@ -419,6 +423,7 @@ impl<T> ConnectionState<T> {
             self.end(unexpected_reply());
             return None;
         };
+        self.replied_at = if self.outstanding.is_empty() { Moment::PAST } else { Moment::NEVER };
         // A slow round trip is measured again, as it may have been a passing stall.
         if !std::mem::replace(&mut self.has_replied, true) || self.silence_limit > SHORTEST_SILENCE
         {
@@ -706,7 +711,11 @@ impl<T> ConnectionState<T> {
             }
         }
         let oldest = self.outstanding.front().map(|request| request.times.sent);
-        let silent = oldest.is_some_and(|sent| now.since(sent) >= self.silence_limit);
+        // A server that works off earlier requests is not silent, however late this one is.
+        let counts_replies = !planted_bug::is_active(PlantedBug::BusyServerSilent);
+        self.replied_at = if counts_replies { self.replied_at.min(now) } else { Moment::PAST };
+        let silent =
+            oldest.is_some_and(|sent| now.since(sent.max(self.replied_at)) >= self.silence_limit);
         if not_open {
             self.end(timed_out());
         } else if !late.is_empty() && silent {
@@ -754,12 +763,13 @@ impl<T> ConnectionState<T> {
     /// Whether a reply has just arrived for which
     /// [`measure_round_trip`](Self::measure_round_trip) is due.
     pub fn needs_round_trip(&self) -> bool {
-        self.measured_sent.is_some()
+        self.measured_sent.is_some() || self.replied_at == Moment::NEVER
     }
 
     /// Adjusts the silence limit to the round trip of that reply. The time to connect may have been
     /// that of a nearby proxy, or of an outage.
     pub fn measure_round_trip(&mut self, now: Moment) {
+        self.replied_at = self.replied_at.min(now);
         if let Some(sent) = self.measured_sent.take() {
             self.silence_limit = SHORTEST_SILENCE.max(now.since(sent) * 3);
         }

@@ -25,13 +25,18 @@ pub(crate) use self::stream::{Stream, connect};
 pub(crate) use self::time::{Sleep, sleep, sleep_until, timeout, timeout_at, yield_now};
 pub(crate) use self::withdraw::withdraw;
 use super::withdrawal::Withdrawal;
-use super::{Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, Response};
+use super::{
+    Capabilities, Claim, ConnectionId, Event, Input, Protocol, Request, RequestId, Response,
+};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 
 /// A backend that is written as sequential code.
 pub(crate) trait Service: std::fmt::Debug + Send + Sync + 'static {
+    /// Whether the server renews many leases by one request.
+    const BATCHES_RENEWALS: bool = true;
+
     fn capabilities(&self) -> Capabilities;
 
     /// Divides a request into at least one part. The parts are served concurrently, and the response
@@ -178,5 +183,9 @@ impl<S: Service> Protocol for Tasks<S> {
 
     fn poll_timeout(&self) -> Moment {
         self.executor.next_timer()
+    }
+
+    fn batches_renewal(&self, _: &Claim) -> bool {
+        S::BATCHES_RENEWALS
     }
 }

@@ -158,13 +158,47 @@ impl Machine {
 
     /// Sends a renewal for these claims, which must reach `wanted` replicas.
     fn send_renewal(&mut self, claims: Vec<Arc<Claim>>, wanted: u32) {
-        let deadline = self.deadline_for(renewal_timeout(claims.iter().map(|claim| &**claim)));
-        let request = if wanted == 0 {
-            Request::Extend { claims }
-        } else {
-            Request::Replicate { claims, wanted }
-        };
-        self.send_request(ReplyTo::Renew { wanted }, request, deadline);
+        let deadline = self.renewal_deadline(&claims);
+        self.send_request(ReplyTo::Renew { wanted }, Request::renewal(claims, wanted), deadline);
+    }
+
+    fn renewal_deadline(&self, claims: &[Arc<Claim>]) -> Moment {
+        self.deadline_for(renewal_timeout(claims.iter().map(|claim| &**claim)))
+    }
+
+    /// When the lease with this claim expires without a renewal.
+    pub(crate) fn expiry_of(&self, claim: &Claim) -> Moment {
+        let lease = self.leases.schedule.get(&claim.token).and_then(|id| self.leases.all.get(id));
+        lease.map_or(self.now, |lease| lease.state.until)
+    }
+
+    /// Brings renewals up to date as they leave a backlog, and drops those whose leases have ended.
+    /// Returns the deadline of the others, if there are any.
+    pub(crate) fn prepare_renewals(
+        &mut self,
+        claims: &mut Vec<Arc<Claim>>,
+        now: Moment,
+    ) -> Option<Moment> {
+        self.now = now;
+        claims.retain_mut(|claim| {
+            let Some(&id) = self.leases.schedule.get(&claim.token) else { return false };
+            let Some(lease) = self.leases.all.get(&id).filter(|lease| lease.is_held()) else {
+                self.end_renewals(id, &Err(super::released(&claim.name)));
+                return false;
+            };
+            if claim.ttl_ms < lease.claim.ttl_ms {
+                *claim = lease.renewal_claim(now);
+            }
+            self.leases.schedule.note_sent(&claim.token, now);
+            true
+        });
+        (!claims.is_empty()).then(|| self.renewal_deadline(claims))
+    }
+
+    /// When the caller of this lease's release stops waiting.
+    pub(in crate::decisions::machine) fn release_limit(&self, lease: LeaseId) -> Moment {
+        let call = self.leases.all.get(&lease).and_then(|lease| lease.release_call);
+        call.map_or(Moment::NEVER, |(_, until)| until)
     }
 
     /// Handles the response to a batch of renewals.

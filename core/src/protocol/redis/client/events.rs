@@ -10,8 +10,9 @@ use crate::base::ids::ServerId;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::LaneSource;
 use crate::protocol::redis::connection::Times;
+use crate::protocol::redis::renewal::is_exclusive_lease;
 use crate::protocol::{
-    Capabilities, ConnectionId, ENGINE, Event, Input, Protocol, Request, RequestId, Scope,
+    Capabilities, Claim, ConnectionId, ENGINE, Event, Input, Protocol, Request, RequestId, Scope,
     ServerStatus, Signal,
 };
 
@@ -105,6 +106,10 @@ impl Protocol for RedisProtocol {
             number,
             failed_over_at: server.map_or(Moment::PAST, |server| server.failed_over_at),
         }
+    }
+
+    fn batches_renewal(&self, claim: &Claim) -> bool {
+        is_exclusive_lease(claim) && !self.needs_single_locks()
     }
 
     #[cfg(not(target_family = "wasm"))]

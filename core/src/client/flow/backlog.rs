@@ -1,0 +1,257 @@
+//! The requests that wait for room in a window: how they are sent, dropped, or fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{CLAIMS_PER_REQUEST, Flow};
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+use crate::base::log_record::LogRecord;
+use crate::base::planted_bug::{PlantedBug, is_active};
+use crate::client::lanes::HAS_LANES;
+use crate::client::requests::{Sender, Submission};
+use crate::client::{Client, Output, Route};
+use crate::decisions::machine::{Priority, ReplyTo};
+use crate::protocol::{Claim, Protocol, Request, RequestId};
+
+/// How many leases one renewal from the backlog has at most.
+const MAX_BATCH: usize = 200;
+/// A request with this much time left is sent, however long the last response took.
+const ENOUGH_TIME: Duration = Duration::from_millis(400);
+/// A server that is quiet for a shorter time is busy, and not gone.
+const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
+/// An overload ends when the backlog is empty, and no request was late for this long.
+const CALM_TIME: Duration = Duration::from_secs(1);
+
+/// A request in a backlog. A renewal is for one lease, and enters the table of requests only as a
+/// part of its batch.
+#[derive(Clone, Debug)]
+pub(super) struct Unsent {
+    request: Request,
+    server: usize,
+    priority: Priority,
+    /// For a renewal, when its lease expires.
+    expiry: Moment,
+    /// The time for the response, which counts from when the request is sent.
+    timeout: Duration,
+    /// The deadline that the request would have had without the backlog.
+    deadline: Moment,
+    /// When the request's caller stops waiting.
+    send_by: Moment,
+    check_at: Moment,
+}
+
+impl Unsent {
+    fn renewed(&self) -> Option<&Arc<Claim>> {
+        self.request.renewed().first().filter(|_| self.priority == Priority::Renewal)
+    }
+}
+
+impl Flow {
+    fn insert(&mut self, id: RequestId, unsent: Unsent, now: Moment) {
+        let server = &mut self.servers[unsent.server];
+        if server.backlog() == 0 {
+            server.quiet_since = now;
+        }
+        server.queues[unsent.priority as usize].insert((unsent.expiry, id));
+        self.keep(id, unsent);
+    }
+
+    /// Keeps a request until its next check, whether or not it is in a queue.
+    fn keep(&mut self, id: RequestId, unsent: Unsent) {
+        self.checks.insert((unsent.check_at, id));
+        self.unsent.insert(id, unsent);
+    }
+
+    fn remove(&mut self, id: RequestId) -> Option<Unsent> {
+        let unsent = self.unsent.remove(&id)?;
+        self.servers[unsent.server].queues[unsent.priority as usize].remove(&(unsent.expiry, id));
+        self.checks.remove(&(unsent.check_at, id));
+        Some(unsent)
+    }
+
+    /// Drops a request if it is still unsent, and returns whether it was.
+    pub(in crate::client) fn discard(&mut self, id: RequestId) -> bool {
+        !is_active(PlantedBug::CancelOvertakesBacklog) && self.remove(id).is_some()
+    }
+
+    /// The renewal whose lease expires first: its id, its claim and that expiry.
+    fn first_renewal(&self, server: usize) -> Option<(RequestId, &Arc<Claim>, Moment)> {
+        let id = self.servers[server].first(Priority::Renewal)?;
+        self.unsent.get(&id).and_then(|of| Some((id, of.renewed()?, of.expiry)))
+    }
+
+    fn next(&self, server: usize, now: Moment) -> Option<RequestId> {
+        let first = self.first_renewal(server);
+        let is_late = first.is_some_and(|(_, claim, expiry)| expiry.since(now) < claim.ttl() / 2);
+        self.servers[server].next(is_late, now)
+    }
+}
+
+impl Client {
+    /// Adds a request that was not [admitted](Self::admit) to its server's backlog.
+    pub(in crate::client) fn defer(&mut self, id: RequestId, request: Request, deadline: Moment) {
+        let had_backlog = self.flow.0.has_backlog();
+        match self.requests.reply_to(id) {
+            Some(&mut ReplyTo::Renew { wanted }) => {
+                self.requests.forget(id);
+                for claim in request.renewed() {
+                    let one = Request::renewal(vec![claim.clone()], wanted);
+                    let id = self.machine.next_request_id();
+                    self.enqueue(id, one, Priority::Renewal, Moment::NEVER, Moment::NEVER);
+                }
+            }
+            reply_to => {
+                let send_by = reply_to.map_or(deadline, |of| self.machine.send_by(of, deadline));
+                let priority = self.priority_of(id, &request);
+                self.enqueue(id, request, priority, deadline, send_by);
+            }
+        }
+        self.needs_poll = true;
+        if HAS_LANES && !had_backlog {
+            self.check_lanes_now();
+        }
+    }
+
+    fn enqueue(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        priority: Priority,
+        deadline: Moment,
+        send_by: Moment,
+    ) {
+        let server = self.server_of(&request).unwrap_or_default();
+        let (timeout, check_at) = (deadline.since(self.now), deadline.min(send_by));
+        let expiry = Moment::NEVER;
+        let mut unsent =
+            Unsent { request, server, priority, expiry, timeout, deadline, send_by, check_at };
+        if let Some(claim) = unsent.renewed().filter(|_| !is_active(PlantedBug::RenewalsUnsorted)) {
+            unsent.expiry = self.machine.expiry_of(claim);
+        }
+        self.flow.0.insert(id, unsent, self.now);
+    }
+
+    /// Sends the requests that have room now, and fails those that have waited too long.
+    pub(in crate::client) fn run_backlog(&mut self) {
+        if self.machine.is_releasing_all() {
+            // No lease is left to protect, and the process may end before it reads a response.
+            let mut all: Vec<RequestId> = self.flow.0.unsent.keys().copied().collect();
+            all.sort_unstable();
+            for id in all {
+                self.send_unsent(id);
+            }
+        }
+        while let Some(id) =
+            (0..self.flow.0.servers.len()).find_map(|at| self.flow.0.next(at, self.now))
+        {
+            self.send_unsent(id);
+        }
+        while let Some(&(at, id)) = self.flow.0.checks.first()
+            && at <= self.now
+        {
+            self.flow.0.checks.pop_first();
+            self.check_unsent(id);
+        }
+        if self.flow.0.overload_check.take_if(|at| *at <= self.now).is_some() {
+            if self.flow.0.has_backlog() {
+                self.flow.0.overload_check = Some(self.now + CALM_TIME);
+            } else {
+                // This is a warning, too, so that it reaches every log that has the first line.
+                self.warn("has caught up with the backlog");
+            }
+        }
+    }
+
+    fn send_unsent(&mut self, id: RequestId) {
+        let (Some(mut unsent), now) = (self.flow.0.remove(id), self.now) else { return };
+        // The map of a cluster may have changed, or was not known yet.
+        if let Some(server) = self.server_of(&unsent.request).filter(|at| *at != unsent.server) {
+            return self.flow.0.insert(id, Unsent { server, ..unsent }, now);
+        }
+        if let Some(claim) = unsent.renewed() {
+            return self.send_renewals(claim, unsent.server);
+        }
+        let deadline = (now + unsent.timeout).min(unsent.deadline.max(unsent.send_by));
+        let latency = self.flow.0.servers[unsent.server].window.latency;
+        let needed = (latency * 2).min(ENOUGH_TIME).min(unsent.timeout * 3 / 4);
+        if deadline.since(now) <= needed && !self.machine.is_releasing_all() {
+            // The response would probably come too late, and the request would then need a cancel.
+            return self.flow.0.keep(id, unsent);
+        }
+        let reply_to = self.requests.reply_to(id);
+        if reply_to.is_some_and(|of| !self.machine.prepare_to_send(of, &mut unsent.request, now)) {
+            return self.fail_unsent(id, &unsent.request, Error::backlog(self.flow.0.unsent.len()));
+        }
+        if let (Request::Attempt { claim, queue: true }, Priority::Attempt) =
+            (&unsent.request, unsent.priority)
+            && !is_active(PlantedBug::LaneOvertakesBacklog)
+        {
+            self.flow.0.diverted.insert(claim.name.clone(), id);
+        }
+        self.take_permit(id, &unsent.request, unsent.server, unsent.priority);
+        self.queue(Submission::Request(id, unsent.request, deadline));
+    }
+
+    /// Renews a lease, together with the next ones if they fit into one batch.
+    fn send_renewals(&mut self, first: &Arc<Claim>, at: usize) {
+        let (server, now) = (&self.flow.0.servers[at], self.now);
+        let wanted = server.destination.1;
+        let most = MAX_BATCH.min(server.window.size(now) * CLAIMS_PER_REQUEST / 2);
+        let mut claims = vec![first.clone()];
+        while claims.len() < most
+            && let Some((id, next, _)) = self.flow.0.first_renewal(at)
+            && [first, next].iter().all(|claim| self.protocol.batches_renewal(claim))
+        {
+            claims.push(next.clone());
+            self.flow.0.remove(id);
+        }
+        if let Some(deadline) = self.machine.prepare_renewals(&mut claims, now) {
+            let (id, request) = (self.machine.next_request_id(), Request::renewal(claims, wanted));
+            self.enter(id, ReplyTo::Renew { wanted }, &request, Sender::Background, false);
+            self.take_permit(id, &request, at, Priority::Renewal);
+            self.queue(Submission::Request(id, request, deadline));
+        }
+    }
+
+    /// Handles a request that has waited for its whole timeout. It keeps its place for as long as its
+    /// caller waits and the server answers.
+    fn check_unsent(&mut self, id: RequestId) {
+        let (flow, now) = (&mut self.flow.0, self.now);
+        let Some(unsent) = flow.unsent.get_mut(&id) else { return };
+        let server = &flow.servers[unsent.server];
+        let silent_at = server.quiet_since + unsent.timeout.max(SHORTEST_SILENCE);
+        let count = server.backlog().max(1);
+        let outage = server.failure.clone().or_else(|| {
+            let what = "the server did not answer in time, and this request was still in a backlog";
+            (silent_at <= now).then(|| Error::unavailable(format!("{what} of {count}")))
+        });
+        unsent.check_at = silent_at.min(unsent.send_by);
+        let (check_at, priority) = (unsent.check_at, unsent.priority);
+        // The cancel at a timeout gets little time, and goes on in the background.
+        if outage.is_none()
+            && priority != Priority::Cancel
+            && flow.overload_check.replace(now + CALM_TIME).is_none()
+        {
+            self.warn(&format!(
+                "is overloaded: calls wait or fail behind a backlog of {count} requests from this \
+                 client, whose renewals go first"
+            ));
+        }
+        if now < check_at && !is_active(PlantedBug::BacklogTimesOut) {
+            self.flow.0.checks.insert((check_at, id));
+        } else if let Some(unsent) = self.flow.0.remove(id) {
+            self.fail_unsent(id, &unsent.request, outage.unwrap_or_else(|| Error::backlog(count)));
+        }
+    }
+
+    fn fail_unsent(&mut self, id: RequestId, request: &Request, error: Error) {
+        self.respond(id, request.failed(error));
+        self.dispatch(Route::Background, None);
+    }
+
+    fn warn(&mut self, what: &str) {
+        let text = format!("{} {what}", self.settings.0.server);
+        self.outputs.push_back(Output::Log(LogRecord::warning(text)));
+    }
+}

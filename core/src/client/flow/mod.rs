@@ -1,0 +1,165 @@
+//! Flow control: bounds the requests in flight to each server, so that a renewal never queues behind
+//! a crowd.
+//!
+//! This file admits a request if its server's window (`window.rs`) has room. Any other waits in the
+//! backlog (`backlog.rs`), and takes the shared connection at its turn (`server.rs`).
+
+mod backlog;
+mod server;
+mod window;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use self::backlog::Unsent;
+pub(super) use self::server::Permit;
+use self::server::Server;
+pub(super) use self::window::Sizes;
+use super::Client;
+use super::requests::Receiver;
+use crate::base::clock::Moment;
+use crate::base::error::Result;
+use crate::base::ids::ServerId;
+use crate::base::planted_bug::{PlantedBug, is_active};
+use crate::decisions::machine::{Priority, ReplyTo};
+use crate::protocol::{Claim, Protocol, Request, RequestId, Response};
+
+/// How many leases or waiters in one batch cost a server about as much as a request.
+const CLAIMS_PER_REQUEST: usize = 8;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Flow {
+    pub(super) sizes: Sizes,
+    servers: Vec<Server>,
+    /// The requests in the backlogs of all servers.
+    unsent: FxHashMap<RequestId, Unsent>,
+    /// When to check whether each of them has waited too long.
+    checks: BTreeSet<(Moment, RequestId)>,
+    /// For each lock, the last waiter's attempt that a backlog has kept from a lane, until its
+    /// response. Later waiters follow it on the shared connection, to keep their order.
+    diverted: FxHashMap<Arc<str>, RequestId>,
+    /// Set while the log says that the client is overloaded: when to check whether that has ended.
+    overload_check: Option<Moment>,
+}
+
+impl Flow {
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    pub(super) fn next_deadline(&self) -> Moment {
+        let overload = self.overload_check.unwrap_or(Moment::NEVER);
+        let check = self.has_backlog().then(|| self.checks.first()).flatten();
+        check.map_or(overload, |(at, _)| overload.min(*at))
+    }
+
+    /// Notes that a waiter's attempt takes the lane of an event loop.
+    pub(super) fn note_join_on_lane(&mut self, permit: &mut Permit) {
+        permit.is_join_on_lane = true;
+        self.servers[permit.server].joins_on_lanes += 1;
+    }
+
+    pub(super) fn distrust_windows(&mut self) {
+        self.servers.iter_mut().for_each(|server| server.window.distrust());
+    }
+}
+
+impl Client {
+    /// Whether a request may be sent at once. If so, it counts against its window from now on.
+    #[inline]
+    pub(super) fn admit(&mut self, id: RequestId, request: &Request) -> bool {
+        let is_lone = self.requests.len() <= self.flow.0.sizes.uncounted
+            && !self.flow.0.has_backlog()
+            && self.flow.0.diverted.is_empty()
+            && !matches!(request, Request::Extend { .. } | Request::Replicate { .. });
+        is_lone || is_active(PlantedBug::WindowUnlimited) || self.admit_to_window(id, request)
+    }
+
+    fn admit_to_window(&mut self, id: RequestId, request: &Request) -> bool {
+        let Some(at) = self.server_of(request) else { return true };
+        let (priority, server) = (self.priority_of(id, request), &self.flow.0.servers[at]);
+        let may_skip_backlog = match request {
+            Request::Attempt { claim, queue: true } => {
+                !self.flow.0.diverted.contains_key(&claim.name)
+            }
+            Request::Extend { claims } | Request::Replicate { claims, .. } if claims.len() > 1 => {
+                let is_here = |of: &Arc<Claim>| self.number_of(&of.name) == server.destination.0;
+                self.cost_of(request) <= self.flow.0.sizes.min && claims.iter().all(is_here)
+            }
+            _ => true,
+        };
+        let is_admitted =
+            may_skip_backlog && server.backlog() == 0 && server.has_room(priority, self.now);
+        if is_admitted {
+            self.take_permit(id, request, at, priority);
+        }
+        is_admitted
+    }
+
+    fn number_of(&self, lock: &str) -> ServerId {
+        let number = self.protocol.status(lock).number;
+        if is_active(PlantedBug::WindowSharedByNodes) { ServerId::ONLY } else { number }
+    }
+
+    /// The index of a request's server; `None` if the request is about no lock, or needs no server.
+    fn server_of(&mut self, request: &Request) -> Option<usize> {
+        let replicas = match request {
+            Request::LetLapse { .. } => return None,
+            Request::Replicate { wanted, .. } => *wanted,
+            _ => 0,
+        };
+        let destination = (self.number_of(request.lock()?), replicas);
+        let Flow { servers, sizes, .. } = &mut self.flow.0;
+        servers.iter().position(|server| server.destination == destination).or_else(|| {
+            servers.push(Server::new(destination, *sizes));
+            Some(servers.len() - 1)
+        })
+    }
+
+    fn priority_of(&mut self, id: RequestId, request: &Request) -> Priority {
+        let reply_to = self.requests.reply_to(id);
+        reply_to.map_or(Priority::Attempt, |reply_to| Priority::of(reply_to, request))
+    }
+
+    /// How much of a window a request takes.
+    fn cost_of(&self, request: &Request) -> usize {
+        match request {
+            Request::Poll { claims } => claims.len().div_ceil(CLAIMS_PER_REQUEST),
+            Request::Extend { claims } | Request::Replicate { claims, .. } => {
+                let batched = claims.iter().filter(|of| self.protocol.batches_renewal(of)).count();
+                claims.len() - batched + batched.div_ceil(CLAIMS_PER_REQUEST)
+            }
+            _ => 1,
+        }
+    }
+
+    fn take_permit(&mut self, id: RequestId, request: &Request, server: usize, priority: Priority) {
+        let (cost, sent) = (self.cost_of(request), self.now);
+        let Some(entry) = self.requests.get_mut(id) else { return };
+        let in_flight = &mut self.flow.0.servers[server].in_flight;
+        let ahead = in_flight.iter().sum();
+        in_flight[priority as usize] += cost;
+        entry.permit.0 =
+            Some(Permit { server, priority, cost, ahead, sent, is_join_on_lane: false });
+    }
+
+    /// Frees the room of a request that has its last response.
+    pub(super) fn return_permit(
+        &mut self,
+        (id, permit): (RequestId, Permit),
+        receiver: &Receiver,
+        response: &Result<Response>,
+    ) {
+        let flow = &mut self.flow.0;
+        flow.servers[permit.server].finish(permit, response, self.now);
+        self.needs_poll |= flow.has_backlog();
+        if let Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. }, _) =
+            receiver
+            && flow.diverted.get(&claim.name) == Some(&id)
+        {
+            flow.diverted.remove(&claim.name);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Decides which request goes to a server next.
+
+use std::collections::BTreeSet;
+
+use super::window::{Sizes, Window};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::ids::ServerId;
+use crate::base::planted_bug::{PlantedBug, is_active};
+use crate::decisions::machine::Priority;
+use crate::protocol::{RequestId, Response};
+
+/// Each priority has this part (1/8) of a window even if others have filled it, so none starves.
+const RESERVE_DIVISOR: usize = 8;
+
+/// A server, and how many of its replicas a request waits for. That wait delays no other request.
+pub(super) type Destination = (ServerId, u32);
+
+/// What a request in flight takes of a window.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::client) struct Permit {
+    /// The index of the request's [`Server`].
+    pub(super) server: usize,
+    pub(super) priority: Priority,
+    pub(super) cost: usize,
+    /// The cost of the requests that were in flight when this one was sent.
+    pub(super) ahead: usize,
+    pub(super) sent: Moment,
+    /// Whether the request is a waiter's first attempt, on the lane of an event loop.
+    pub(super) is_join_on_lane: bool,
+}
+
+/// The window and the backlog of one [`Destination`].
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) destination: Destination,
+    pub(super) window: Window,
+    /// The cost of the requests in flight, by priority.
+    pub(super) in_flight: [usize; Priority::ALL.len()],
+    pub(super) joins_on_lanes: usize,
+    /// The backlog, by priority. Renewals are sorted by their lease's expiry, and others by age.
+    pub(super) queues: [BTreeSet<(Moment, RequestId)>; Priority::ALL.len()],
+    /// When the server last answered, or the backlog began.
+    pub(super) quiet_since: Moment,
+    /// Why the server could not be reached, unless it has answered since.
+    pub(super) failure: Option<Error>,
+}
+
+impl Server {
+    pub(super) fn new(destination: Destination, sizes: Sizes) -> Self {
+        Self {
+            destination,
+            window: Window::new(sizes),
+            in_flight: Default::default(),
+            joins_on_lanes: 0,
+            queues: Default::default(),
+            quiet_since: Moment::PAST,
+            failure: None,
+        }
+    }
+
+    pub(super) fn backlog(&self) -> usize {
+        self.queues.iter().map(BTreeSet::len).sum()
+    }
+
+    pub(super) fn first(&self, priority: Priority) -> Option<RequestId> {
+        self.queues[priority as usize].first().map(|(_, id)| *id)
+    }
+
+    /// Whether a request of this priority fits. Renewals have a whole window in reserve, so they
+    /// never wait for the response to another kind of request.
+    pub(super) fn has_room(&self, priority: Priority, now: Moment) -> bool {
+        let size = self.window.size(now);
+        let reserve = match priority {
+            Priority::Renewal => size,
+            _ if is_active(PlantedBug::AttemptsStarve) => 0,
+            _ => size.div_ceil(RESERVE_DIVISOR),
+        };
+        self.in_flight[priority as usize] < reserve || self.in_flight.iter().sum::<usize>() < size
+    }
+
+    /// Returns the request to send now. While `renewals_are_late`, only holders are served.
+    pub(super) fn next(&self, renewals_are_late: bool, now: Moment) -> Option<RequestId> {
+        let is_ready = |&(priority, id): &(Priority, RequestId)| match priority {
+            _ if !self.has_room(priority, now) => false,
+            Priority::Renewal if is_active(PlantedBug::RenewalsLast) => {
+                self.backlog() == self.queues[priority as usize].len()
+            }
+            Priority::Renewal | Priority::Holding | Priority::Release => true,
+            _ if renewals_are_late => false,
+            Priority::Cancel | Priority::Poll => true,
+            // An attempt must not find its lock taken by a lease that the program has released. Nor
+            // may it overtake earlier waiters, as it could on another connection than theirs.
+            Priority::Attempt => {
+                self.first(Priority::Release).is_none_or(|release| id < release)
+                    && (self.joins_on_lanes == 0 || is_active(PlantedBug::BacklogOvertakesLane))
+            }
+        };
+        // Polls and attempts share their part equally.
+        let rank = |&(priority, _): &(Priority, RequestId)| {
+            (priority.min(Priority::Poll), self.in_flight[priority as usize])
+        };
+        let heads = Priority::ALL.into_iter().filter_map(|of| Some((of, self.first(of)?)));
+        heads.filter(is_ready).min_by_key(rank).map(|(_, id)| id)
+    }
+
+    /// Takes a permit back, and learns from the response to its request.
+    pub(super) fn finish(&mut self, permit: Permit, response: &Result<Response>, now: Moment) {
+        self.in_flight[permit.priority as usize] -= permit.cost;
+        self.joins_on_lanes -= usize::from(permit.is_join_on_lane);
+        let error = match response {
+            Ok(Response::Extended(each)) => each.first().and_then(|(_, of)| of.as_ref().err()),
+            Ok(Response::Replicated(each)) => each.first().and_then(|(_, of)| of.as_ref().err()),
+            response => response.as_ref().err(),
+        };
+        match error.filter(|error| error.kind() == ErrorKind::Unavailable && !error.is_refusal()) {
+            // An error with a lock's name, or a redirect, says nothing about other locks.
+            Some(error) if error.lock().is_some() || error.elsewhere().is_some() => {}
+            Some(error) if error.is_ambiguous() => {}
+            Some(error) => self.failure = Some(error.clone()),
+            // A protocol answers some requests from memory.
+            None if now <= permit.sent => {}
+            None => {
+                (self.quiet_since, self.failure) = (now, None);
+                self.window.measure(permit.ahead, permit.cost, now.since(permit.sent), now);
+            }
+        }
+    }
+}

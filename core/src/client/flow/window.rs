@@ -1,0 +1,127 @@
+//! Sizes the window of one server: how many requests may be in flight to it.
+//!
+//! A request that is in flight can't be overtaken or dropped any more. So the window holds only
+//! what the server answers in about a round trip plus [`LOW_DELAY`].
+
+use std::time::Duration;
+
+use crate::base::clock::Moment;
+
+/// A window grows while requests queue at the server for less than this.
+const LOW_DELAY: Duration = Duration::from_millis(50);
+/// A window shrinks if they queue for longer than this. The gap absorbs late reads by a busy host.
+const HIGH_DELAY: Duration = Duration::from_millis(150);
+/// A size that no response has confirmed for this long is forgotten.
+const SIZE_LIFETIME: Duration = Duration::from_millis(500);
+
+/// The sizes of a window, in requests. Only the simulator changes them.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::client) struct Sizes {
+    /// A client with no more requests than this does not count them, which keeps a lone call cheap.
+    pub(in crate::client) uncounted: usize,
+    pub(in crate::client) min: usize,
+    pub(in crate::client) initial: usize,
+    pub(in crate::client) max: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { uncounted: 4, min: 16, initial: 64, max: 2048 }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Window {
+    sizes: Sizes,
+    size: usize,
+    size_expires: Moment,
+    /// How long a response takes with few requests ahead of it.
+    round_trip: Duration,
+    /// How long the last response took.
+    pub(super) latency: Duration,
+}
+
+impl Window {
+    pub(super) fn new(sizes: Sizes) -> Self {
+        let (round_trip, latency) = (Duration::MAX, Duration::ZERO);
+        Self { sizes, size: sizes.initial, size_expires: Moment::PAST, round_trip, latency }
+    }
+
+    pub(super) fn size(&self, now: Moment) -> usize {
+        if now < self.size_expires { self.size } else { self.sizes.initial }
+    }
+
+    /// Undoes the growth, as the server may have been replaced by a slower one.
+    pub(super) fn distrust(&mut self) {
+        self.size = self.size.min(self.sizes.initial);
+    }
+
+    /// Learns from the response to a request of this `cost`, which was sent behind `ahead` others.
+    pub(super) fn measure(&mut self, ahead: usize, cost: usize, latency: Duration, now: Moment) {
+        // The round trip must be able to rise: a smaller window does not help against distance, or
+        // against the load of other clients.
+        if ahead < self.sizes.min || latency < self.round_trip {
+            self.round_trip = latency;
+        }
+        self.latency = latency;
+        let (served, size) = (ahead + cost, self.size(now));
+        let served_in = |time: Duration| {
+            let count = served as u128 * time.as_nanos() / latency.as_nanos().max(1);
+            usize::try_from(count).unwrap_or(usize::MAX)
+        };
+        let high = self.round_trip * 2 + HIGH_DELAY;
+        let size = if latency > high {
+            size.min(served_in(high))
+        } else if served * 4 >= size {
+            size.max(served_in(self.round_trip * 3 / 2 + LOW_DELAY).min(served * 2))
+        } else {
+            return;
+        };
+        self.size = size.clamp(self.sizes.min, self.sizes.max);
+        self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Moment = Moment::from_nanos(1);
+
+    /// Fills the window `rounds` times, and returns its size. The server takes `rate` requests a
+    /// second.
+    fn size_after(window: &mut Window, rounds: u32, round_trip_ms: u64, rate: u64) -> usize {
+        for _ in 0..rounds {
+            for ahead in 0..window.size(START) {
+                let micros = round_trip_ms * 1000 + (ahead as u64 + 1) * 1_000_000 / rate;
+                window.measure(ahead, 1, Duration::from_micros(micros), START);
+            }
+        }
+        window.size(START)
+    }
+
+    #[test]
+    fn the_window_follows_the_servers_rate() {
+        let mut window = Window::new(Sizes::default());
+        assert_eq!(size_after(&mut window, 4, 5, 100_000), 1024);
+        assert_eq!(size_after(&mut window, 9, 5, 100_000), 2048);
+        assert!((100..200).contains(&size_after(&mut window, 1, 5, 900)));
+        assert!((16..50).contains(&size_after(&mut window, 9, 5, 50)));
+    }
+
+    #[test]
+    fn a_server_that_has_become_distant_gets_a_large_window() {
+        let mut window = Window::new(Sizes::default());
+        size_after(&mut window, 1, 1, 100_000);
+        assert_eq!(size_after(&mut window, 8, 500, 100_000), 2048);
+    }
+
+    #[test]
+    fn single_requests_neither_grow_a_window_nor_keep_it_large() {
+        let mut window = Window::new(Sizes::default());
+        size_after(&mut window, 9, 1, 100_000);
+        let at = |tenths: u64| START + Duration::from_millis(100 * tenths);
+        (0..10).for_each(|time| window.measure(0, 1, Duration::from_millis(1), at(time)));
+        assert_eq!(window.size(at(10)), 64);
+    }
+}

@@ -1,0 +1,121 @@
+//! What flow control needs to know about a request that has to wait: how urgent it is, how long its
+//! caller waits, and whether it is still wanted at its turn.
+
+use super::background_jobs::BackgroundJob;
+use super::jobs::MarkerStage;
+use super::{Machine, ReplyTo, Request};
+use crate::base::clock::Moment;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::decisions::wait_table::WaitTask;
+use crate::protocol::Change;
+
+/// The order in which requests leave a backlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    Renewal,
+    /// Any other request for a lock that is held, such as a drop-in's `extend`.
+    Holding,
+    Release,
+    Cancel,
+    /// A request that keeps a waiter's place, or a watch, up to date.
+    Poll,
+    /// The first request of a call.
+    Attempt,
+}
+
+impl Priority {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Renewal, Self::Holding, Self::Release, Self::Cancel, Self::Poll, Self::Attempt];
+
+    pub(crate) fn of(reply_to: &ReplyTo, request: &Request) -> Self {
+        use MarkerStage::{AfterBusy, BeforeAttempt};
+        match (reply_to, request) {
+            (_, Request::Release { .. }) if planted_bug::is_active(PlantedBug::ReleasesLast) => {
+                Self::Attempt
+            }
+            (_, Request::Withdraw { .. }) if planted_bug::is_active(PlantedBug::CancelsLast) => {
+                Self::Attempt
+            }
+            (ReplyTo::Renew { .. }, _) => Self::Renewal,
+            (_, Request::Release { .. } | Request::RetryRelease { .. }) => Self::Release,
+            (_, Request::Expire(request)) if request.change == Change::Release => Self::Release,
+            (_, Request::Withdraw { .. }) => Self::Cancel,
+            (ReplyTo::Wait { .. } | ReplyTo::Watch { .. } | ReplyTo::HolderLookup { .. }, _) => {
+                Self::Poll
+            }
+            (ReplyTo::Attempt { claim, .. }, _)
+                if claim.follows_offer || claim.is_marker || claim.adopts.is_some() =>
+            {
+                Self::Holding
+            }
+            (ReplyTo::Attempt { .. }, _)
+            | (ReplyTo::DoneMarker { stage: BeforeAttempt | AfterBusy, .. }, _) => Self::Attempt,
+            _ => Self::Holding,
+        }
+    }
+}
+
+impl Machine {
+    /// Until when a request with this deadline may wait in a backlog. One that would only be retried
+    /// waits for as long as its caller does, so that it keeps its place.
+    pub(crate) fn send_by(&self, reply_to: &ReplyTo, deadline: Moment) -> Moment {
+        let until = |waiter: u64| self.waits.table.until(waiter).unwrap_or(deadline);
+        match reply_to {
+            ReplyTo::Attempt { caller, .. } => {
+                let waiter = self.attempts.get(caller).and_then(|attempt| attempt.waiter);
+                waiter.map_or(deadline, until).max(deadline)
+            }
+            ReplyTo::Wait { task: WaitTask::Join { id, .. }, .. } => until(*id),
+            ReplyTo::Release { lease } => deadline.min(self.release_limit(*lease)),
+            ReplyTo::BackgroundJob(job) => match self.background_jobs.get(*job) {
+                Some(BackgroundJob::CancelOnTimeout(_)) => deadline,
+                _ => Moment::NEVER,
+            },
+            ReplyTo::Wait { .. } | ReplyTo::Watch { .. } => Moment::NEVER,
+            _ => deadline,
+        }
+    }
+
+    /// Brings a request up to date as it leaves a backlog. Returns false if nobody wants it any more.
+    /// A waiter that has left must not be in it, as its cancel may have been sent already.
+    pub(crate) fn prepare_to_send(
+        &mut self,
+        reply_to: &mut ReplyTo,
+        request: &mut Request,
+        now: Moment,
+    ) -> bool {
+        self.now = now;
+        let table = &mut self.waits.table;
+        match reply_to {
+            _ if planted_bug::is_active(PlantedBug::UnwantedRequestSent) => true,
+            ReplyTo::Attempt { caller, claim } => {
+                if let Some(waiter) = self.attempts.get(caller).and_then(|attempt| attempt.waiter) {
+                    table.note_sent(waiter, claim, now);
+                }
+                true
+            }
+            ReplyTo::Wait { task: WaitTask::Join { id, claim }, .. } => {
+                table.note_sent(*id, claim, now)
+            }
+            ReplyTo::Wait { task: WaitTask::Poll { ids, claims }, .. } => {
+                let all = std::mem::take(ids).into_iter().zip(std::mem::take(claims));
+                (*ids, *claims) = all.filter(|(id, of)| table.note_sent(*id, of, now)).unzip();
+                *request = Request::Poll { claims: claims.clone() };
+                !ids.is_empty()
+            }
+            ReplyTo::Token { call } => {
+                self.update_age(*call, request);
+                true
+            }
+            ReplyTo::Watch { call } => self.watches.contains_key(call),
+            ReplyTo::DoneMarker { caller, .. }
+            | ReplyTo::Replace { caller }
+            | ReplyTo::Replicate { caller, .. } => self.pending_acquires.contains_key(caller),
+            ReplyTo::HolderLookup { name } => {
+                let mut callers = self.holder_lookups.get(name).into_iter().flatten();
+                callers.any(|caller| self.pending_acquires.contains_key(caller))
+            }
+            _ => true,
+        }
+    }
+}
