@@ -279,6 +279,13 @@ impl Error {
         error
     }
 
+    /// Makes the error of a server's outage that of a request which was still waiting to be sent.
+    #[must_use]
+    pub(crate) fn behind_backlog(mut self, count: usize) -> Self {
+        self.0.what = format!("{}, and this client has a backlog of {count} for it", self.0.what);
+        self
+    }
+
     pub(crate) fn is_backlog(&self) -> bool {
         self.0.is_backlog
     }

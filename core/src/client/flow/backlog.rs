@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{CLAIMS_PER_REQUEST, Flow};
+use super::{CLAIMS_PER_REQUEST, Flow, Server};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::log_record::LogRecord;
@@ -17,7 +17,7 @@ use crate::protocol::{Claim, Protocol, Request, RequestId};
 /// How many leases one renewal from the backlog has at most.
 const MAX_BATCH: usize = 200;
 /// A request with this much time left is sent, however long the last response took.
-const ENOUGH_TIME: Duration = Duration::from_millis(400);
+const ENOUGH_TIME: Duration = Duration::from_secs(1);
 /// A server that is quiet for a shorter time is busy, and not gone.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
 /// An overload ends when the backlog is empty, and no request was late for this long.
@@ -42,6 +42,11 @@ pub(super) struct Unsent {
 }
 
 impl Unsent {
+    /// When the request fails if its server stays quiet.
+    fn silent_at(&self, server: &Server) -> Moment {
+        server.quiet_since + self.timeout.max(SHORTEST_SILENCE)
+    }
+
     fn renewed(&self) -> Option<&Arc<Claim>> {
         self.request.renewed().first().filter(|_| self.priority == Priority::Renewal)
     }
@@ -172,10 +177,13 @@ impl Client {
         if let Some(claim) = unsent.renewed() {
             return self.send_renewals(claim, unsent.server);
         }
-        let deadline = (now + unsent.timeout).min(unsent.deadline.max(unsent.send_by));
-        let latency = self.flow.0.servers[unsent.server].window.latency;
-        let needed = (latency * 2).min(ENOUGH_TIME).min(unsent.timeout * 3 / 4);
-        if deadline.since(now) <= needed && !self.machine.is_releasing_all() {
+        let (server, latest) =
+            (&self.flow.0.servers[unsent.server], unsent.deadline.max(unsent.send_by));
+        // A silent server gains no time by the backlog.
+        let deadline =
+            (now + unsent.timeout).min(unsent.silent_at(server)).clamp(unsent.deadline, latest);
+        let needed = (server.window.latency * 2).min(ENOUGH_TIME).min(unsent.timeout * 3 / 4);
+        if latest.since(now) <= needed && !self.machine.is_releasing_all() {
             // The response would probably come too late, and the request would then need a cancel.
             return self.flow.0.keep(id, unsent);
         }
@@ -197,7 +205,8 @@ impl Client {
     fn send_renewals(&mut self, first: &Arc<Claim>, at: usize) {
         let (server, now) = (&self.flow.0.servers[at], self.now);
         let wanted = server.destination.1;
-        let most = MAX_BATCH.min(server.window.size(now) * CLAIMS_PER_REQUEST / 2);
+        // A batch takes a quarter of the window at most, so that the window can still shrink.
+        let most = MAX_BATCH.min(server.window.size(now) * CLAIMS_PER_REQUEST / 4);
         let mut claims = vec![first.clone()];
         while claims.len() < most
             && let Some((id, next, _)) = self.flow.0.first_renewal(at)
@@ -220,12 +229,10 @@ impl Client {
         let (flow, now) = (&mut self.flow.0, self.now);
         let Some(unsent) = flow.unsent.get_mut(&id) else { return };
         let server = &flow.servers[unsent.server];
-        let silent_at = server.quiet_since + unsent.timeout.max(SHORTEST_SILENCE);
+        let silent_at = unsent.silent_at(server);
         let count = server.backlog().max(1);
-        let outage = server.failure.clone().or_else(|| {
-            let what = "the server did not answer in time, and this request was still in a backlog";
-            (silent_at <= now).then(|| Error::unavailable(format!("{what} of {count}")))
-        });
+        let silence = || Error::unavailable("the server did not answer in time");
+        let outage = server.failure.clone().or_else(|| (silent_at <= now).then(silence));
         unsent.check_at = silent_at.min(unsent.send_by);
         let (check_at, priority) = (unsent.check_at, unsent.priority);
         // The cancel at a timeout gets little time, and goes on in the background.
@@ -241,7 +248,8 @@ impl Client {
         if now < check_at && !is_active(PlantedBug::BacklogTimesOut) {
             self.flow.0.checks.insert((check_at, id));
         } else if let Some(unsent) = self.flow.0.remove(id) {
-            self.fail_unsent(id, &unsent.request, outage.unwrap_or_else(|| Error::backlog(count)));
+            let error = outage.map_or_else(|| Error::backlog(count), |of| of.behind_backlog(count));
+            self.fail_unsent(id, &unsent.request, error);
         }
     }
 

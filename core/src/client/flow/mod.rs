@@ -138,11 +138,11 @@ impl Client {
     fn take_permit(&mut self, id: RequestId, request: &Request, server: usize, priority: Priority) {
         let (cost, sent) = (self.cost_of(request), self.now);
         let Some(entry) = self.requests.get_mut(id) else { return };
-        let in_flight = &mut self.flow.0.servers[server].in_flight;
-        let ahead = in_flight.iter().sum();
+        let Server { in_flight, served, .. } = &mut self.flow.0.servers[server];
+        let (ahead, served) = (in_flight.iter().sum(), *served);
         in_flight[priority as usize] += cost;
         entry.permit.0 =
-            Some(Permit { server, priority, cost, ahead, sent, is_join_on_lane: false });
+            Some(Permit { server, priority, cost, ahead, served, sent, is_join_on_lane: false });
     }
 
     /// Frees the room of a request that has its last response.

@@ -25,6 +25,8 @@ pub(in crate::client) struct Permit {
     pub(super) cost: usize,
     /// The cost of the requests that were in flight when this one was sent.
     pub(super) ahead: usize,
+    /// The value of [`Server::served`] at that moment.
+    pub(super) served: usize,
     pub(super) sent: Moment,
     /// Whether the request is a waiter's first attempt, on the lane of an event loop.
     pub(super) is_join_on_lane: bool,
@@ -38,6 +40,8 @@ pub(super) struct Server {
     /// The cost of the requests in flight, by priority.
     pub(super) in_flight: [usize; Priority::ALL.len()],
     pub(super) joins_on_lanes: usize,
+    /// The cost of all requests that the server has answered. It wraps around.
+    pub(super) served: usize,
     /// The backlog, by priority. Renewals are sorted by their lease's expiry, and others by age.
     pub(super) queues: [BTreeSet<(Moment, RequestId)>; Priority::ALL.len()],
     /// When the server last answered, or the backlog began.
@@ -53,6 +57,7 @@ impl Server {
             window: Window::new(sizes),
             in_flight: Default::default(),
             joins_on_lanes: 0,
+            served: 0,
             queues: Default::default(),
             quiet_since: Moment::PAST,
             failure: None,
@@ -122,7 +127,9 @@ impl Server {
             None if now <= permit.sent => {}
             None => {
                 (self.quiet_since, self.failure) = (now, None);
-                self.window.measure(permit.ahead, permit.cost, now.since(permit.sent), now);
+                self.served = self.served.wrapping_add(permit.cost);
+                let served = self.served.wrapping_sub(permit.served);
+                self.window.measure(permit.ahead, served, now.since(permit.sent), now);
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::base::clock::Moment;
 
 /// A window grows while requests queue at the server for less than this.
-const LOW_DELAY: Duration = Duration::from_millis(50);
+const LOW_DELAY: Duration = Duration::from_millis(25);
 /// A window shrinks if they queue for longer than this. The gap absorbs late reads by a busy host.
 const HIGH_DELAY: Duration = Duration::from_millis(150);
 /// A size that no response has confirmed for this long is forgotten.
@@ -56,15 +56,16 @@ impl Window {
         self.size = self.size.min(self.sizes.initial);
     }
 
-    /// Learns from the response to a request of this `cost`, which was sent behind `ahead` others.
-    pub(super) fn measure(&mut self, ahead: usize, cost: usize, latency: Duration, now: Moment) {
+    /// Learns from the response to a request that was sent with `ahead` others in flight. Meanwhile the
+    /// server has `served` this many, which is fewer if the request has overtaken some.
+    pub(super) fn measure(&mut self, ahead: usize, served: usize, latency: Duration, now: Moment) {
         // The round trip must be able to rise: a smaller window does not help against distance, or
         // against the load of other clients.
         if ahead < self.sizes.min || latency < self.round_trip {
             self.round_trip = latency;
         }
         self.latency = latency;
-        let (served, size) = (ahead + cost, self.size(now));
+        let size = self.size(now);
         let served_in = |time: Duration| {
             let count = served as u128 * time.as_nanos() / latency.as_nanos().max(1);
             usize::try_from(count).unwrap_or(usize::MAX)
@@ -94,7 +95,7 @@ mod tests {
         for _ in 0..rounds {
             for ahead in 0..window.size(START) {
                 let micros = round_trip_ms * 1000 + (ahead as u64 + 1) * 1_000_000 / rate;
-                window.measure(ahead, 1, Duration::from_micros(micros), START);
+                window.measure(ahead, ahead + 1, Duration::from_micros(micros), START);
             }
         }
         window.size(START)

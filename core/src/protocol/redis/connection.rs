@@ -342,6 +342,13 @@ impl<T> ConnectionState<T> {
         RequestId(self.last_id)
     }
 
+    /// Gives the request that was sent last until `deadline`, if its own is earlier.
+    pub(crate) fn prolong_last_request(&mut self, deadline: Moment) {
+        if let Some(Request { times, .. }) = self.outstanding.back_mut() {
+            times.deadline = times.deadline.max(deadline);
+        }
+    }
+
     /// The bytes that are to be written.
     pub fn to_write(&self) -> &[u8] {
         &self.unsent

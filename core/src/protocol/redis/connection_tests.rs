@@ -179,6 +179,22 @@ fn the_first_reply_sets_the_round_trip_behind_a_proxy() {
 }
 
 #[test]
+fn a_late_request_costs_its_connection_only_if_the_replies_have_stopped() {
+    for (last_reply_ms, is_usable) in [(1_900, true), (1_000, false)] {
+        let mut state = new_connection();
+        for number in 1..=3 {
+            state.call(calls().into_iter().next().unwrap(), times(2), number);
+        }
+        for ms in [1, last_reply_ms] {
+            feed(&mut state, &marked("1"));
+            state.measure_round_trip(START + Duration::from_millis(ms));
+        }
+        assert_eq!(state.expire(START + Duration::from_secs(2)), [3]);
+        assert_eq!(state.is_usable(), is_usable);
+    }
+}
+
+#[test]
 fn requests_behind_a_failed_login_fail() {
     let mut state = ConnectionState::new(&[Command::new("AUTH")], ROUND_TRIP, times(5));
     state.call(calls().into_iter().next().unwrap(), times(5), 1);

@@ -302,10 +302,11 @@ impl Servers {
         now: Moment,
     ) {
         let Some(round) = self.replicating.rounds.get_mut(&number) else { return };
-        let state = self.connections.get(&number).and_then(|connection| connection.state.as_ref());
+        let state =
+            self.connections.get_mut(&number).and_then(|connection| connection.state.as_mut());
         // A further command would keep the ended connection from being closed.
         if let (Some(why), Err(_), Step::Wait | Step::Count(_)) =
-            (state.and_then(ConnectionState::why_ended), &result, step)
+            (state.as_deref().and_then(ConnectionState::why_ended), &result, step)
         {
             let failure = Err(why.clone());
             return self.finish_round(number, &failure, now);
@@ -313,6 +314,10 @@ impl Servers {
         let (wanted, deadline) = (round.wanted, round.deadline);
         match step {
             Step::Renew { request, at, count } => {
+                // WAIT begins only after the last renewal, which takes long on a busy server.
+                if let Some(state) = state.filter(|_| result.is_ok()) {
+                    state.prolong_last_request(deadline.min(now + FIRST_WAIT) + WAIT_GRACE);
+                }
                 let Some(job) = round.jobs.get_mut(&request) else { return };
                 let mode = PushMode::None;
                 let exchange =
