@@ -22,7 +22,7 @@ help:
 	@echo "make generated   writes the WebAssembly modules again after a change of the core or of a dependency"
 	@echo "make test-PART   one part alone: $(PARTS:test-%=%)"
 	@echo "make model       ten million states of the scripts and the client's logic, and random paths"
-	@echo "make sim         the client under simulated faults, for a minute: SECONDS=60 BACKEND=; SEED= repeats one run"
+	@echo "make sim         the client under simulated faults, for a minute: SECONDS=60 BACKEND= LOAD=PileUp; SEED= repeats one run"
 	@echo "make torture     random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
 	@echo "make fuzz        parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
 	@echo "make docs        the manual and the API reference as a site with search, in target/site"
@@ -85,7 +85,7 @@ model:
 
 sim:
 	@$(WITH_RUST) cargo run --locked --profile sim -p fencelock-sim -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \
-		$(if $(BACKEND),--backend $(BACKEND)) $(if $(BUG),--bug $(BUG))
+		$(if $(BACKEND),--backend $(BACKEND)) $(if $(LOAD),--load $(LOAD)) $(if $(BUG),--bug $(BUG))
 
 torture: setup
 	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/test/torture.sh

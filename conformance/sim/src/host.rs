@@ -237,6 +237,9 @@ impl Host {
             forced: BTreeMap::new(),
             answers: Vec::new(),
         };
+        if plan.has(Feature::SmallWindow) {
+            process.client.set_window(1);
+        }
         if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
             process.client.open_lanes_eagerly();
             process.kinds = CallerKinds::native(Rng::new(self.rng.bits(), 0));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
-    BACKENDS, Backend, Failure, Feature, Plan, Search, Tally, run_with_timeline, shrink,
+    BACKENDS, Backend, Failure, Feature, Load, Plan, Search, Tally, run_with_timeline, shrink,
 };
 
 // The system's allocator would take a large part of each run, as Lua also allocates through it.
@@ -21,6 +21,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
 --periodic    runs only the seeds with a periodic job
 --pause       runs only the seeds with recovery_pause
+--load NAME   tests flow control: PileUp has a crowd on slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
 --bug NAME    plants a bug in the client";
 
@@ -53,6 +54,7 @@ struct Options {
     threads: Option<u64>,
     backend: Option<Backend>,
     bug: Option<PlantedBug>,
+    load: Load,
     /// Whether to print every event of the run.
     timeline: bool,
     /// Whether to list failing seeds without shrinking them, until the time is over.
@@ -66,7 +68,10 @@ fn parse() -> Result<Options, String> {
     while let Some(word) = words.next() {
         let number = |text: &str| text.parse().ok();
         let bug = |name: &str| BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
+        let loads = [Load::Usual, Load::SmallWindow, Load::PileUp];
+        let load = |name: &str| loads.into_iter().find(|load| format!("{load:?}") == name);
         match word.as_str() {
+            "--load" => options.load = value(&word, words.next(), load)?,
             "--seed" => options.seed = Some(value(&word, words.next(), number)?),
             "--from" => options.from = Some(value(&word, words.next(), number)?),
             "--seconds" => options.seconds = Some(value(&word, words.next(), number)?),
@@ -102,7 +107,9 @@ impl Options {
     /// Prints a failure. Its last line is the command that repeats it, which needs the planted bug.
     fn print(&self, failure: &Failure) {
         let bug = self.bug.map(|bug| format!(" BUG={bug:?}")).unwrap_or_default();
-        println!("{failure}{bug}\n");
+        let load = (self.load != Load::Usual).then(|| format!(" LOAD={:?}", self.load));
+        let load = load.unwrap_or_default();
+        println!("{failure}{load}{bug}\n");
     }
 }
 
@@ -116,9 +123,9 @@ fn main() -> ExitCode {
         }
     };
     let has_passed = match options.seed {
-        Some(seed) => {
-            with_planted_bug(options.bug, || repeat(Plan::new(seed, options.backend), &options))
-        }
+        Some(seed) => with_planted_bug(options.bug, || {
+            repeat(Plan::new(seed, options.backend).under(options.load), &options)
+        }),
         None => search(&options),
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -163,6 +170,7 @@ fn search(options: &Options) -> bool {
         let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };
         search.needs_extras = options.needs_extras;
         search.needed_feature = options.needed_feature;
+        search.load = options.load;
         let mut failures = 0_u64;
         while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
             failures += 1;
@@ -170,7 +178,8 @@ fn search(options: &Options) -> bool {
                 options.print(&shrink(plan, violation));
                 break;
             }
-            println!("{} {}: {violation}", plan.backend.name, plan.seed);
+            let crowd = plan.crowd.map(|crowd| format!(" {crowd:?}")).unwrap_or_default();
+            println!("{} {}{crowd}: {violation}", plan.backend.name, plan.seed);
         }
         ([search.runs, search.leases, failures], search.tally)
     };

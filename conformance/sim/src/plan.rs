@@ -10,6 +10,7 @@ use crate::faults::{
     AIMING_TIME, CLOSE_IDLE_LANES, CUT_AFTER_REQUEST, LOSSY_LINKS, LOST_PACKETS, STRANDED_REQUESTS,
 };
 use crate::kubernetes::Kubernetes;
+use crate::pile_up::Crowd;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
 use crate::rng::Rng;
@@ -110,6 +111,21 @@ pub enum Feature {
     RecoveryPause,
     /// A further client without that option, whose cancels hand locks over in the pause.
     OlderClient,
+    /// Clients with a window of one request; see [`Load::SmallWindow`].
+    SmallWindow,
+}
+
+/// How a run puts flow control to the test.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Load {
+    /// The callers seldom fill a window.
+    #[default]
+    Usual,
+    /// The usual callers and faults, with a window of one request. Calls then take longer than the
+    /// rules expect, so only those about safety count.
+    SmallWindow,
+    /// A [`Crowd`] on slow servers, in place of the usual callers and faults.
+    PileUp,
 }
 
 const FEATURES: [Feature; 17] = {
@@ -175,6 +191,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// A bug that a test has planted outside the client.
     pub defect: Option<Defect>,
+    /// Set for a [`Load::PileUp`].
+    pub crowd: Option<Crowd>,
 }
 
 impl Plan {
@@ -211,6 +229,7 @@ impl Plan {
             features,
             faults,
             defect: None,
+            crowd: None,
         }
         .with_long_fault()
         .with_lagging_replicas(profile.faults)
@@ -219,6 +238,20 @@ impl Plan {
         .with_periodic_job(profile.unsupported)
         .with_connection_faults()
         .with_recovery_pause()
+    }
+
+    /// Changes a seed's plan for this load.
+    #[must_use]
+    pub fn under(mut self, load: Load) -> Self {
+        match load {
+            Load::Usual => {}
+            Load::SmallWindow => self.features.push(Feature::SmallWindow),
+            Load::PileUp => {
+                (self.crowd, self.clients) = (Some(Crowd::of(&self)), 1);
+                (self.features, self.faults) = (Vec::new(), Vec::new());
+            }
+        }
+        self
     }
 
     /// Adds a fault at a random time, and returns it.
@@ -331,6 +364,9 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let url = self.backend.deploy(self.seed).url();
         writeln!(f, "seed {}: {} clients of {url}", self.seed, self.clients)?;
+        if let Some(crowd) = self.crowd {
+            return write!(f, "a pile-up: {crowd:?}");
+        }
         write!(f, "features: {:?}", self.features)?;
         for Fault { name, at, length, .. } in &self.faults {
             write!(f, "\nfault at {:.3} s: {name}, {length:.0?}", at.as_secs_f64())?;

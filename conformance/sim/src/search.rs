@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::plan::{Backend, Feature, Plan};
+use crate::plan::{Backend, Feature, Load, Plan};
 use crate::tally::Tally;
 use crate::timeline::excerpt;
 use crate::violation::{Rule, Violation};
@@ -24,6 +24,8 @@ pub struct Search {
     pub needs_extras: bool,
     /// A feature without which a seed is skipped.
     pub needed_feature: Option<Feature>,
+    /// The load of all runs.
+    pub load: Load,
     /// The number of runs so far.
     pub runs: u64,
     /// The number of leases in those runs.
@@ -41,6 +43,7 @@ impl Search {
             backend,
             needs_extras: false,
             needed_feature: None,
+            load: Load::Usual,
             runs: 0,
             leases: 0,
             tally: Tally::default(),
@@ -50,7 +53,7 @@ impl Search {
     /// Runs seeds until one breaks a rule, for as long as `continues` returns true.
     pub fn next_failure(&mut self, continues: impl Fn(&Self) -> bool) -> Option<(Plan, Violation)> {
         while continues(self) {
-            let plan = Plan::new(self.seed, self.backend);
+            let plan = Plan::new(self.seed, self.backend).under(self.load);
             self.seed = self.seed.wrapping_add(self.step);
             if self.needs_extras && !plan.has_extras()
                 || self.needed_feature.is_some_and(|feature| !plan.has(feature))

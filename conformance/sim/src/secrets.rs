@@ -60,9 +60,14 @@ pub(crate) fn record_log(is_on: bool) {
     LOG.set(is_on.then(String::new));
 }
 
+/// Takes what the clients have logged since the last call; `None` if that is not recorded.
+pub(crate) fn take_log() -> Option<String> {
+    LOG.with_borrow_mut(|log| log.as_mut().map(std::mem::take))
+}
+
 impl Io {
     pub(crate) fn check_log(&mut self) {
-        if let Some(log) = LOG.with_borrow_mut(|log| log.as_mut().map(std::mem::take)) {
+        if let Some(log) = take_log() {
             log.lines().for_each(|line| self.check_secrets("the log", line));
         }
     }

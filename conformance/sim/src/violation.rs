@@ -49,8 +49,19 @@ pub enum Rule {
     OneServer,
     /// No error and no log line shows a password, or the token of a detached lease.
     Secrecy,
+    /// A busy server gets no needless connection, and no request that nobody wants any more.
+    NoWaste,
     /// The client neither panics nor spins.
     NoCrash,
+}
+
+impl Rule {
+    /// Whether the rule holds however long requests wait before they are sent.
+    pub(crate) fn is_about_safety(self) -> bool {
+        use Rule::{Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash};
+        [Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash]
+            .contains(&self)
+    }
 }
 
 /// A broken rule.

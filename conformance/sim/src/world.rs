@@ -39,12 +39,28 @@ pub struct Outcome {
 
 /// Runs a plan, and checks every [`Rule`].
 pub fn run(plan: &Plan) -> Outcome {
-    World::new(plan, false).run()
+    carry_out(plan, false)
 }
 
 /// As [`run`], and records the timeline.
 pub fn run_with_timeline(plan: &Plan) -> Outcome {
-    World::new(plan, true).run()
+    carry_out(plan, true)
+}
+
+fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
+    if let Some(crowd) = plan.crowd {
+        return crate::pile_up::run(plan, crowd, has_timeline);
+    }
+    let mut outcome = World::new(plan, has_timeline).run();
+    if std::env::var("ALL_RULES").is_ok() {
+        return outcome;
+    }
+    // What is left at the very end is no matter of timing.
+    let is_late = |found: &mut Violation| !found.rule.is_about_safety() && found.at < CLEAN_UP_TIME;
+    if plan.has(Feature::SmallWindow) && outcome.violation.take_if(is_late).is_some() {
+        outcome.tally.count("small window: ended early by a rule about time");
+    }
+    outcome
 }
 
 pub(crate) struct World<'a> {

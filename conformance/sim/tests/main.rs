@@ -5,6 +5,7 @@
 mod directed;
 mod kubernetes;
 mod pause;
+mod pile_ups;
 mod planted;
 mod postgres;
 mod redis;

@@ -168,7 +168,10 @@ SEARCH = [
     dataclasses.replace(_long(ci.REFERENCE), name="search-reference"),
     script(
         "search-sim",
-        f'"$CARGO_TARGET_DIR/sim/sim" --seconds "{_SECONDS}"',
+        " && ".join(
+            f'"$CARGO_TARGET_DIR/sim/sim" --load {load} --seconds "$(({_SECONDS} / {part} + 1))"'
+            for load, part in [("Usual", 2), ("SmallWindow", 4), ("PileUp", 4)]
+        ),
         "build-searches",
         Pool.ALONE,
     ),

@@ -42,8 +42,8 @@ impl Transaction<'_> {
         let Some(Tidying { mut floor, .. }) = self.due_tidying().filter(|_| !self.pauses()) else {
             return Ok(false);
         };
-        assert!(self.tables.locks.len() < 500, "the fake PostgreSQL tidies only one page of locks");
         let old = self.now - HOUR;
+        // The real function takes one call for each 500 locks.
         for (name, mut lock) in self.tables.locks.clone() {
             let is_in_use = lock.fence >= old || lock.token.is_some() && lock.until >= old;
             if is_in_use || self.database.row_locks.updated.contains(&name) {

@@ -1,0 +1,212 @@
+//! What the program does in a pile-up, and when.
+
+use std::time::Duration;
+
+use fencelock::portable::CallerKind;
+
+use super::throttle::name_of;
+use crate::deployment::{Deployment, Handover};
+use crate::ms;
+use crate::plan::{Feature, Plan};
+use crate::rng::Rng;
+
+/// When the servers become twenty times slower, and the crowd comes.
+pub(super) const SLOW_AT: Duration = ms(8_000);
+/// How many seconds of the servers' time one request of each caller takes in all. That is more than
+/// the response timeout, and than a short lease's TTL.
+const CROWD_SECONDS: u32 = 7;
+/// How long a call may take that has to pass a backlog.
+pub(super) const PROMPT: Duration = ms(3_000);
+
+/// What the callers of a pile-up do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crowd {
+    /// Each tries a free lock, with a timeout.
+    Tries,
+    /// Each waits for a lock of its own, and the connections break.
+    Waiters,
+    /// All wait for one lock.
+    Queue,
+    /// Each waits, and gives up: at once, or after the connections have broken.
+    Leavers,
+    /// Each has a long lease, and the connections break.
+    Holders,
+    /// Each tries a lock on a node of a cluster that is silent.
+    AtSilentNode,
+}
+
+/// What must become of an acquire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wish {
+    /// It gets its lease, and keeps it until a [`Step::Release`].
+    Hold { is_shared: bool },
+    /// It waits without a limit, and gets the lock in its turn.
+    Wait,
+    /// It gets the free lock within this time, or an error that names the backlog.
+    Try(Duration),
+    /// It gets the free lock promptly.
+    Probe,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    Acquire {
+        lock: u32,
+        ttl: Duration,
+        wish: Wish,
+    },
+    /// The other client takes a lock.
+    Block(u32),
+    Unblock(u32),
+    Release(u32),
+    GiveUp(u32),
+    /// The servers must have no waiter for this lock.
+    ExpectNoWaiter(u32),
+    SlowDown,
+    BreakConnections,
+    StallFirstNode(Duration),
+}
+
+/// All that a seed chooses for a pile-up.
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) crowd: Crowd,
+    /// About how many of the client's requests a node serves in a second.
+    pub(super) rate: u32,
+    pub(super) time_per_name: Duration,
+    pub(super) caller: CallerKind,
+    /// A fixed size for the client's windows.
+    pub(super) window: Option<usize>,
+    /// The steps with their times, the last one first.
+    pub(super) steps: Vec<(Duration, Step)>,
+}
+
+impl Crowd {
+    pub(crate) fn of(plan: &Plan) -> Self {
+        use Crowd::{AtSilentNode, Holders, Leavers, Queue, Tries, Waiters};
+        let all = [Tries, Waiters, Queue, Leavers, Holders, AtSilentNode];
+        Rng::new(plan.seed, 20).pick(&all[..5 + usize::from(plan.backend.name == "cluster")])
+    }
+}
+
+impl Script {
+    pub(super) fn new(plan: &Plan, crowd: Crowd, servers: &dyn Deployment) -> Self {
+        let mut rng = Rng::new(plan.seed, 21);
+        let rate = rng.pick(&[50, 50, 100, 150]);
+        let names_per_request = match plan.backend.name {
+            "postgres" | "pooler" => 1,
+            _ if crowd == Crowd::Leavers => 7,
+            _ => 4,
+        };
+        let callers = [CallerKind::Hosted, CallerKind::Loop(1), CallerKind::Thread];
+        let mut script = Self {
+            crowd,
+            rate,
+            time_per_name: ms(1_000) / (rate * names_per_request),
+            // Threads have no order among each other.
+            caller: rng.pick(&callers[..if crowd == Crowd::Queue { 2 } else { 3 }]),
+            window: rng.pick(&[None, None, Some(8)]),
+            steps: vec![(SLOW_AT, Step::SlowDown)],
+        };
+        let on_shard = |shard, first: u32| {
+            let is_there = move |lock: &u32| {
+                servers.shard_of_lock(&name_of(*lock)).is_none_or(|its| its == shard)
+            };
+            (first..).filter(is_there)
+        };
+        let callers: Vec<_> = on_shard(0, 1_000).take((rate * CROWD_SECONDS) as usize).collect();
+        let busy_at = script.add_crowd(&callers, servers, &mut rng);
+        let others = on_shard(usize::from(crowd == Crowd::AtSilentNode), 0);
+        script.add_bystanders(&others.take(15).collect::<Vec<_>>(), busy_at, servers, &mut rng);
+        script.steps.sort_by_key(|(at, _)| *at);
+        script.steps.reverse();
+        script
+    }
+
+    fn add(&mut self, at: Duration, locks: &[u32], step: impl Fn(u32) -> Step) {
+        self.steps.extend(locks.iter().map(|&lock| (at, step(lock))));
+    }
+
+    fn acquire(&mut self, at: Duration, locks: &[u32], ttl_ms: u64, wish: Wish) {
+        self.add(at, locks, |lock| Step::Acquire { lock, ttl: ms(ttl_ms), wish });
+    }
+
+    /// Adds the crowd's steps, and returns when its longest backlog begins.
+    fn add_crowd(&mut self, locks: &[u32], servers: &dyn Deployment, rng: &mut Rng) -> Duration {
+        let after = |seconds: u64| SLOW_AT + Duration::from_secs(seconds);
+        match self.crowd {
+            Crowd::Tries | Crowd::AtSilentNode => {
+                if self.crowd == Crowd::AtSilentNode {
+                    self.steps.push((SLOW_AT, Step::StallFirstNode(ms(8_000))));
+                }
+                self.acquire(SLOW_AT, locks, 30_000, Wish::Try(ms(rng.pick(&[1_000, 5_000]))));
+            }
+            Crowd::Waiters => {
+                self.add(ms(500), locks, Step::Block);
+                self.acquire(SLOW_AT, locks, 30_000, Wish::Wait);
+                self.steps.push((after(rng.number(8..14)), Step::BreakConnections));
+                self.add(after(20), locks, Step::Unblock);
+            }
+            Crowd::Queue => {
+                // On the other backends, each turn takes a poll, or reads the whole queue.
+                let is_pushed = servers.profile().handover == Handover::Message;
+                let (lock, count) = (&locks[..1], if is_pushed { locks.len() } else { 30 });
+                self.add(ms(500), lock, Step::Block);
+                self.acquire(SLOW_AT, &lock.repeat(count), 30_000, Wish::Wait);
+                // These come while the backlog is worked off, and just as it ends.
+                for tenths in (0..if is_pushed { 150 } else { 5 }).step_by(2) {
+                    self.acquire(SLOW_AT + ms(100 * tenths), lock, 30_000, Wish::Wait);
+                }
+                self.add(after(20), lock, Step::Unblock);
+            }
+            Crowd::Leavers => {
+                let (at_once, later) = locks.split_at(locks.len() / 4);
+                self.add(ms(500), locks, Step::Block);
+                self.acquire(ms(5_000), later, 30_000, Wish::Wait);
+                self.acquire(SLOW_AT, at_once, 30_000, Wish::Wait);
+                self.add(SLOW_AT + ms(1), at_once, Step::GiveUp);
+                self.steps.push((after(4), Step::BreakConnections));
+                self.add(after(5), later, Step::GiveUp);
+                self.add(after(35), locks, Step::ExpectNoWaiter);
+                self.add(after(36), locks, Step::Unblock);
+                return after(5);
+            }
+            Crowd::Holders => {
+                let is_shared = !servers.profile().unsupported.contains(&Feature::Readers);
+                self.acquire(ms(500), locks, 120_000, Wish::Hold { is_shared });
+                self.steps.push((SLOW_AT, Step::BreakConnections));
+            }
+        }
+        SLOW_AT
+    }
+
+    /// Adds the calls that the crowd must not hurt.
+    fn add_bystanders(
+        &mut self,
+        locks: &[u32],
+        busy_at: Duration,
+        servers: &dyn Deployment,
+        rng: &mut Rng,
+    ) {
+        let hold = Wish::Hold { is_shared: false };
+        let ttl_ms = if servers.profile().notices_silence_late { 10_000 } else { 5_000 };
+        for (round, locks) in (1..).zip(locks.chunks(5)) {
+            let [short, spare, waited, free, warm] = [0, 1, 2, 3, 4].map(|at| &locks[at..=at]);
+            let at = busy_at + ms(1_000 + 500 * round);
+            self.acquire(rng.millis(3_000..5_000), short, ttl_ms, hold);
+            self.acquire(ms(4_000), spare, 30_000, hold);
+            self.acquire(ms(4_000 + 100 * round), warm, 30_000, Wish::Probe);
+            self.add(at, spare, Step::Release);
+            // A cancel waits behind a crowd's cancels, and an attempt behind its attempts.
+            if matches!(self.crowd, Crowd::Waiters | Crowd::Queue | Crowd::Holders) {
+                self.add(ms(500), waited, Step::Block);
+                self.acquire(ms(4_000), waited, 30_000, Wish::Wait);
+                self.add(at, waited, Step::GiveUp);
+                self.add(at + PROMPT, waited, Step::ExpectNoWaiter);
+            }
+            if matches!(self.crowd, Crowd::Leavers | Crowd::Holders | Crowd::AtSilentNode) {
+                self.acquire(at, free, 30_000, Wish::Probe);
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! A pile-up costs no lease, and the simulator notices if a rule of flow control is removed.
+
+use fencelock::model::PlantedBug;
+use fencelock_sim::{BACKENDS, Backend, Crowd, Load, Plan, Rule};
+use fencelock_testserver::report::seed;
+
+use crate::directed::assert_no_rule_is_broken;
+use crate::planted::{Bug, assert_finds};
+
+fn pile_ups(backend: &str, crowd: Crowd, first_seed: u64) -> impl Iterator<Item = Plan> {
+    let plan = move |seed| Plan::new(seed, Backend::named(backend)).under(Load::PileUp);
+    (first_seed..).map(move |seed| Plan { crowd: Some(crowd), ..plan(seed) })
+}
+
+#[test]
+fn no_crowd_costs_a_lease() {
+    for backend in BACKENDS {
+        for crowd in [Crowd::Tries, Crowd::Waiters, Crowd::Queue, Crowd::Leavers, Crowd::Holders] {
+            assert_no_rule_is_broken(pile_ups(backend.name, crowd, seed()).take(1));
+        }
+    }
+}
+
+#[test]
+fn faults_break_no_rule_of_safety_if_most_requests_wait_in_a_backlog() {
+    let plans = (seed()..).map(|seed| Plan::new(seed, None).under(Load::SmallWindow));
+    assert_no_rule_is_broken(plans.take(30));
+}
+
+macro_rules! finds {
+    ($($test:ident: $bug:ident, $backend:literal, $crowd:ident, $rule:ident;)*) => {$(
+        #[test]
+        fn $test() {
+            let plans = pile_ups($backend, Crowd::$crowd, 0).take(30);
+            assert_finds(Bug::Client(PlantedBug::$bug), Rule::$rule, plans);
+        }
+    )*};
+}
+
+finds! {
+    finds_a_client_without_a_window: WindowUnlimited, "redis", Holders, LeaseIsKept;
+    finds_renewals_behind_other_requests: RenewalsLast, "redis", Waiters, LeaseIsKept;
+    finds_a_short_lease_behind_long_ones: RenewalsUnsorted, "redis", Holders, LeaseIsKept;
+    finds_releases_behind_attempts: ReleasesLast, "redis", Waiters, Progress;
+    finds_cancels_behind_attempts: CancelsLast, "redis", Waiters, NothingLeft;
+    finds_attempts_that_starve: AttemptsStarve, "redis", Leavers, Progress;
+    finds_a_cancel_that_overtakes_its_attempt: CancelOvertakesBacklog, "redis", Leavers, NoWaste;
+    finds_polls_for_waiters_that_have_left: UnwantedRequestSent, "redis", Leavers, NoWaste;
+    finds_a_backlog_that_overtakes_a_lane: BacklogOvertakesLane, "redis", Queue, Order;
+    finds_a_lane_that_overtakes_a_backlog: LaneOvertakesBacklog, "redis", Queue, Order;
+    finds_a_backlog_that_starts_over: BacklogTimesOut, "redis", Queue, Order;
+    finds_a_node_that_delays_the_others: WindowSharedByNodes, "cluster", AtSilentNode, Progress;
+    finds_a_busy_server_that_counts_as_silent: BusyServerSilent, "redis", Tries, NoWaste;
+}
