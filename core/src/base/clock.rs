@@ -13,7 +13,9 @@ pub(crate) use self::system::testing;
 pub(crate) use self::system::unix_time;
 
 /// A moment on the boot clock, in nanoseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// Unit tests count the comparisons (`test_cost.rs`).
+#[cfg_attr(not(test), derive(PartialOrd, Ord))]
 pub struct Moment(u64);
 
 impl Moment {

@@ -55,6 +55,11 @@ impl LogRecord {
         Self { waited: Some(time), ..self }
     }
 
+    /// The lock that this record warns about; `None` for a detail.
+    pub(crate) fn warned_lock(&self) -> Option<&Arc<str>> {
+        self.lock.as_ref().filter(|_| self.is_warning)
+    }
+
     pub(crate) fn log(&self) {
         let (lock, reason) = (self.lock.as_deref(), self.reason.map(LossReason::name));
         let (fence, held_ms, waited_ms) =

@@ -21,6 +21,8 @@ pub(crate) mod panics;
 pub(crate) mod planted_bug;
 pub(crate) mod platform;
 pub(crate) mod sync;
+#[cfg(test)]
+pub(crate) mod test_cost;
 pub(crate) mod tls;
 pub(crate) mod token;
 pub(crate) mod unhashed;

@@ -12,7 +12,8 @@ use crate::base::ids::Id;
 /// A sorted map whose keys are usually inserted in increasing order. Appending and removing take
 /// amortized constant time, apart from the lookup, which takes logarithmic time.
 pub(crate) struct Numbered<K, T> {
-    /// Sorted by key. The value is `None` where an entry was removed, which leaves a gap.
+    /// Sorted by key. The value is `None` where an entry was removed, which leaves a gap. Of
+    /// entries with the same key, all but the last are gaps.
     entries: Vec<(K, Option<T>)>,
     gaps: usize,
 }
@@ -33,7 +34,10 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
             None => Err(0),
             Some((last, _)) if last < key => Err(self.entries.len()),
             Some((last, _)) if last == key => Ok(self.entries.len() - 1),
-            Some(_) => self.entries.binary_search_by(|(known, _)| known.cmp(key)),
+            Some(_) => {
+                let after = self.entries.partition_point(|(known, _)| known <= key);
+                after.checked_sub(1).filter(|&at| self.entries[at].0 == *key).ok_or(after)
+            }
         }
     }
 
@@ -56,13 +60,23 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
         if self.entries.last().is_none_or(|(last, _)| *last < key) {
             return self.entries.push((key, Some(value)));
         }
-        match self.find(&key) {
-            Ok(at) => {
-                let before = self.entries[at].1.replace(value);
-                self.gaps -= usize::from(before.is_none());
-            }
-            Err(at) => self.entries.insert(at, (key, Some(value))),
+        let at = self.find(&key).unwrap_or_else(|at| self.open_gap(at));
+        let (_, before) = std::mem::replace(&mut self.entries[at], (key, Some(value)));
+        self.gaps -= usize::from(before.is_none());
+    }
+
+    /// Makes the entry at this index a gap, and returns the index. Keys of several kinds increase
+    /// side by side, so spare gaps save the next inserts from moving all later entries again.
+    fn open_gap(&mut self, at: usize) -> usize {
+        if let (next, Some(_)) = self.entries[at] {
+            let moved = self.entries.len() - at;
+            #[cfg(test)]
+            super::test_cost::count_steps(moved);
+            let count = if self.gaps > self.entries.len() / 2 { 1 } else { moved.div_ceil(8) };
+            self.entries.splice(at..at, (0..count).map(|_| (next, None)));
+            self.gaps += count;
         }
+        at
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
@@ -84,8 +98,12 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
         Some(removed)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &T)> {
-        self.entries.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)))
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &T)> {
+        self.entries.iter().filter_map(|(key, value)| {
+            #[cfg(test)]
+            super::test_cost::count_steps(1);
+            Some((key, value.as_ref()?))
+        })
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut T)> {
@@ -96,7 +114,7 @@ impl<K: Copy + Ord, T> Numbered<K, T> {
         self.iter().map(|(key, _)| key)
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.iter().map(|(_, value)| value)
     }
 

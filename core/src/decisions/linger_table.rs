@@ -6,7 +6,7 @@
 //! all numbers since the previous refresh belong to the client, because it held the lock
 //! throughout.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::waiter::MAX_OUTAGE;
@@ -28,7 +28,10 @@ const IDLE_GAP_FACTOR: u32 = 4;
 pub(crate) struct LingerTable<C> {
     /// How long the client may keep the lock while another client waits.
     linger: Duration,
+    /// Sorted by id.
     waiting: VecDeque<LocalWaiter<C>>,
+    /// The timeouts and ids of the waiting callers that have a time limit.
+    timeouts: BTreeSet<(Moment, u64)>,
     last_id: u64,
     stage: LingerStage,
     /// When [`plan`](Self::plan) is next called, unless a `Wake` effect makes that earlier.
@@ -174,6 +177,7 @@ impl<C> LingerTable<C> {
         Self {
             linger,
             waiting: VecDeque::new(),
+            timeouts: BTreeSet::new(),
             last_id: 0,
             stage: LingerStage::Idle,
             planned: Moment::NEVER,
@@ -227,6 +231,7 @@ impl<C> LingerTable<C> {
             return EnterOutcome::Busy;
         }
         self.waiting.push_back(LocalWaiter { id, caller: caller(), acquire, since: now });
+        self.timeouts.extend((acquire.until != Moment::NEVER).then_some((acquire.until, id)));
         self.serve(now, effects);
         if acquire.until < self.planned {
             effects.push(LingerEffect::Wake);
@@ -289,8 +294,15 @@ impl<C> LingerTable<C> {
 
     /// Removes a waiting caller.
     pub(crate) fn give_up(&mut self, id: u64, effects: &mut Vec<LingerEffect<C>>) {
-        self.waiting.retain(|waiting| waiting.id != id);
+        self.remove(id);
         self.cancel_unneeded_acquire(effects);
+    }
+
+    fn remove(&mut self, id: u64) -> Option<C> {
+        let at = self.waiting.binary_search_by_key(&id, |waiting| waiting.id).ok()?;
+        let LocalWaiter { caller, acquire, .. } = self.waiting.remove(at)?;
+        self.timeouts.remove(&(acquire.until, id));
+        Some(caller)
     }
 
     /// Handles the grant of the outer lease. `usable_until` is as for [`Self::set_usable_until`].
@@ -330,8 +342,10 @@ impl<C> LingerTable<C> {
             .into_iter()
             .partition::<Vec<_>, _>(|waiting| waiting.fails_with(error, now));
         self.waiting = left.into();
-        effects
-            .extend(failed.into_iter().map(|one| LingerEffect::Fail(one.caller, error.cloned())));
+        for LocalWaiter { id, caller, acquire, .. } in failed {
+            self.timeouts.remove(&(acquire.until, id));
+            effects.push(LingerEffect::Fail(caller, error.cloned()));
+        }
         self.serve(now, effects);
     }
 
@@ -392,6 +406,7 @@ impl<C> LingerTable<C> {
     /// Fails all waiting callers with `Closed`. The lock is released as soon as no caller holds it.
     pub(crate) fn close(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
         self.closed = true;
+        self.timeouts.clear();
         let waiting = std::mem::take(&mut self.waiting);
         effects.extend(
             waiting.into_iter().map(|one| LingerEffect::Fail(one.caller, Some(Error::closed()))),
@@ -410,13 +425,11 @@ impl<C> LingerTable<C> {
         // Mark an update as already scheduled for now, so that the calls below emit no `Wake`
         // effect.
         self.planned = now;
-        let mut at = 0;
-        while at < self.waiting.len() {
-            if self.waiting[at].acquire.until > now {
-                at += 1;
-            } else if let Some(late) = self.waiting.remove(at) {
-                effects.push(LingerEffect::TimedOut(late.caller));
-            }
+        while let Some(&(until, id)) = self.timeouts.first()
+            && until <= now
+        {
+            self.timeouts.pop_first();
+            effects.extend(self.remove(id).map(LingerEffect::TimedOut));
         }
         self.cancel_unneeded_acquire(effects);
         let mut next = Moment::NEVER;
@@ -444,7 +457,7 @@ impl<C> LingerTable<C> {
                 Some(holder) => next.min(holder.ends_at),
             };
         }
-        next = self.waiting.iter().map(|waiting| waiting.acquire.until).fold(next, Moment::min);
+        next = self.timeouts.first().map_or(next, |(until, _)| next.min(*until));
         self.planned = next;
         (!self.is_idle()).then_some(next)
     }
@@ -494,6 +507,7 @@ impl<C> LingerTable<C> {
                 if outer.next <= outer.last
                     && let Some(LocalWaiter { id, caller, acquire, .. }) = self.waiting.pop_front()
                 {
+                    self.timeouts.remove(&(acquire.until, id));
                     let ends_at = acquire.ends_at(now);
                     let fence = outer.hand_to(LocalHolder { id, ends_at, is_slow: false });
                     effects.push(LingerEffect::Lease { caller, id, fence });

@@ -16,6 +16,7 @@ pub(crate) mod release;
 pub(crate) mod replica_tries;
 pub(crate) mod timeouts;
 pub(crate) mod urgency;
+mod wait_index;
 pub(crate) mod wait_table;
 pub(crate) mod waiter;
 pub(crate) mod warnings;

@@ -5,44 +5,55 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::urgency::Urgency;
-use super::waiter::{NextStep, WaitStage, Waiter, is_outage};
+use super::wait_index::{List, Places, WaitIndex};
+use super::waiter::{MAX_OUTAGE, NextStep, WaitStage, Waiter, is_outage};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::ListenerId;
+use crate::base::numbered::Numbered;
 use crate::base::options::LockOptions;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::base::unhashed::Unhashed;
 use crate::protocol::poll_times::batch_window;
 use crate::protocol::{Answer, Claim, Granted, Obstacle, unparsable_reply};
 
 /// The maximum number of waiters in one poll (protocol, "Scripts").
 const MAX_POLL_SIZE: usize = 200;
+/// How many waiters are examined for one poll. Those of other listeners wait for the next one.
+const MAX_POLL_CANDIDATES: usize = 5 * MAX_POLL_SIZE;
 
 /// The waiters of one client. `C` identifies the caller that waits.
-#[derive(Clone, Debug)]
-#[cfg_attr(feature = "model", derive(PartialEq, Eq))]
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq))]
 pub(crate) struct WaitTable<C> {
-    /// The waiters by id.
+    /// The waiters by id. Change their stages and times only by [`update`](Self::update).
     waiters: FxHashMap<u64, Waiter<C>>,
     /// The ids by token. A waiter gets a new token when it has lost its place in the queue.
     tokens: FxHashMap<Token, u64>,
     /// The wait loops by lock name. A loop sends the joins and polls for all waiters of its lock.
     loops: HashMap<Arc<str>, LockWaiters>,
+    /// The waiters that are in no loop yet, as the caller's own attempt is in flight.
+    attempting: Numbered<u64, ()>,
+    /// The claims that are withdrawn once the waiter with this id is back in the queue, or has left.
+    replaced: FxHashMap<u64, Vec<Replaced>>,
+    /// The tokens of the replaced claims that are not withdrawn yet.
+    replaced_tokens: FxHashSet<Token>,
     last_id: u64,
 }
 
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 struct LockWaiters {
-    /// The ids of the loop's waiters.
-    ids: Vec<u64>,
+    /// The loop's waiters. It is derived from their states.
+    index: Unhashed<WaitIndex>,
     /// When the loop plans next, unless it is woken earlier.
     next: Moment,
-    /// Claims that are withdrawn once their waiters are in the queue with their new tokens.
-    replaced: Vec<Replaced>,
+    /// The replaced claims that the next plan withdraws.
+    withdrawals: Vec<Replaced>,
 }
 
 /// The claim that a waiter had when its listener was lost. If it was granted the lock, cancelling
@@ -50,7 +61,6 @@ struct LockWaiters {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 struct Replaced {
-    waiter: u64,
     claim: Arc<Claim>,
     maybe_in_flight: bool,
 }
@@ -159,6 +169,9 @@ impl<C> Default for WaitTable<C> {
             waiters: FxHashMap::default(),
             tokens: FxHashMap::default(),
             loops: HashMap::new(),
+            attempting: Numbered::default(),
+            replaced: FxHashMap::default(),
+            replaced_tokens: FxHashSet::default(),
             last_id: 0,
         }
     }
@@ -177,6 +190,7 @@ impl<C> WaitTable<C> {
         self.last_id += 1;
         let id = self.last_id;
         self.tokens.insert(claim.token, id);
+        self.attempting.insert(id, ());
         self.waiters.insert(id, Waiter::new(claim.clone(), caller, until, now));
         id
     }
@@ -235,6 +249,7 @@ impl<C> WaitTable<C> {
             return Vec::new();
         };
         waiter.in_loop = true;
+        self.attempting.remove(&id);
         let name = waiter.claim.name.clone();
         // After a failure the message is dropped: the retry finds out whether the grant still holds.
         let is_queued = matches!(response, Ok(Answer::Queued { .. }));
@@ -250,19 +265,45 @@ impl<C> WaitTable<C> {
         let Some(waiter) = self.waiters.get(&id) else {
             return;
         };
-        if let Some(wait_loop) = self.loops.get_mut(&name) {
-            wait_loop.ids.push(id);
-            // Waking the engine's thread is as expensive as the rest of the acquire, so avoid it.
-            if waiter.next_deadline() < wait_loop.next {
-                effects.push(WaitEffect::WakeLoop(name));
-            }
-        } else {
+        let wait_loop = self.loops.entry(name.clone()).or_insert_with(|| {
+            effects.push(WaitEffect::StartLoop(name.clone()));
             // A new loop plans at once.
-            let next = Moment::from_nanos(0);
-            self.loops
-                .insert(name.clone(), LockWaiters { ids: vec![id], next, replaced: Vec::new() });
-            effects.push(WaitEffect::StartLoop(name));
+            LockWaiters { index: Unhashed::default(), next: Moment::PAST, withdrawals: Vec::new() }
+        });
+        wait_loop.index.0.move_waiter(id, Places::default(), Places::of(waiter));
+        // Waking the engine's thread is as expensive as the rest of the acquire, so avoid it.
+        if waiter.next_deadline() < wait_loop.next {
+            effects.push(WaitEffect::WakeLoop(name));
         }
+    }
+
+    /// Changes a waiter, and keeps its loop in step. `None` if it no longer waits.
+    fn update<T>(&mut self, id: u64, change: impl FnOnce(&mut Waiter<C>) -> T) -> Option<T> {
+        let waiter = self.waiters.get_mut(&id)?;
+        let before = Places::of(waiter);
+        let result = change(waiter);
+        if waiter.in_loop
+            && let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name)
+        {
+            wait_loop.index.0.move_waiter(id, before, Places::of(waiter));
+            if matches!(waiter.stage, WaitStage::Queued { .. }) {
+                wait_loop.withdrawals.extend(self.replaced.remove(&id).unwrap_or_default());
+            }
+        }
+        Some(result)
+    }
+
+    /// The ids in one of a lock's lists, up to and including this moment.
+    fn due_by(&self, name: &str, list: List, moment: Moment) -> Vec<u64> {
+        self.loops.get(name).map(|of| of.index.0.due_by(list, moment)).unwrap_or_default()
+    }
+
+    /// The ids of all matching waiters, in order.
+    fn find_all(&self, matches: impl Fn(&Waiter<C>) -> bool) -> Vec<u64> {
+        let found = self.waiters.iter().filter(|(_, waiter)| matches(waiter));
+        let mut ids: Vec<u64> = found.map(|(&id, _)| id).collect();
+        ids.sort_unstable();
+        ids
     }
 
     /// Removes a waiter whose caller gives up.
@@ -312,7 +353,7 @@ impl<C> WaitTable<C> {
         if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
             // full TTL.
-            waiter.poll_soon(now);
+            self.update(id, |waiter| waiter.poll_soon(now));
             return None;
         }
         let waiter = self.remove(id)?;
@@ -329,9 +370,8 @@ impl<C> WaitTable<C> {
         token: Token,
         is_leased: impl FnOnce(&Token) -> bool,
     ) -> Option<WaitEffect<C>> {
-        let mut replaced = self.loops.get(name).into_iter().flat_map(|of| &of.replaced);
         let is_known = self.tokens.contains_key(&token)
-            || replaced.any(|old| old.claim.token == token)
+            || self.replaced_tokens.contains(&token)
             || is_leased(&token);
         let claim = || Arc::new(orphan_claim(name, token));
         (!is_known).then(|| WaitEffect::Withdraw { claim: claim(), maybe_in_flight: false })
@@ -346,23 +386,20 @@ impl<C> WaitTable<C> {
         now: Moment,
         mut new_token: impl FnMut() -> Result<Token>,
     ) -> Vec<WaitEffect<C>> {
-        let relies = |waiter: &Waiter<C>| waiter.in_loop && waiter.claim.listener == listener;
-        let mut ids: Vec<u64> =
-            self.waiters.iter().filter(|(_, waiter)| relies(waiter)).map(|(&id, _)| id).collect();
-        ids.sort_unstable();
         let mut effects = Vec::new();
-        for id in ids {
-            let Some(waiter) = self.waiters.get_mut(&id) else { continue };
-            let name = waiter.claim.name.clone();
-            let step = waiter.change_token(now, &mut new_token);
+        for id in self.find_all(|waiter| waiter.in_loop && waiter.claim.listener == listener) {
+            let change = |waiter: &mut Waiter<C>| {
+                (waiter.claim.name.clone(), waiter.change_token(now, &mut new_token))
+            };
+            let Some((name, step)) = self.update(id, change) else { continue };
             self.apply_step(id, step, &mut effects);
             if self.waiters.contains_key(&id)
                 && !planted_bug::is_active(PlantedBug::UnsubscribedInStall)
-                && let Some(wait_loop) = self.loops.get_mut(&name)
                 && let Some(WaitEffect::Withdraw { claim, maybe_in_flight }) =
                     effects.pop_if(|last| matches!(last, WaitEffect::Withdraw { .. }))
             {
-                wait_loop.replaced.push(Replaced { waiter: id, claim, maybe_in_flight });
+                self.replaced_tokens.insert(claim.token);
+                self.replaced.entry(id).or_default().push(Replaced { claim, maybe_in_flight });
             }
             effects.push(WaitEffect::WakeLoop(name));
         }
@@ -375,10 +412,22 @@ impl<C> WaitTable<C> {
         now: Moment,
         is_affected: impl Fn(&str) -> bool,
     ) -> Vec<WaitEffect<C>> {
-        for waiter in self.waiters.values_mut().filter(|waiter| is_affected(&waiter.claim.name)) {
-            waiter.poll_soon(now);
+        for id in self.find_all(|waiter| is_affected(&waiter.claim.name)) {
+            self.update(id, |waiter| waiter.poll_soon(now));
         }
         self.wake(is_affected)
+    }
+
+    /// As [`poll_now`](Self::poll_now) for one lock, without a visit to the loops of the others.
+    pub(crate) fn poll_lock_now(&mut self, name: &str, now: Moment) -> Option<WaitEffect<C>> {
+        let mut ids = self.due_by(name, List::Timers, Moment::NEVER);
+        let is_affected =
+            |id: &&u64| self.waiters.get(id).is_some_and(|of| &*of.claim.name == name);
+        ids.extend(self.attempting.keys().filter(is_affected));
+        for id in ids {
+            self.update(id, |waiter| waiter.poll_soon(now));
+        }
+        self.loops.get_key_value(name).map(|(name, _)| WaitEffect::WakeLoop(name.clone()))
     }
 
     /// Makes the waiters of the matching locks confirm a grant message by a poll, because their
@@ -391,8 +440,7 @@ impl<C> WaitTable<C> {
 
     /// Ends every wait with `Closed`. The caller withdraws each claim once.
     pub(crate) fn close(&mut self) -> Vec<WaitEffect<C>> {
-        let mut ids: Vec<u64> = self.waiters.keys().copied().collect();
-        ids.sort_unstable();
+        let ids = self.find_all(|_| true);
         let waiters: Vec<Waiter<C>> = ids.into_iter().filter_map(|id| self.remove(id)).collect();
         let closed = |waiter: Waiter<C>| {
             let error = Error::closed().at(&waiter.claim.name);
@@ -404,66 +452,52 @@ impl<C> WaitTable<C> {
     /// Decides what the wait loop of a lock does now. `idle` is true if it has no request in
     /// flight. Returns `None`, which ends the loop, if the lock has no more waiters.
     pub(crate) fn plan(&mut self, name: &str, now: Moment, idle: bool) -> Option<Plan<C>> {
-        let LockWaiters { ids, replaced, .. } = self.loops.get(name)?;
-        let ids = ids.clone();
-        if ids.is_empty() && replaced.is_empty() && idle {
+        let LockWaiters { index, withdrawals, .. } = self.loops.get(name)?;
+        if index.0.is_empty() && withdrawals.is_empty() && idle {
             self.loops.remove(name);
             return None;
         }
-        let mut plan = Plan { effects: Vec::new(), task: None, next: Moment::NEVER };
-        let mut joining = None;
-        let mut polling = Vec::new();
-        let mut must_poll = false;
-        for id in ids {
-            let Some(waiter) = self.waiters.get_mut(&id) else {
-                continue;
-            };
-            if now >= waiter.until {
-                plan.effects.extend(self.remove(id).map(WaitEffect::Expire));
-                continue;
-            }
-            if now >= waiter.warn_at {
-                waiter.warn_at = Moment::NEVER;
-                let (name, endless) = (waiter.claim.name.clone(), waiter.is_endless());
-                plan.effects.push(WaitEffect::WarnOfLongWait { name, endless });
-            }
-            plan.next = plan.next.min(waiter.until).min(waiter.warn_at);
-            match waiter.stage {
-                _ if !idle => {}
-                WaitStage::Attempting => {}
-                WaitStage::Join { at } if at <= now => {
-                    joining.get_or_insert(id);
-                }
-                WaitStage::Join { at } => plan.next = plan.next.min(at),
-                WaitStage::Queued { poll_at, .. } => {
-                    must_poll |= poll_at <= now;
-                    polling.push((poll_at, id));
-                }
-            }
+        let mut effects = Vec::new();
+        for id in index.0.due_by(List::Timers, now) {
+            effects.extend(self.handle_timer(id, now));
         }
-        plan.task = if let Some(id) = joining.and_then(|id| self.next_join(name, id)) {
-            self.join_task(id, now)
-        } else if must_poll {
-            self.poll_task(polling, now)
-        } else {
-            let next_look = polling.iter().map(|(at, _)| *at).min();
-            plan.next = plan.next.min(next_look.unwrap_or(Moment::NEVER));
-            None
-        };
-        if let Some(wait_loop) = self.loops.get_mut(name) {
-            let is_due = |old: &mut Replaced| {
-                let stage = self.waiters.get(&old.waiter).map(|waiter| waiter.stage);
-                matches!(stage, None | Some(WaitStage::Queued { .. }))
-            };
-            for Replaced { claim, maybe_in_flight, .. } in wait_loop.replaced.extract_if(.., is_due)
-            {
-                plan.effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
-                // Plan again at once: this withdrawal may have been the loop's last task.
-                plan.next = now;
-            }
-            wait_loop.next = plan.next;
+        let task = if idle { self.next_task(name, now) } else { None };
+        let LockWaiters { index: Unhashed(index), next, withdrawals } = self.loops.get_mut(name)?;
+        for Replaced { claim, maybe_in_flight } in withdrawals.drain(..) {
+            self.replaced_tokens.remove(&claim.token);
+            effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
         }
-        Some(plan)
+        *next = index.earliest(List::Timers);
+        if idle && index.is_empty() {
+            // Plan again at once, which ends the loop.
+            *next = now;
+        } else if idle && task.is_none() {
+            *next = index.earliest(List::Joins).min(index.earliest(List::Polls)).min(*next);
+        }
+        Some(Plan { effects, task, next: *next })
+    }
+
+    /// Ends a wait that has timed out, or else reports it as long.
+    fn handle_timer(&mut self, id: u64, now: Moment) -> Option<WaitEffect<C>> {
+        if now >= self.waiters.get(&id)?.until {
+            return self.remove(id).map(WaitEffect::Expire);
+        }
+        self.update(id, |waiter| {
+            waiter.warn_at = Moment::NEVER;
+            let (name, endless) = (waiter.claim.name.clone(), waiter.is_endless());
+            WaitEffect::WarnOfLongWait { name, endless }
+        })
+    }
+
+    /// Returns the request that is due for a lock, and records it as sent.
+    fn next_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
+        let index = &mut self.loops.get_mut(name)?.index.0;
+        let must_poll = index.earliest(List::Polls) <= now;
+        match index.first_due_join(now).map(|id| self.next_join(name, id)) {
+            Some(Some(id)) => self.join_task(id, now),
+            None if !must_poll => None,
+            _ => self.poll_task(name, now),
+        }
     }
 
     /// Handles the response to a wait loop's request.
@@ -509,9 +543,10 @@ impl<C> WaitTable<C> {
         now: Moment,
         effects: &mut Vec<WaitEffect<C>>,
     ) {
-        let ids = self.loops.get(name).map(|lock| lock.ids.clone()).unwrap_or_default();
+        let mut ids = self.due_by(name, List::Failing, now - MAX_OUTAGE);
+        ids.extend(self.due_by(name, List::Healthy, now));
         for id in ids {
-            if self.waiters.get_mut(&id).is_some_and(|waiter| waiter.note_outage(error, now)) {
+            if self.update(id, |waiter| waiter.note_outage(error, now)) == Some(true) {
                 self.apply_step(id, NextStep::Failed(error.clone()), effects);
             }
         }
@@ -526,11 +561,11 @@ impl<C> WaitTable<C> {
         new_token: impl FnOnce() -> Result<Token>,
         effects: &mut Vec<WaitEffect<C>>,
     ) {
-        let Some(waiter) = self.waiters.get_mut(&id) else {
-            return;
-        };
-        let step = waiter.handle_response(response, now, new_token);
-        self.apply_step(id, step, effects);
+        if let Some(step) =
+            self.update(id, |waiter| waiter.handle_response(response, now, new_token))
+        {
+            self.apply_step(id, step, effects);
+        }
     }
 
     fn apply_step(&mut self, id: u64, step: NextStep, effects: &mut Vec<WaitEffect<C>>) {
@@ -568,28 +603,25 @@ impl<C> WaitTable<C> {
         let Some(failed) = self.waiters.get(&id).filter(|waiter| waiter.failures > 0) else {
             return Some(id);
         };
-        let ids = self.loops.get(name)?.ids.iter();
-        let overdue =
-            ids.filter_map(|&id| Some((id, self.waiters.get(&id)?))).find(|(_, other)| {
-                other.claim.ttl() > failed.claim.ttl()
-                    && other.next_request() < failed.next_request()
-            });
-        match overdue {
-            Some((id, other)) => matches!(other.stage, WaitStage::Join { .. }).then_some(id),
-            None => Some(id),
+        match self.loops.get(name)?.index.0.first_with_longer_ttl(failed.claim.ttl_ms) {
+            Some((at, other)) if at < failed.next_request() => {
+                matches!(self.waiters.get(&other)?.stage, WaitStage::Join { .. }).then_some(other)
+            }
+            _ => Some(id),
         }
     }
 
     fn join_task(&mut self, id: u64, now: Moment) -> Option<WaitTask> {
-        let waiter = self.waiters.get_mut(&id)?;
-        waiter.acquire_sent(now);
-        Some(WaitTask::Join { id, claim: waiter.claim.clone() })
+        self.update(id, |waiter| {
+            waiter.acquire_sent(now);
+            WaitTask::Join { id, claim: waiter.claim.clone() }
+        })
     }
 
     /// Builds a poll for the waiters that are due now or soon, which saves polls. All waiters in
     /// one poll must have the same listener.
-    fn poll_task(&mut self, mut queued: Vec<(Moment, u64)>, now: Moment) -> Option<WaitTask> {
-        queued.sort_unstable();
+    fn poll_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
+        let queued = self.loops.get(name)?.index.0.entries(List::Polls).take(MAX_POLL_CANDIDATES);
         let mut ids = Vec::new();
         let mut claims: Vec<Arc<Claim>> = Vec::new();
         for (poll_at, id) in queued {
@@ -612,8 +644,11 @@ impl<C> WaitTable<C> {
     pub(crate) fn remove(&mut self, id: u64) -> Option<Waiter<C>> {
         let waiter = self.waiters.remove(&id)?;
         self.tokens.remove(&waiter.claim.token);
-        if let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name) {
-            wait_loop.ids.retain(|&other| other != id);
+        if !waiter.in_loop {
+            self.attempting.remove(&id);
+        } else if let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name) {
+            wait_loop.index.0.move_waiter(id, Places::of(&waiter), Places::default());
+            wait_loop.withdrawals.extend(self.replaced.remove(&id).unwrap_or_default());
         }
         Some(waiter)
     }
@@ -636,7 +671,7 @@ fn orphan_claim(name: &str, token: Token) -> Claim {
 impl<C> WaitTable<C> {
     /// Whether this is a waiter's former token that has not been withdrawn yet.
     pub(crate) fn was_replaced(&self, token: &Token) -> bool {
-        self.loops.values().flat_map(|one| &one.replaced).any(|old| old.claim.token == *token)
+        self.replaced_tokens.contains(token)
     }
 
     /// Every waiter, sorted by id.
@@ -653,6 +688,7 @@ impl<C: std::hash::Hash> std::hash::Hash for WaitTable<C> {
         crate::base::hash_map(&self.waiters, state);
         crate::base::hash_map(&self.tokens, state);
         crate::base::hash_map(&self.loops, state);
+        crate::base::hash_map(&self.replaced, state);
         self.last_id.hash(state);
     }
 }

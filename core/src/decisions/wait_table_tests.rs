@@ -252,7 +252,8 @@ fn a_wait_loop_ends_when_its_last_waiter_leaves() {
     let (id, _) = enter(&mut table, until);
     table.hand_to_engine(id, &Ok(queued(START, START + TTL)), START, Token::generate);
     assert_eq!(plan(&mut table, START).next, until);
-    let effects = plan(&mut table, until).effects;
+    let Plan { effects, next, .. } = plan(&mut table, until);
+    assert_eq!(next, until, "or the loop would stay in memory");
     assert!(matches!(effects[..], [WaitEffect::Expire(_)]), "{effects:?}");
     assert!(table.plan("a", until, true).is_none());
     let (id, _) = enter(&mut table, Moment::NEVER);
@@ -304,6 +305,17 @@ fn messages_missed_during_a_request_cause_a_poll_after_its_response() {
     );
     let quiet = plan(&mut table, START);
     assert!(quiet.task.is_none() && quiet.next == later, "{quiet:?}");
+}
+
+#[test]
+fn a_signal_for_one_lock_reaches_its_callers_own_attempts() {
+    for (name, polls) in [("a", true), ("b", false)] {
+        let mut table = WaitTable::default();
+        let (id, _) = enter(&mut table, Moment::NEVER);
+        table.poll_lock_now(name, START);
+        table.hand_to_engine(id, &Ok(queued(START, START + TTL)), START, Token::generate);
+        assert_eq!(plan(&mut table, START).task.is_some(), polls);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::unconfirmed::{Undo, Undos, has_cancelled_acquire};
+use super::unconfirmed::{Undo, Undos};
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -91,7 +91,7 @@ impl Machine {
         let waiter =
             wait_limit.waits().then(|| self.add_waiter(&claim, caller, wait_limit.until(since)));
         let overtaken =
-            if wait_limit.waits() { Undos::new() } else { self.unconfirmed.of(&lock.name) };
+            if wait_limit.waits() { Undos::default() } else { self.unconfirmed.of(&lock.name) };
         let attempt = Attempt {
             lock: lock.clone(),
             wait_limit,
@@ -205,8 +205,8 @@ impl Machine {
             (attempt.claim.name.clone(), std::mem::take(&mut attempt.overtaken));
         if !overtaken.is_empty() && !attempt.was_held_back && self.now < deadline {
             self.attempts.insert(caller, attempt);
-            self.hold_back(caller, &name, overtaken, deadline);
-        } else if has_cancelled_acquire(&overtaken) {
+            self.hold_back(caller, name, overtaken, deadline);
+        } else if overtaken.has_cancelled_acquire {
             // "Taken" could make the caller skip work that nobody does.
             let what = "the server did not confirm in time that an earlier acquire is cancelled";
             self.handle_lock_outcome(caller, Err(Error::unavailable(what).at(&name)));

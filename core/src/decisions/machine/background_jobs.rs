@@ -13,6 +13,7 @@ use crate::base::error::{ErrorKind, Result};
 use crate::base::ids::{CallId, Id, JobId, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::token::Token;
 use crate::decisions::release::Backoff;
 use crate::decisions::waiter::Waiter;
 use crate::protocol::withdrawal::{Withdrawal, failure};
@@ -62,12 +63,17 @@ pub(super) struct BackgroundJobs {
     all: Numbered<JobId, BackgroundJob>,
     /// The jobs that wait for their time, by due time. Jobs that wait for a response are not here.
     due: BTreeSet<(Moment, u64)>,
+    /// The tokens of the `Withdraw` jobs.
+    withdrawn: BTreeSet<(Token, JobId)>,
     last_id: JobId,
 }
 
 impl BackgroundJobs {
     pub(super) fn add(&mut self, job: BackgroundJob, at: Moment) -> JobId {
         self.last_id.advance();
+        if let BackgroundJob::Withdraw { claim, .. } = &job {
+            self.withdrawn.insert((claim.token, self.last_id));
+        }
         self.all.insert(self.last_id, job);
         self.schedule(self.last_id, at);
         self.last_id
@@ -98,7 +104,11 @@ impl BackgroundJobs {
     }
 
     pub(super) fn remove(&mut self, id: JobId) -> Option<BackgroundJob> {
-        self.all.remove(&id)
+        let job = self.all.remove(&id)?;
+        if let BackgroundJob::Withdraw { claim, .. } = &job {
+            self.withdrawn.remove(&(claim.token, id));
+        }
+        Some(job)
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
@@ -130,7 +140,7 @@ impl BackgroundJobs {
     }
 
     /// The names of the locks whose release the server has not confirmed.
-    pub(super) fn unreleased(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn unreleased(&self) -> impl DoubleEndedIterator<Item = &Arc<str>> {
         self.all.values().filter_map(|job| match job {
             BackgroundJob::Release { claim, .. } => Some(&claim.name),
             _ => None,
@@ -152,10 +162,9 @@ impl BackgroundJobs {
     }
 
     /// Whether a withdrawal of this claim is still to be sent or repeated.
-    pub(super) fn withdraws(&self, withdrawn: &Claim) -> bool {
-        self.all.values().any(|job| {
-            matches!(job, BackgroundJob::Withdraw { claim, .. } if claim.token == withdrawn.token)
-        })
+    pub(super) fn withdraws(&self, claim: &Claim) -> bool {
+        let next = self.withdrawn.range((claim.token, JobId(0))..).next();
+        next.is_some_and(|(token, _)| *token == claim.token)
     }
 
     /// Whether an acquire that was given up may still be in flight, and no cancel of it is confirmed.
@@ -297,12 +306,14 @@ impl Machine {
                     Some(at) => self.background_jobs.schedule(id, at),
                     None => drop(self.background_jobs.remove(id)),
                 }
-                self.log_records.extend(log_record);
+                if let Some(log_record) = log_record {
+                    self.log_limited("acquires not cancelled", log_record);
+                }
                 if is_over {
                     self.handle_undone(undo, &name);
                 }
             }
-            Some(BackgroundJob::Release { lease, backoff, until, .. }) => {
+            Some(BackgroundJob::Release { lease, claim, backoff, until, .. }) => {
                 let (lease, response) = (*lease, release_outcome(response));
                 // "Not held" proves a loss only if no earlier try may have released the lock, and
                 // the lease has not expired meanwhile.
@@ -319,7 +330,8 @@ impl Machine {
                     Err(error) if error.is_retryable() || error.kind() == ErrorKind::Closed => {}
                     Err(error) if is_first || pause.is_none() => {
                         let text = format!("a release in the background failed: {error}");
-                        self.log_record(LogRecord::warning(text));
+                        let warning = LogRecord::warning(text).of(&claim.name);
+                        self.log_limited("failed releases in the background", warning);
                     }
                     _ => {}
                 }

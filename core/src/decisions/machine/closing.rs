@@ -130,8 +130,9 @@ impl Machine {
         if planted_bug::is_active(PlantedBug::GraceEndsEarly) {
             return !self.leases.held().is_empty();
         }
+        // Both search from the newest entry, as the older ones are usually released first.
         self.leases.any_unreleased()
-            || self.background_jobs.unreleased().next().is_some()
+            || self.background_jobs.unreleased().next_back().is_some()
             || self.token_calls.values().any(TokenCall::is_release)
     }
 
@@ -152,7 +153,7 @@ impl Machine {
                 }
             }
             CloseStage::Releasing { until, .. }
-                if now >= until || !(self.background_jobs.is_busy() || has_requests_in_flight) =>
+                if now >= until || !(has_requests_in_flight || self.background_jobs.is_busy()) =>
             {
                 let keeps_unsent_bytes = !self.background_jobs.has_stray_attempt();
                 closing.stage = CloseStage::Disconnecting { keeps_unsent_bytes };

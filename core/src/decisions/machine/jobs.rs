@@ -247,7 +247,12 @@ impl Machine {
         if retries.is_worth_logging() {
             let text =
                 format!("a request about a job's done marker fails, and is retried: {error}");
-            self.log_records.push_back(LogRecord::warning(text).of(&lock.name));
+            let warning = LogRecord::warning(text).of(&lock.name);
+            self.log_records.extend(self.warnings.limit(
+                "failed requests about done markers",
+                warning,
+                now,
+            ));
         }
         let at = now + retries.next_delay(&error, now);
         let at = if now < until { at.min(until) } else { at };

@@ -224,14 +224,16 @@ impl Leases {
         self.schedule.contains(token)
     }
 
-    /// Whether this client holds the lock of this name.
-    pub(super) fn holds(&self, name: &str) -> bool {
-        self.all.values().any(|lease| &*lease.claim.name == name && lease.is_held())
+    /// The names of the locks that this client holds.
+    pub(super) fn held_names(&self) -> BTreeSet<Arc<str>> {
+        let held = self.all.values().filter(|lease| lease.is_held());
+        held.map(|lease| lease.claim.name.clone()).collect()
     }
 
     pub(super) fn any_unreleased(&self) -> bool {
         self.all
             .values()
+            .rev()
             .any(|lease| matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Releasing))
     }
 

@@ -16,6 +16,8 @@ mod attempts;
 mod availability;
 mod background_jobs;
 mod closing;
+#[cfg(test)]
+mod growth_tests;
 mod holder_lookups;
 mod jobs;
 mod leases;
@@ -80,7 +82,7 @@ use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::outages::Outages;
 use crate::decisions::urgency::Urgency;
-use crate::protocol::{Inspection, Signal};
+use crate::protocol::{Inspection, Scope, Signal};
 
 /// An outcome that the host must report to its users.
 #[derive(Clone, Debug)]
@@ -250,10 +252,11 @@ impl Machine {
     /// Runs all work that is due.
     pub(crate) fn run_due(&mut self, has_requests_in_flight: bool) {
         loop {
-            if let Some(wait_loop) = self.waits.pop_woken() {
-                self.run_wait_loop(wait_loop);
-            } else if self.leases.next_deadline() <= self.now {
+            // Renewals go first: a late one loses its lease.
+            if self.leases.next_deadline() <= self.now {
                 self.run_due_leases();
+            } else if let Some(wait_loop) = self.waits.pop_woken() {
+                self.run_wait_loop(wait_loop);
             } else if let Some(job) = self.background_jobs.pop_due(self.now) {
                 self.run_job(job);
             } else if !self.run_due_lingering() && !self.advance_closing(has_requests_in_flight) {
@@ -314,6 +317,10 @@ impl Machine {
         self.now = now;
         match signal {
             Signal::Granted { name, token, grant } => self.handle_grant(&name, token, grant),
+            Signal::Poll(Scope::Lock(name)) => {
+                let effect = self.waits.table.poll_lock_now(&name, now);
+                self.apply_wait_effects(effect);
+            }
             Signal::Poll(scope) => self.poll_now(|lock| servers.is_in(lock, &scope)),
             Signal::Suspect(scope) => {
                 let is_affected = |lock: &str| servers.is_in(lock, &scope);
@@ -393,5 +400,10 @@ impl Machine {
 
     fn log_record(&mut self, log_record: LogRecord) {
         self.log_records.push_back(log_record);
+    }
+
+    /// Logs a record that a crowd may repeat; see [`Warnings::limit`].
+    fn log_limited(&mut self, what: &'static str, log_record: LogRecord) {
+        self.log_records.extend(self.warnings.limit(what, log_record, self.now));
     }
 }

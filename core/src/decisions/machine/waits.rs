@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
@@ -14,6 +15,7 @@ use crate::base::ids::{Id, JobId, ListenerId, WaitLoopId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::timeouts::ENDLESS;
 use crate::decisions::urgency::Urgency;
 use crate::decisions::wait_table::{WaitEffect, WaitTable, WaitTask};
@@ -22,6 +24,9 @@ use crate::decisions::waiter::WaitStage;
 use crate::decisions::waiter::{LONG_WAIT, Waiter};
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Answer, Claim, Granted};
+
+/// How long one scan of the leases serves the warnings of long waits.
+const HELD_NAMES_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The waiters of one client, and a wait loop for each lock that is waited for.
 #[derive(Debug, Default)]
@@ -34,6 +39,8 @@ pub(super) struct Waits {
     /// The ids of the wait loops to run at once, to decide their next request.
     woken: VecDeque<WaitLoopId>,
     due: BTreeSet<(Moment, u64)>,
+    /// The locks that this client held at a recent moment.
+    held_names: Unhashed<Option<(Moment, BTreeSet<Arc<str>>)>>,
 }
 
 #[derive(Clone, Debug)]
@@ -42,6 +49,10 @@ struct WaitLoop {
     name: Arc<str>,
     /// Whether the loop has a request in flight.
     is_busy: bool,
+    /// Whether the loop is in `woken`.
+    is_woken: bool,
+    /// Whether a long wait was logged, which happens once for all waiters of the loop.
+    has_warned: Unhashed<bool>,
     next: Moment,
 }
 
@@ -50,8 +61,12 @@ impl Waits {
         self.woken.pop_front()
     }
 
-    fn wake(&mut self, name: &str) {
-        self.woken.extend(self.names.get(name));
+    fn wake(&mut self, id: WaitLoopId) {
+        if let Some(wait_loop) = self.loops.get_mut(&id)
+            && !std::mem::replace(&mut wait_loop.is_woken, true)
+        {
+            self.woken.push_back(id);
+        }
     }
 
     /// Whether each waiter's loop has a request in flight, or wakes in time for the waiter's next
@@ -86,7 +101,7 @@ impl Machine {
     pub(super) fn wake_waits(&mut self) {
         while self.waits.next_deadline() <= self.now {
             let Some((_, id)) = self.waits.due.pop_first() else { return };
-            self.waits.woken.push_back(WaitLoopId::from_key(id));
+            self.waits.wake(WaitLoopId::from_key(id));
         }
     }
 
@@ -156,24 +171,47 @@ impl Machine {
                     let waits = &mut self.waits;
                     waits.last_id.advance();
                     waits.names.insert(name.clone(), waits.last_id);
-                    let wait_loop = WaitLoop { name, is_busy: false, next: Moment::NEVER };
+                    let wait_loop = WaitLoop {
+                        name,
+                        is_busy: false,
+                        is_woken: false,
+                        has_warned: Unhashed(false),
+                        next: Moment::NEVER,
+                    };
                     waits.loops.insert(waits.last_id, wait_loop);
-                    waits.woken.push_back(waits.last_id);
+                    waits.wake(waits.last_id);
                 }
                 WaitEffect::WakeLoop(_) if planted_bug::is_active(PlantedBug::NotWoken) => {}
-                WaitEffect::WakeLoop(name) => self.waits.wake(&name),
-                WaitEffect::WarnOfLongWait { name, endless: true } => {
-                    let text = format!("this process has waited 10 s for a lock, and {ENDLESS}");
-                    self.log_record(LogRecord::warning(text).of(&name).waited(LONG_WAIT));
-                }
-                WaitEffect::WarnOfLongWait { name, .. } => {
-                    if self.leases.holds(&name) {
-                        let text = "this process has waited 10 s for a lock that it holds itself";
-                        self.log_record(LogRecord::warning(text).of(&name).waited(LONG_WAIT));
+                WaitEffect::WakeLoop(name) => {
+                    if let Some(id) = self.waits.names.get(&name) {
+                        self.waits.wake(id);
                     }
+                }
+                WaitEffect::WarnOfLongWait { name, endless } => {
+                    self.warn_of_long_wait(&name, endless)
                 }
             }
         }
+    }
+
+    /// Logs a long wait for a lock that has no expiry, or that this client holds.
+    fn warn_of_long_wait(&mut self, name: &Arc<str>, is_endless: bool) {
+        let Waits { loops, names, held_names: Unhashed(held), .. } = &mut self.waits;
+        let wait_loop = names.get(name).and_then(|id| loops.get_mut(&id));
+        let Some(wait_loop) = wait_loop.filter(|of| !of.has_warned.0) else { return };
+        held.take_if(|(at, _)| self.now.since(*at) >= HELD_NAMES_LIFETIME);
+        let (_, held) = held.get_or_insert_with(|| (self.now, self.leases.held_names()));
+        let (what, text) = if is_endless {
+            let text = format!("this process has waited 10 s for a lock, and {ENDLESS}");
+            ("long waits for locks without an expiry", text)
+        } else if held.contains(name) {
+            let text = "a caller has waited 10 s for a lock that this process holds";
+            ("long waits for locks of this process", text.to_owned())
+        } else {
+            return;
+        };
+        wait_loop.has_warned.0 = true;
+        self.log_limited(what, LogRecord::warning(text).of(name).waited(LONG_WAIT));
     }
 
     /// Runs one step of a lock's wait loop, which may send a join or a poll.
@@ -181,7 +219,7 @@ impl Machine {
         let Some(wait_loop) = self.waits.loops.get_mut(&id) else { return };
         let name = wait_loop.name.clone();
         self.waits.due.remove(&(wait_loop.next, id.key()));
-        wait_loop.next = Moment::NEVER;
+        (wait_loop.next, wait_loop.is_woken) = (Moment::NEVER, false);
         let Some(plan) = self.waits.table.plan(&name, self.now, !wait_loop.is_busy) else {
             self.waits.loops.remove(&id);
             self.waits.names.remove(&name);
@@ -234,7 +272,7 @@ impl Machine {
             && let Some(wait_loop) = self.waits.loops.get_mut(&id)
         {
             wait_loop.is_busy = false;
-            self.waits.woken.push_back(id);
+            self.waits.wake(id);
         }
         self.apply_wait_effects(effects);
     }

@@ -1,5 +1,5 @@
-//! Warnings about leases. An outage can cause thousands, so only the first is logged at once, and
-//! the others are summarized.
+//! Warnings about leases and waits. An outage can cause thousands, so only the first are logged at
+//! once, and the others are summarized.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -8,21 +8,40 @@ use std::sync::Arc;
 use crate::base::clock::Moment;
 use crate::base::error::LossReason;
 use crate::base::log_record::LogRecord;
+use crate::base::unhashed::Unhashed;
 use crate::decisions::warnings::{SUMMARY_INTERVAL, Summary};
 
-/// Rate-limits a client's warnings about lost leases and failed renewals.
+/// How many warnings of one kind [`Warnings::limit`] lets pass in a [`SUMMARY_INTERVAL`].
+const MAX_BURST: usize = 10;
+
+/// Rate-limits a client's warnings.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Warnings {
     lost: (Summary, Moment),
     possibly_lost: (Summary, Moment),
     not_renewed: (Summary, Moment),
+    bursts: Unhashed<Vec<Burst>>,
+}
+
+/// The recent warnings of one kind.
+#[derive(Clone, Debug)]
+struct Burst {
+    what: &'static str,
+    since: Moment,
+    count: usize,
+    summary: (Summary, Moment),
 }
 
 impl Default for Warnings {
     fn default() -> Self {
         let none = || (Summary::default(), Moment::NEVER);
-        Self { lost: none(), possibly_lost: none(), not_renewed: none() }
+        Self {
+            lost: none(),
+            possibly_lost: none(),
+            not_renewed: none(),
+            bursts: Unhashed::default(),
+        }
     }
 }
 
@@ -68,9 +87,31 @@ impl Warnings {
         })
     }
 
+    /// Returns the record, or `None` if it is a warning that goes into the next summary of its kind.
+    /// `what` names the kind, and begins that summary.
+    pub(super) fn limit(
+        &mut self,
+        what: &'static str,
+        log_record: LogRecord,
+        now: Moment,
+    ) -> Option<LogRecord> {
+        let Some(lock) = log_record.warned_lock() else { return Some(log_record) };
+        let bursts = &mut self.bursts.0;
+        bursts.retain(|of| of.summary.1 != Moment::NEVER || now < of.since + SUMMARY_INTERVAL);
+        let Some(burst) = bursts.iter_mut().find(|burst| burst.what == what) else {
+            let summary = (Summary::default(), Moment::NEVER);
+            bursts.push(Burst { what, since: now, count: 1, summary });
+            return Some(log_record);
+        };
+        burst.count = burst.count.saturating_add(1);
+        (burst.count < MAX_BURST || should_log_now(&mut burst.summary, lock, now))
+            .then_some(log_record)
+    }
+
     /// When a summary is due.
     pub(super) fn next_deadline(&self) -> Moment {
-        self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1)
+        let first = self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1);
+        self.bursts.0.iter().map(|burst| burst.summary.1).fold(first, Moment::min)
     }
 
     /// Logs the summaries that are due.
@@ -80,7 +121,8 @@ impl Warnings {
             (&mut self.possibly_lost, "leases possibly lost before their release"),
             (&mut self.not_renewed, "leases not renewed"),
         ];
-        for ((summary, due), what) in all {
+        let bursts = self.bursts.0.iter_mut().map(|burst| (&mut burst.summary, burst.what));
+        for ((summary, due), what) in all.into_iter().chain(bursts) {
             if *due > now {
                 continue;
             }

@@ -71,7 +71,9 @@ impl Machine {
             Err(error) if error.is_retryable() => {
                 if !was_failing {
                     let text = format!("the leader is unknown until the server responds: {error}");
-                    self.log_records.push_back(LogRecord::warning(text).of(&watch.name));
+                    let warning = LogRecord::warning(text).of(&watch.name);
+                    let warning = self.warnings.limit("unknown leaders", warning, self.now);
+                    self.log_records.extend(warning);
                 }
                 RETRY_DELAY
             }

@@ -103,7 +103,8 @@ impl Machine {
             if found.lock.options.renew && !found.lock.options.is_outer && call.is_none() {
                 let text = "a lease was discarded without release, so the lock stays taken until \
                             the lease ends";
-                self.log_records.push_back(found.describe(LogRecord::warning(text), self.now));
+                let warning = found.describe(LogRecord::warning(text), self.now);
+                self.log_limited("leases discarded without release", warning);
             }
             if let Some(sublease) = sublease {
                 self.let_outer_lapse(sublease, call, lapse);
