@@ -13,12 +13,15 @@ mod boot_clock;
 mod closing_tests;
 mod connection;
 mod conversion;
+mod crowds;
 mod fault;
 #[cfg_attr(windows, path = "windows/file_locks.rs")]
 mod file_locks;
 mod fork_safe_mutex;
 #[cfg_attr(windows, path = "windows/grant_socket.rs")]
 mod grant_socket;
+#[cfg(test)]
+mod growth_tests;
 #[cfg(unix)]
 pub(crate) mod lifetime_lock;
 mod location;

@@ -149,13 +149,35 @@ impl Tables<Fault> for SqlTables<'_> {
         Ok(())
     }
 
-    fn summarize_sharers(&self, name: &str) -> Result<Option<SharerSummary>> {
+    fn count_sharers(&self, name: &str) -> Result<u64> {
+        let count = self.number(
+            "SELECT coalesce((SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'sharer:' || ?1),
+                (SELECT count(*) FROM sharer WHERE name = ?1))",
+            [name],
+        )?;
+        Ok(count.map_or(0, unsigned))
+    }
+
+    fn visit_slots(&self, name: &str, visit: &mut dyn FnMut(u16)) -> Result<()> {
+        let mut statement = self.sql("SELECT slot FROM sharer WHERE name = ?1")?;
+        let mut slots = statement.query_map([name], |row| row.get(0))?;
+        Ok(slots.try_for_each(|slot| slot.map(&mut *visit))?)
+    }
+
+    fn summarize_sharers(&self, name: &str, most: u16) -> Result<Option<SharerSummary>> {
+        // `SQLite` would compile a statement with a bare `LIMIT ?2` again at each call.
         let (first_end, last_end): (Option<i64>, Option<i64>) = self
-            .sql("SELECT min(until), max(until) FROM sharer WHERE name = ?1")?
-            .query_row([name], |row| row.try_into())?;
+            .sql(
+                "SELECT min(until), max(until)
+                 FROM (SELECT until FROM sharer WHERE name = ?1 LIMIT ?2 + 0)",
+            )?
+            .query_row(params![name, most], |row| row.try_into())?;
         let Some((first_end, last_end)) = first_end.zip(last_end) else { return Ok(None) };
-        let processes =
-            self.texts("SELECT DISTINCT process FROM sharer WHERE name = ?1 LIMIT 64", [name])?;
+        let processes = self.texts(
+            "SELECT DISTINCT process
+             FROM (SELECT process FROM sharer WHERE name = ?1 LIMIT ?2 + 0) LIMIT 64",
+            params![name, most],
+        )?;
         Ok(Some(SharerSummary { first_end, last_end, processes }))
     }
 
@@ -169,7 +191,12 @@ impl Tables<Fault> for SqlTables<'_> {
     }
 
     fn count_waiters(&self, name: &str) -> Result<u64> {
-        Ok(self.number("SELECT count(*) FROM waiter WHERE name = ?1", [name])?.map_or(0, unsigned))
+        let count = self.number(
+            "SELECT coalesce((SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'waiter:' || ?1),
+                (SELECT count(*) FROM waiter WHERE name = ?1))",
+            [name],
+        )?;
+        Ok(count.map_or(0, unsigned))
     }
 
     fn add_waiter(&mut self, name: &str, waiter: WaiterRow, heard: i64) -> Result<()> {

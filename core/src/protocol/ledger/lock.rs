@@ -105,11 +105,16 @@ impl<E: TransactionError> Ledger<'_, E> {
         self.put(name, LeaseRow { ttl_ms, until, ..lease })
     }
 
-    /// Returns how long the current lease still lasts, in ns, and the holders' processes.
-    pub(super) fn remaining(&mut self, name: &str) -> Result<(Option<u64>, Vec<String>), E> {
+    /// Returns how long the current lease still lasts, in ns, and the holders' processes. It reads
+    /// up to `most` sharers.
+    pub(super) fn remaining(
+        &mut self,
+        name: &str,
+        most: u16,
+    ) -> Result<(Option<u64>, Vec<String>), E> {
         match self.holder(name)? {
             Some(holder) => Ok((Some(unsigned(holder.until - self.now)), vec![holder.process])),
-            None => self.time_until_vacancy(name),
+            None => self.time_until_vacancy(name, most),
         }
     }
 

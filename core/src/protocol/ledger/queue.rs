@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use rustc_hash::FxHashSet;
 
+use super::sharers::{MAX_READERS, SAMPLE};
 use super::{
     AcquireRequest, ClaimStatus, Ledger, QueuePosition, Requester, TransactionError, WaiterRow,
     int, unsigned,
 };
 use crate::base::token::Token;
+use crate::protocol::poll_times::at_expiry;
 use crate::protocol::times::{TIMED, elapsed};
 use crate::protocol::{WAITERS_SHOWN, Waiter};
 
@@ -162,7 +164,9 @@ impl<E: TransactionError> Ledger<'_, E> {
         // Only the nearest waiters ahead matter: one of them holds the lock just before this one.
         let before = self.tables.waiter_processes_ahead(name, ticket, token)?;
         let rank = u64::try_from(before.len()).unwrap_or(u64::MAX);
-        let (remaining, holding) = self.remaining(name)?;
+        // Only the first waiters poll at the end of a lease, and so need its exact time.
+        let most = if at_expiry(Duration::ZERO, rank).is_some() { MAX_READERS } else { SAMPLE };
+        let (remaining, holding) = self.remaining(name, most)?;
         let mut ahead: Vec<String> = Vec::new();
         for other in before.into_iter().chain(holding) {
             if other != process && !ahead.contains(&other) {

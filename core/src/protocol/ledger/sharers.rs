@@ -10,27 +10,26 @@ use crate::base::token::Token;
 use crate::protocol::{Granted, Mode};
 
 /// The most readers that can hold a lock at a time.
-const MAX_READERS: usize = 10_000;
-
-/// One of the holders that share a lock.
-#[derive(Debug)]
-struct Sharer {
-    mode: Mode,
-    slot: u16,
-}
+pub(super) const MAX_READERS: u16 = 10_000;
+/// How many sharers a request reads, unless its outcome depends on all of them.
+pub(super) const SAMPLE: u16 = 16;
 
 impl<E: TransactionError> Ledger<'_, E> {
-    /// Returns up to `most` of the holders that share a lock. Removes those that it passes whose
-    /// lease or process has ended.
-    fn sharers(&mut self, name: &str, most: usize) -> Result<Vec<Sharer>, E> {
+    /// Returns the modes of up to `most` holders that share a lock. Removes those that it passes
+    /// whose lease or process has ended.
+    fn sharers(&mut self, name: &str, most: u16) -> Result<Vec<Mode>, E> {
         let (mut living, mut dead) = (Vec::new(), Vec::new());
         self.tables.visit_sharers(name, &mut |lease| {
             if lease.until >= self.now && self.processes.is_alive(&lease.process) {
-                living.push(Sharer { mode: lease.token.mode(), slot: lease.slot });
+                living.push(lease.token.mode());
             } else {
                 dead.push(lease.token);
             }
-            if living.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if living.len() < most.into() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         for token in dead {
             self.tables.remove_sharer(name, &token)?;
@@ -55,21 +54,30 @@ impl<E: TransactionError> Ledger<'_, E> {
         let most = match mode {
             Mode::Exclusive => 1,
             Mode::Shared => MAX_READERS,
-            Mode::Slots(count) => usize::from(count),
+            Mode::Slots(count) => count,
         };
-        let others = self.sharers(request.name, most)?;
-        if others.len() >= most
-            || others.first().is_some_and(|other| !is_same_kind(other.mode, mode))
-        {
+        let name = request.name;
+        let mut others = self.sharers(name, most.min(SAMPLE))?;
+        if others.first().is_some_and(|&other| !is_same_kind(other, mode)) {
             return Ok(None);
         }
-        let slot = match mode {
-            Mode::Slots(count) => {
-                let taken: FxHashSet<u16> = others.iter().map(|other| other.slot).collect();
-                (0..count).find(|slot| !taken.contains(slot)).unwrap_or(0)
-            }
-            _ => 0,
-        };
+        // In a crowd, the holders that have ended are searched only when their room is needed.
+        if others.len() == usize::from(SAMPLE) && self.tables.count_sharers(name)? >= most.into() {
+            others = self.sharers(name, most)?;
+        }
+        if others.len() >= most.into() {
+            return Ok(None);
+        }
+        let mut slot = 0;
+        if matches!(mode, Mode::Slots(_)) && !others.is_empty() {
+            let mut is_taken = vec![false; most.into()];
+            self.tables.visit_slots(name, &mut |slot| {
+                if let Some(is_taken) = is_taken.get_mut(usize::from(slot)) {
+                    *is_taken = true;
+                }
+            })?;
+            slot = (0..most).find(|&slot| !is_taken[usize::from(slot)]).unwrap_or(0);
+        }
         self.grant(request, slot, process).map(Some)
     }
 
@@ -121,14 +129,17 @@ impl<E: TransactionError> Ledger<'_, E> {
     }
 
     /// Returns the time in ns until the lock may have room for a waiter, and the sharers'
-    /// processes. The end of any of these may make room earlier.
+    /// processes. The end of any of these may make room earlier. It reads up to `most` sharers.
     pub(super) fn time_until_vacancy(
         &mut self,
         name: &str,
+        most: u16,
     ) -> Result<(Option<u64>, Vec<String>), E> {
         let Some(first) = self.sharers(name, 1)?.pop() else { return Ok((None, Vec::new())) };
-        let Some(all) = self.tables.summarize_sharers(name)? else { return Ok((None, Vec::new())) };
-        let until = if matches!(first.mode, Mode::Slots(_)) { all.first_end } else { all.last_end };
+        let Some(all) = self.tables.summarize_sharers(name, most)? else {
+            return Ok((None, Vec::new()));
+        };
+        let until = if matches!(first, Mode::Slots(_)) { all.first_end } else { all.last_end };
         Ok((Some(unsigned(until - self.now)), all.processes))
     }
 
@@ -142,7 +153,7 @@ impl<E: TransactionError> Ledger<'_, E> {
         if wanted.mode() == Mode::Exclusive {
             return Ok(None);
         }
-        let other = self.sharers(name, 1)?.pop().map(|other| other.mode);
+        let other = self.sharers(name, 1)?.pop();
         Ok(other.filter(|&other| !is_same_kind(other, wanted.mode())).map(ClaimStatus::OtherKind))
     }
 }

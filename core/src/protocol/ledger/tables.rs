@@ -30,7 +30,7 @@ pub(crate) struct WaiterRow {
     pub(crate) label: String,
 }
 
-/// What a waiter needs to know about all the sharers of a lock.
+/// What a waiter needs to know about the sharers of a lock.
 #[derive(Debug)]
 pub(crate) struct SharerSummary {
     pub(crate) first_end: i64,
@@ -80,8 +80,11 @@ pub(crate) trait Tables<E> {
         name: &str,
         visit: &mut dyn FnMut(&LeaseRow) -> ControlFlow<()>,
     ) -> Result<(), E>;
-    /// Summarizes the lock's sharers; `None` if it has none.
-    fn summarize_sharers(&self, name: &str) -> Result<Option<SharerSummary>, E>;
+    fn count_sharers(&self, name: &str) -> Result<u64, E>;
+    /// Visits the slot of each sharer, in any order.
+    fn visit_slots(&self, name: &str, visit: &mut dyn FnMut(u16)) -> Result<(), E>;
+    /// Summarizes the first `most` sharers of a visit; `None` if the lock has none.
+    fn summarize_sharers(&self, name: &str, most: u16) -> Result<Option<SharerSummary>, E>;
 
     fn ticket(&self, name: &str, token: &Token) -> Result<Option<i64>, E>;
     /// Returns the ticket of the last waiter; `None` if the queue is empty.

@@ -126,8 +126,17 @@ impl Tables<Error> for Maps {
         Ok(())
     }
 
-    fn summarize_sharers(&self, name: &str) -> Result<Option<SharerSummary>> {
-        let ends = self.sharers(name).map(|lease| lease.until);
+    fn count_sharers(&self, name: &str) -> Result<u64> {
+        Ok(self.locks.get(name).map_or(0, |lock| lock.sharers.len() as u64))
+    }
+
+    fn visit_slots(&self, name: &str, visit: &mut dyn FnMut(u16)) -> Result<()> {
+        self.sharers(name).for_each(|lease| visit(lease.slot));
+        Ok(())
+    }
+
+    fn summarize_sharers(&self, name: &str, most: u16) -> Result<Option<SharerSummary>> {
+        let ends = self.sharers(name).take(most.into()).map(|lease| lease.until);
         // Leases in memory name no process, as they end with the store.
         let summarize =
             |(first_end, last_end)| SharerSummary { first_end, last_end, processes: Vec::new() };

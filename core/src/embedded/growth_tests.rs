@@ -1,0 +1,102 @@
+//! A claim costs the file store the same in a large crowd as in a small one.
+
+use std::ffi::{c_int, c_void};
+
+use rusqlite::Connection;
+use rustc_hash::FxHashSet;
+
+use super::boot_clock::BootClock;
+use super::schema;
+use super::tables::SqlTables;
+use crate::base::test_cost::{assert_linear, cost_of, count_steps};
+use crate::base::token::Token;
+use crate::protocol::Mode;
+use crate::protocol::ledger::{AcquireRequest, ClaimStatus, Ledger, Requester, Tables};
+
+/// Makes a store that counts each instruction of `SQLite` as a step.
+#[expect(
+    unsafe_code,
+    reason = "rusqlite's progress handler needs a feature that only this would use"
+)]
+fn counting_store() -> Connection {
+    extern "C" fn count(_: *mut c_void) -> c_int {
+        count_steps(1);
+        0
+    }
+    let store = Connection::open_in_memory().unwrap();
+    store.set_prepared_statement_cache_capacity(64);
+    schema::set_up(&store, "x", &BootClock::read()).unwrap();
+    // SAFETY: the connection is open, and the handler uses neither it nor its argument.
+    unsafe {
+        rusqlite::ffi::sqlite3_progress_handler(
+            store.handle(),
+            1,
+            Some(count),
+            std::ptr::null_mut(),
+        );
+    }
+    store
+}
+
+fn acquire(store: &Connection, mode: Mode, queue: bool) -> ClaimStatus {
+    let token = Token::generate().unwrap().wanting(mode);
+    let request = AcquireRequest { name: "x", token, ttl_ms: 10_000, label: "a label", ticket: 0 };
+    let requester = Requester { client: "c", process: "p" };
+    let (mut tables, nobody) = (SqlTables(store), FxHashSet::default());
+    Ledger::new(&mut tables, 1, 1, &nobody).acquire(request, queue, requester, 1000).unwrap()
+}
+
+#[test]
+fn waiters_and_readers_join() {
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        assert_linear(|count| {
+            let store = counting_store();
+            (0..count).for_each(|_| _ = acquire(&store, mode, true));
+        });
+    }
+}
+
+#[test]
+fn writers_try_and_wait_behind_readers() {
+    assert_linear(|count| {
+        let store = counting_store();
+        (0..count).for_each(|_| _ = acquire(&store, Mode::Shared, true));
+        (0..count / 2).for_each(|at| _ = acquire(&store, Mode::Exclusive, at % 2 == 0));
+    });
+}
+
+#[test]
+fn a_crowd_gets_the_lowest_free_slot_without_a_copy_of_its_leases() {
+    let store = counting_store();
+    let take = || match acquire(&store, Mode::Slots(500), false) {
+        ClaimStatus::Held(granted) => Some(granted.slot),
+        _ => None,
+    };
+    let bytes: Vec<_> =
+        (0..500).map(|slot| cost_of(|| assert_eq!(take(), Some(slot)))[1]).collect();
+    assert!(bytes[499] <= 2 * bytes[49], "{} and {}", bytes[49], bytes[499]);
+    store.execute_batch("DELETE FROM sharer WHERE slot IN (7, 300)").unwrap();
+    store.execute_batch("UPDATE sharer SET until = 0 WHERE slot = 400").unwrap();
+    assert_eq!([take(), take(), take(), take()], [Some(7), Some(300), Some(400), None]);
+}
+
+#[test]
+fn the_size_of_a_crowd_follows_the_writes_of_older_clients() {
+    let store = counting_store();
+    for mode in [Mode::Shared, Mode::Exclusive] {
+        (0..200).for_each(|_| _ = acquire(&store, mode, true));
+    }
+    let number = |sql: &str| store.query_row(sql, [], |row| row.get::<_, u32>(0)).unwrap();
+    for (write, sharers, waiters) in [
+        ("INSERT OR REPLACE INTO sharer SELECT * FROM sharer", 200, 200),
+        ("INSERT OR REPLACE INTO sharer VALUES ('x', x'01', 0, 1, 9, 9, 'q', '')", 201, 200),
+        ("INSERT INTO waiter VALUES ('x', 1, x'01', 9, 'd', 'q', '')", 201, 201),
+        ("DELETE FROM sharer WHERE process = 'p'; DELETE FROM waiter WHERE process = 'p'", 1, 1),
+        ("DELETE FROM sharer; DELETE FROM waiter", 0, 0),
+    ] {
+        store.execute_batch(write).unwrap();
+        assert_eq!(SqlTables(&store).count_waiters("x").unwrap(), waiters, "{write}");
+        assert_eq!(SqlTables(&store).count_sharers("x").unwrap(), sharers, "{write}");
+    }
+    assert_eq!(number("SELECT count(*) FROM meta WHERE key LIKE '%:x'"), 0);
+}
