@@ -94,13 +94,7 @@ impl Layout {
 
     /// Returns the mode in which a node's owner wants the lock.
     pub(super) fn mode(self, node: &str) -> Mode {
-        let name = self.rank(node).and_then(|rank| node.strip_suffix(rank)).unwrap_or(node);
-        let reads = ["-read-lock-", "__READ__", "__rlock__", "read-__lock__"];
-        if reads.iter().any(|reads| name.ends_with(reads)) {
-            return Mode::Shared;
-        }
-        let slots = name.rsplit_once("slots").and_then(|(_, slots)| slots.split_once('-'));
-        slots.and_then(|(count, _)| count.parse().ok()).map_or(Mode::Exclusive, Mode::Slots)
+        mode_of_prefix(self.rank(node).and_then(|rank| node.strip_suffix(rank)).unwrap_or(node))
     }
 
     /// Whether a node is a claim in this layout: its name ends in the layout's word and a number.
@@ -113,6 +107,8 @@ impl Layout {
     /// Curator sorts by the text after the last `lock-`, or by the whole name if it has none. Both
     /// libraries must arrive at the same order.
     pub(super) fn rank(self, node: &str) -> Option<&str> {
+        #[cfg(test)]
+        crate::base::test_cost::count_steps(1);
         let behind = |infix| node.rsplit_once(infix).map(|(_, number)| number);
         match self {
             Self::Curator => Some(behind("lock-").unwrap_or(node)),
@@ -127,6 +123,16 @@ impl Layout {
     pub(super) fn number(self, node: &str) -> Option<i64> {
         self.rank(node)?.parse().ok()
     }
+}
+
+/// Returns the mode that a node's name has before its rank.
+pub(super) fn mode_of_prefix(name: &str) -> Mode {
+    let reads = ["-read-lock-", "__READ__", "__rlock__", "read-__lock__"];
+    if reads.iter().any(|reads| name.ends_with(reads)) {
+        return Mode::Shared;
+    }
+    let slots = name.rsplit_once("slots").and_then(|(_, slots)| slots.split_once('-'));
+    slots.and_then(|(count, _)| count.parse().ok()).map_or(Mode::Exclusive, Mode::Slots)
 }
 
 pub(super) fn is_claim_of_any_layout(node: &str) -> bool {

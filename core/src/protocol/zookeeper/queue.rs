@@ -1,6 +1,6 @@
 //! The queue for a lock, and which of its nodes hold the lock.
 
-use super::names::is_claim_of_any_layout;
+use super::names::{is_claim_of_any_layout, mode_of_prefix};
 use crate::base::url::Layout;
 use crate::protocol::Mode;
 
@@ -34,17 +34,29 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn new(layout: Layout, nodes: Vec<String>) -> Self {
-        let strangers = || nodes.iter().filter(|node| !layout.is_claim(node));
-        let other_layout = strangers().find(|node| is_claim_of_any_layout(node)).cloned();
-        let other_recipe = strangers().find(|node| !is_claim_of_any_layout(node)).cloned();
-        let queued = nodes.into_iter().filter(|node| layout.rank(node).is_some());
-        let mut nodes: Vec<_> = queued.map(|node| (layout.mode(&node), node)).collect();
-        let mut numbers = nodes.iter().filter_map(|(_, node)| layout.number(node));
-        let is_out_of_order = numbers.any(|number| !(0..LAST_SEQUENCE).contains(&number));
-        nodes.sort_unstable_by(|(_, a), (_, b)| {
-            layout.rank(a).cmp(&layout.rank(b)).then_with(|| a.cmp(b))
-        });
-        let nodes = nodes.into_iter().map(|(mode, node)| (node, mode)).collect();
+        let (mut other_layout, mut other_recipe, mut is_out_of_order) = (None, None, false);
+        // Each node, with the index at which its rank begins.
+        let mut ranked = Vec::with_capacity(nodes.len());
+        for node in nodes {
+            let start = layout.rank(&node).map(|rank| node.len() - rank.len());
+            let number = start.and_then(|start| node[start..].parse::<i64>().ok());
+            is_out_of_order |= number.is_some_and(|number| !(0..LAST_SEQUENCE).contains(&number));
+            if number.is_none() || start == Some(0) {
+                let other = if is_claim_of_any_layout(&node) {
+                    &mut other_layout
+                } else {
+                    &mut other_recipe
+                };
+                other.get_or_insert_with(|| node.clone());
+            }
+            ranked.extend(start.map(|start| (node, start)));
+        }
+        ranked.sort_unstable_by(|(a, in_a), (b, in_b)| (&a[*in_a..], a).cmp(&(&b[*in_b..], b)));
+        let with_mode = |(node, start): (String, usize)| {
+            let mode = mode_of_prefix(&node[..start]);
+            (node, mode)
+        };
+        let nodes = ranked.into_iter().map(with_mode).collect();
         Self { layout, nodes, other_layout, other_recipe, is_out_of_order }
     }
 
@@ -170,6 +182,14 @@ mod tests {
 
     fn queue(nodes: &[&str]) -> Queue {
         Queue::new(Layout::Curator, nodes.iter().map(|&node| node.to_owned()).collect())
+    }
+
+    #[test]
+    fn each_name_is_parsed_once() {
+        let nodes = (0..100).map(|at| format!("_c_a-lock-{:010}", at * 37 % 100)).collect();
+        let [parsed, _] =
+            crate::base::test_cost::cost_of(|| _ = Queue::new(Layout::Curator, nodes));
+        assert_eq!(parsed, 100);
     }
 
     #[test]

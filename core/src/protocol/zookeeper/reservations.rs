@@ -10,6 +10,8 @@
 
 use std::fmt;
 
+use rustc_hash::FxHashSet;
+
 const PREFIX: &str = "fencelock slots:";
 /// Marks an entry whose claim has moved to another slot.
 const GIVEN_UP: &str = "~";
@@ -59,9 +61,11 @@ impl Reservations {
     /// A holder has fewer claims ahead of it than its number of slots, and only those have
     /// reservations before it. So its slot is below that number.
     pub(super) fn reserve_for(&mut self, holders: &[i64]) {
+        let kept = self.0.iter().filter(|entry| !entry.is_given_up);
+        let mut reserved: FxHashSet<i64> = kept.map(|entry| entry.claim).collect();
         let mut slot = 0;
         for &claim in holders {
-            if self.slot_of(claim).is_none() {
+            if reserved.insert(claim) {
                 while !self.is_free_for(slot, claim, holders) {
                     slot += 1;
                 }
