@@ -1,7 +1,8 @@
 //! The exact commands that each script runs, so that any added cost is noticed. If you save commands,
 //! update the figures here and in `bench/results/other.md`.
 
-use super::stage::{Listener, Stage, TTL, non_waiting, request};
+use super::lua;
+use super::stage::{DAY, Listener, Stage, TTL, non_waiting, request};
 
 /// Returns the commands that the server ran during `work`, with their counts, sorted by name.
 fn commands_run(stage: &Stage, work: impl FnOnce()) -> Vec<String> {
@@ -80,4 +81,26 @@ fn a_renewal_costs_few_commands() {
     renew();
     let _: () = stage.send("PEXPIRE L 5000");
     assert_eq!(commands_run(&stage, renew), ["evalsha 1", "get 2", "pexpire 1", "pttl 1"]);
+}
+
+#[test]
+fn a_restored_slot_costs_the_same_however_many_are_held() {
+    // The server gets the slots in any order: the first one here leaves gaps for the next ones.
+    let stage = Stage::new();
+    let restore = |slot: u16| {
+        let mut command = stage.command(lua::reclaim(), 6);
+        command.arg(format!("fl1-{slot:-<22}:200")).arg(DAY).arg(7).arg(slot).arg("");
+        command.arg(stage.now_ms() + DAY).arg("extend");
+        assert_eq!(stage.call(&command).unwrap(), redis::Value::Int(2));
+    };
+    restore(50);
+    for slot in (0..50).chain(51..100) {
+        let commands = commands_run(&stage, || restore(slot)).join(", ");
+        assert!(!commands.contains("zrange"), "slot {slot} reads all holders: {commands}");
+    }
+    restore(102);
+    let mut gaps = redis::cmd("ZRANGEBYSCORE");
+    gaps.arg(&stage.keys()[4]).arg(0).arg(1023);
+    let gaps: Vec<String> = redis::from_redis_value(stage.call(&gaps).unwrap()).unwrap();
+    assert_eq!(gaps, ["free100", "free101"]);
 }

@@ -30,6 +30,12 @@ end
 
 -- Makes room in the lease's slot. Returns false if a later grant has it.
 local function clear_slot()
+  -- h has one member for each slot up to its highest, so only a conflict needs a search.
+  if not score then
+    local count = call('ZCARD', H)
+    for gap = count, slot - 1 do call('ZADD', H, gap, 'free' .. gap) end
+    if call('ZREM', H, 'free' .. slot) == 1 or slot >= count then return true end
+  end
   local members, owners, top = call('ZRANGE', H, 0, -1, 'WITHSCORES'), {}, slot
   for i = 1, #members, 2 do
     local taken = members[i + 1] % SLOTS
