@@ -188,7 +188,7 @@ impl Machine {
                     }
                 }
                 WaitEffect::WarnOfLongWait { name, endless } => {
-                    self.warn_of_long_wait(&name, endless)
+                    self.warn_of_long_wait(&name, endless);
                 }
             }
         }
