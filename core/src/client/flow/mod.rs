@@ -6,6 +6,8 @@
 
 mod backlog;
 mod server;
+#[cfg(test)]
+mod tests;
 mod window;
 
 use std::collections::BTreeSet;

@@ -48,8 +48,11 @@ impl Priority {
             {
                 Self::Holding
             }
-            (ReplyTo::Attempt { .. }, _)
-            | (ReplyTo::DoneMarker { stage: BeforeAttempt | AfterBusy, .. }, _) => Self::Attempt,
+            (
+                ReplyTo::Attempt { .. }
+                | ReplyTo::DoneMarker { stage: BeforeAttempt | AfterBusy, .. },
+                _,
+            ) => Self::Attempt,
             _ => Self::Holding,
         }
     }

@@ -430,12 +430,7 @@ impl<T> ConnectionState<T> {
             self.end(unexpected_reply());
             return None;
         };
-        self.replied_at = if self.outstanding.is_empty() { Moment::PAST } else { Moment::NEVER };
-        // A slow round trip is measured again, as it may have been a passing stall.
-        if !std::mem::replace(&mut self.has_replied, true) || self.silence_limit > SHORTEST_SILENCE
-        {
-            self.measured_sent = Some(times.sent);
-        }
+        self.note_reply(times.sent);
         self.check_usability(&kind, &reply);
         self.hello_error = match (&kind, &reply) {
             (Kind::ServerInfo, Reply::Error(error)) => Some(errors::read(error).maybe_done()),
@@ -500,6 +495,16 @@ impl<T> ConnectionState<T> {
                 | Kind::Abandoned,
                 _,
             ) => None,
+        }
+    }
+
+    /// Notes the arrival of the reply to a request that was `sent` then.
+    fn note_reply(&mut self, sent: Moment) {
+        self.replied_at = if self.outstanding.is_empty() { Moment::PAST } else { Moment::NEVER };
+        // A slow round trip is measured again, as it may have been a passing stall.
+        if !std::mem::replace(&mut self.has_replied, true) || self.silence_limit > SHORTEST_SILENCE
+        {
+            self.measured_sent = Some(sent);
         }
     }
 

@@ -1,0 +1,79 @@
+//! A backlog for a server that can't be reached. The simulator has the servers that are slow.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::base::error::Error;
+use crate::base::options::ClientOptions;
+use crate::base::test_cost::assert_linear;
+use crate::portable::{Client, Event, HostFunctions, LockSettings, Moment};
+
+const START: Moment = Moment::from_nanos(1_000_000_000);
+
+/// Returns a client in which this many calls wait for a lock each.
+fn crowd(count: u32, timeout: Option<Duration>) -> Client {
+    static TOKENS: AtomicU64 = AtomicU64::new(1);
+    let random = || TOKENS.fetch_add(1, Ordering::Relaxed).into();
+    let host = HostFunctions::for_redis(random, |_, _| Err(String::new()));
+    let mut client = Client::new("redis://redis.test", ClientOptions::new(), host, START).unwrap();
+    for call in 1..=count {
+        let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
+        client.acquire(call, &Arc::new(lock), timeout, START);
+    }
+    client
+}
+
+/// Runs a client until this many calls have failed, and returns when and how the last one did. Its
+/// connections are refused, or never open.
+fn last_failure(client: &mut Client, mut count: u32, refuses: bool) -> (Duration, Error) {
+    let mut now = START;
+    loop {
+        match client.next_event() {
+            Some(Event::Failed { error, .. }) if count == 1 => return (now.since(START), error),
+            Some(Event::Failed { .. }) => count -= 1,
+            Some(Event::Connect { connection, .. }) if refuses => {
+                client.broken(connection, 0, "refused", now);
+            }
+            Some(_) => {}
+            None => {
+                now = now.max(client.wake_at());
+                assert!(now.since(START).as_secs() < 100, "{count} calls never end");
+                client.wake(now);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_call_costs_the_same_in_a_long_backlog() {
+    for refuses in [false, true] {
+        assert_linear(|count| {
+            let mut client = crowd(count, Some(Duration::from_millis(200)));
+            (1..=count).step_by(2).for_each(|call| client.give_up(call, START));
+            last_failure(&mut client, count / 2, refuses);
+        });
+    }
+}
+
+#[test]
+fn a_call_in_a_backlog_fails_at_its_timeout() {
+    let timeout = Duration::from_millis(700);
+    let mut client = crowd(200, Some(timeout));
+    let (at, error) = last_failure(&mut client, 100, false);
+    assert_eq!(at, timeout);
+    assert!(error.is_retryable() && error.to_string().contains("backlog of"), "{error}");
+}
+
+#[test]
+fn an_outage_ends_all_waits_of_a_crowd_after_the_usual_time() {
+    for refuses in [false, true] {
+        let mut client = crowd(300, None);
+        let (first, _) = last_failure(&mut client, 1, refuses);
+        let (last, error) = last_failure(&mut crowd(300, None), 300, refuses);
+        assert!(
+            first.as_secs() >= 30 && last.as_secs() < 43,
+            "from {first:?} to {last:?}: {error}"
+        );
+    }
+}
