@@ -18,7 +18,4 @@ mod port;
 mod symbols;
 mod uv;
 
-/// Each acquire makes many small allocations. With glibc's allocator, they take a tenth of the time
-/// of an acquire and its release.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+fencelock_bridge::use_mimalloc!();

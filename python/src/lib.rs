@@ -18,9 +18,7 @@ mod measurements;
 mod options;
 mod port;
 
-/// Each acquire makes many small allocations, at which glibc's allocator is slow.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+fencelock_bridge::use_mimalloc!();
 
 /// The native part of `fencelock`. Programs must not use it.
 // Every class is frozen and `Sync`, so a free-threaded Python leaves the GIL off.
