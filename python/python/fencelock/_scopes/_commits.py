@@ -19,6 +19,9 @@ from fencelock.errors import LossReason, NotHeldError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
+
+    # PyInstaller packs only the modules that an import statement names.
+    from fencelock._scopes import _sqlalchemy_transactions  # noqa: F401
     from fencelock._scopes._django_transactions import Transaction
     from fencelock.lease import Lease
     from fencelock.lock import Lock
