@@ -141,7 +141,38 @@ impl Url {
                  this one"
             );
         }
+        if let Some(name) = self.parameter_in_prefix() {
+            // This is no error, as the URL works if all clients have it. The value may be a password.
+            tracing::warn!(
+                "the URL's parameter {name} is part of the prefix, as no & comes before it, so it \
+                 has no effect, and clients without it don't exclude this one; write &{name}=, \
+                 and as that renames the locks, first stop all clients that have this URL"
+            );
+        }
         Ok(prefix)
+    }
+
+    /// The name of a parameter that the prefix has swallowed, behind a comma or a space.
+    fn parameter_in_prefix(&self) -> Option<&str> {
+        let parts = self.prefix()?.split(|letter: char| letter == ',' || letter.is_whitespace());
+        let mut names = parts.skip(1).filter_map(|part| Some(part.split_once('=')?.0));
+        names.find(|name| self.is_parameter(name))
+    }
+
+    /// Whether this is a parameter of this URL's backend, or of Redis, which has the common ones.
+    fn is_parameter(&self, name: &str) -> bool {
+        let is_of_backend = match self {
+            Self::Redis(_) => false,
+            #[cfg(any(feature = "memory", not(target_family = "wasm")))]
+            Self::Embedded(_) => name == "mode",
+            #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
+            Self::ZooKeeper(_) => matches!(name, "layout" | "acl"),
+            #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
+            Self::Postgres(_) => postgres::is_parameter(name),
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(_) => name == "service_account",
+        };
+        is_of_backend || !matches!(parameters::read(name, ""), Ok(None))
     }
 
     /// The TTL of a lock whose options give none.

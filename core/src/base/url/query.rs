@@ -89,3 +89,25 @@ fn check_prefix(value: &str, is_jdbc: bool) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::base::url::parse;
+
+    #[test]
+    fn a_parameter_that_the_prefix_has_swallowed_is_found() {
+        for (url, expected) in [
+            ("redis://h?prefix=shop:,recovery_pause=30s", Some("recovery_pause")),
+            ("redis://h?prefix=shop: db=2", Some("db")),
+            ("redis://h?keyPrefix=env=prod:,%20socketTimeout=5", Some("socketTimeout")),
+            ("postgres://h/db?prefix=shop: sslmode=require", Some("sslmode")),
+            ("zookeeper://h/locks?prefix=shop,layout=kazoo", Some("layout")),
+            ("file:locks?prefix=shop:,mode=660", Some("mode")),
+            ("redis://h?prefix=env=prod:", None),
+            ("redis://h?prefix=db=2,region=eu:", None),
+            ("redis://h?prefix=shop,db:&db=2", None),
+        ] {
+            assert_eq!(parse(url).unwrap().parameter_in_prefix(), expected, "{url}");
+        }
+    }
+}

@@ -171,6 +171,10 @@ pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
     Ok(Some(parsed))
 }
 
+pub(super) fn is_parameter(name: &str) -> bool {
+    table::find(name).is_some()
+}
+
 /// Collects the parameters under their canonical names. As in libpq, the last duplicate wins.
 fn read_query(
     query: &str,
