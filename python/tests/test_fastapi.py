@@ -264,7 +264,7 @@ def test_a_decorated_handler_that_streams_a_generator_gets_one_warning(
         export.__qualname__ = f"export_{index}"
         for _ in range(2):
             assert client.locked("a")(export)(content).status_code == 200
-        assert caplog.text.count("take the lock in the generator") == index
+        assert caplog.text.count("take the lock in the generator, and set max_hold") == index
 
 
 def test_misuse_of_the_dependency_gets_advice(url: str) -> None:

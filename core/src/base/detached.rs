@@ -106,7 +106,10 @@ pub fn detached_name(text: &str) -> Result<String> {
 pub(crate) fn not_adoptable() -> Error {
     Error::lost(LossReason::Refused)
         .with_message("the detached lease has ended, or was adopted before".to_owned())
-        .advise("skip the work if the text came twice; otherwise detach with a longer keep")
+        .advise(
+            "acquire the lock, and check whether the job is done, as an earlier worker may have \
+             failed; if jobs wait longer than keep, detach with a longer keep",
+        )
 }
 
 #[cfg(test)]
@@ -116,6 +119,11 @@ mod tests {
     fn detached(prefix: &str, name: &str) -> Detached {
         let lease = Predecessor { token: Token::from_bits(7), fence: 1 << 52 };
         Detached { lease, prefix: prefix.to_owned(), name: name.to_owned() }
+    }
+
+    #[test]
+    fn a_failed_adoption_does_not_count_the_job_as_done() {
+        assert!(not_adoptable().to_string().contains("check whether the job is done"));
     }
 
     #[test]

@@ -126,7 +126,9 @@ def refuse_deferred_work(
     if result is not None and _streams_generator(result):
         warn_once(
             f"{function_name(function)} has returned a {type(result).__name__} whose generator "
-            "runs after the release; if it needs the lock, take the lock in the generator"
+            "runs after the release; if it needs the lock, take the lock in the generator, and "
+            "set max_hold, as a caller that disconnects can leave the generator suspended with "
+            "the lock; in FastAPI, use fencelock.fastapi.locked instead"
         )
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return
