@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyList, PyTuple};
+use pyo3::types::{PyDict, PyTuple};
 
 use crate::entering::may_skip_exit;
 use crate::interpreter::calling_frame;
@@ -138,13 +138,14 @@ pub(crate) fn release_held_leases(instance: &Bound<'_, PyAny>) -> PyResult<()> {
     let Some(entries) = instance.getattr_opt(intern!(py, "_entries"))? else {
         return native(instance);
     };
-    let inside = entries.cast_into::<PyList>()?;
+    let inside = entries.cast_into::<PyDict>()?;
     let Some(frame) = calling_frame(py) else { return Ok(()) };
-    // This is a copy, as other threads may remove their entries meanwhile.
-    for entry in inside.to_tuple() {
-        let entry = entry.cast_into::<PyTuple>()?;
+    // This is a copy, as other threads may remove their entries meanwhile. Of the nested blocks of
+    // one frame, the newest ends first.
+    for item in inside.items().iter().rev() {
+        let (key, entry) = (item.get_item(0)?, item.get_item(1)?.cast_into::<PyTuple>()?);
         if entry.get_borrowed_item(0)?.is(&frame) {
-            inside.call_method1(intern!(py, "remove"), (&entry,))?;
+            inside.del_item(key)?;
             let held = entry.get_item(1)?;
             // The entry of a `DistributedLock` wraps its lease.
             let lease = held.getattr_opt(intern!(py, "lease"))?.unwrap_or(held);

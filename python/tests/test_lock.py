@@ -18,7 +18,8 @@ import redis
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, Run, Server, eventually, waiters
-from fencelock._scopes._entries import Entry, find_exiting
+from fencelock._scopes._entries import Entries
+from fencelock._scopes._tracking import current_caller
 
 
 def test_acquire_excludes_until_release(client: fencelock.Client, name: str) -> None:
@@ -178,7 +179,7 @@ def test_unconfirmed_release_is_a_warning(
 ) -> None:
     with fencelock.connect(own_server.url) as client, client.lock(name, ttl=600):
         own_server.kill()
-    assert any("not confirmed" in record.message for record in caplog.records)
+    eventually(lambda: "a release was not confirmed" in caplog.text, "the warning")
 
 
 def test_entering_again_would_deadlock(client: fencelock.Client, name: str) -> None:
@@ -276,16 +277,18 @@ class FakeLock:
     """A fake lock that tracks its `with` blocks as `Lock` does, but excludes no caller."""
 
     def __init__(self) -> None:
-        self.entries: list[Entry[AlwaysHeld]] = []
+        self.entries: Entries[AlwaysHeld] = Entries()
         self.left: list[AlwaysHeld] = []
 
     def __enter__(self) -> AlwaysHeld:
         lease = AlwaysHeld()
-        self.entries.append((sys._getframe().f_back, lease, None))
+        frame, caller = sys._getframe().f_back, current_caller()
+        site = self.entries.index(id(lease), frame, caller) if self.entries else None
+        self.entries[id(lease)] = frame, lease, None, caller, site
         return lease
 
     def __exit__(self, *_: object) -> None:
-        entry = find_exiting(self.entries, "n")
+        entry = self.entries.find_exiting("n", current_caller)
         self.entries.remove(entry)
         self.left.append(entry[1])
 

@@ -24,8 +24,7 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._leases import LockKey
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
-from fencelock._redis._parameters import refuse_prefix
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import (
     CallerId,
     current_caller,
@@ -225,8 +224,6 @@ class DistributedLock:
             )
         self.lock_name = lock_name
         other = client if url is None else url
-        if library_of(other):
-            refuse_prefix(other)
         self._server = _servers.server_of(other) if library_of(other) else None
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
@@ -252,7 +249,7 @@ class DistributedLock:
             self._current_lock()
         self._lease_cells = _LeaseCells(self._thread_local)
         self._has_tried = False
-        self._entries: list[Entry[_BlockLease]] = []
+        self._entries: Entries[_BlockLease] = Entries()
 
     @property
     def _lease_cell(self) -> _ThreadCell | _LeaseCell:
@@ -460,13 +457,14 @@ class DistributedLock:
         frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         cell, block = self._lease_cell, _BlockLease()
-        before = cell.lease
+        key, before = id(block), cell.lease
         self.acquire()
         # Call no function from here on: Python may raise KeyboardInterrupt after any call, and the
         # lock would then stay held.
         if cell.lease is not before:
             block.lease, block.caller_id = cell.lease, cell.caller_id
-        inside += [(frame, block, frame_info)]
+        # The lock is exclusive, so its few entries need no index.
+        inside[key] = frame, block, frame_info, block.caller_id, None
         return self
 
     @_native.Leaving
@@ -482,14 +480,14 @@ class DistributedLock:
             LockLostError: The block raised no exception, but the lease was lost.
         """
         if self._entries:
-            entry = find_exiting(self._entries, self.lock_name)
+            entry = self._entries.find_exiting(self.lock_name, current_caller)
             try:
                 exit_scope(lambda: self._release_block(entry[1]), exc)
             except LockLostError:
-                remove_entry(self._entries, entry)
+                self._entries.remove(entry)
                 raise
             # Not in a `finally`, for the reason given in `Lock.__exit__`.
-            remove_entry(self._entries, entry)
+            self._entries.remove(entry)
         else:
             # The program used `ExitStack.push` after `acquire()`.
             exit_scope(self.release, exc)
@@ -504,7 +502,7 @@ class DistributedLock:
 
     def _was_reacquired(self, cell: _ThreadCell | _LeaseCell, block: _BlockLease) -> bool:
         """Whether the body of a `with` has released the lock and acquired it again."""
-        others = [entry[1].lease for entry in self._entries.copy()]
+        others = [entry[1].lease for entry in self._entries.copy().values()]
         return (
             cell.lease is not None
             and cell.caller_id == block.caller_id

@@ -19,7 +19,7 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _own_waits
 from fencelock._scopes._commits import CommitGuard, call_scope, make_way
-from fencelock._scopes._entries import FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._entries import FrameInfo
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
     CallerId,
@@ -130,7 +130,7 @@ class Lock(LockBase[Lease]):
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
-        may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and bool(thread.find_held(key))
+        may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and thread.has_held(key)
         hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
         may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
         if may_wait_for_itself:
@@ -223,11 +223,14 @@ class Lock(LockBase[Lease]):
         except ValueError:  # This is the first function of a thread or greenlet.
             frame = None
         frame_info = FrameInfo(frame) if NO_GIL else None
-        lease = self._take(self._enter_timeout, current_caller())
-        # The caller owns the lease from here on, as in `_acquire`. `+=` replaces `append`, because
-        # Python may raise KeyboardInterrupt after any call, and the lease would then stay held.
+        caller_id, inside = current_caller(), self._entries
+        lease = self._take(self._enter_timeout, caller_id)
+        key = id(lease)
+        site = inside.index(key, frame, caller_id) if inside else None
+        # The caller owns the lease from here on, as in `_acquire`. Call no function: Python may
+        # raise KeyboardInterrupt after any call, and the lease would then stay held.
         lease._native.has_reached_caller = True
-        self._entries += [(frame, lease, frame_info)]
+        inside[key] = frame, lease, frame_info, caller_id, site
         return lease
 
     @_native.Leaving
@@ -242,15 +245,15 @@ class Lock(LockBase[Lease]):
         Raises:
             LockLostError: The block raised no exception, but the lease was lost.
         """
-        entry = find_exiting(self._entries, self._name)
+        entry = self._entries.find_exiting(self._name, current_caller)
         try:
             exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            remove_entry(self._entries, entry)
+            self._entries.remove(entry)
             raise
         # Not in a `finally`: if a signal handler's exception interrupts the release,
         # `_native.Leaving` needs the entry to find the lease.
-        remove_entry(self._entries, entry)
+        self._entries.remove(entry)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.

@@ -26,7 +26,7 @@ from fencelock._process import _greenlets
 from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard, job_scope, make_way
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import (
     CallerId,
     check_not_nested,
@@ -162,7 +162,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: list[Entry[Leases]] = []
+        self._entries: Entries[Leases] = Entries()
 
     def acquire(self, timeout: Duration | None = None) -> Leases:
         """Acquires all locks, and waits in the queue of each that is taken.
@@ -213,9 +213,16 @@ class Locks(LocksBase[Lock]):
         """
         frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
-        leases = self._acquire(None, current_caller())
-        # `+=` instead of `append`, for the reason given in `Lock.__enter__`.
-        inside += [(frame, leases, frame_info)]
+        caller_id = current_caller()
+        leases = self._acquire(None, caller_id)
+        try:
+            key = id(leases)
+            site = inside.index(key, frame, caller_id) if inside else None
+        except BaseException:
+            # Python may raise KeyboardInterrupt after any call, and the locks would then stay held.
+            leases._release_at_scope_end()
+            raise
+        inside[key] = frame, leases, frame_info, caller_id, site
         return leases
 
     @_native.Leaving
@@ -230,13 +237,13 @@ class Locks(LocksBase[Lock]):
         Raises:
             LockLostError: The block raised no exception, but a lease was lost.
         """
-        entry = find_exiting(self._entries, self._first.name)
+        entry = self._entries.find_exiting(self._first.name, current_caller)
         try:
             exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            remove_entry(self._entries, entry)
+            self._entries.remove(entry)
             raise
-        remove_entry(self._entries, entry)
+        self._entries.remove(entry)
 
 
 class Election:

@@ -31,7 +31,7 @@ from fencelock._process._credentials import (
 from fencelock._process._leases import LockKey, ThreadLeases
 from fencelock._redis._clients import Provider
 from fencelock._scopes import _tracking
-from fencelock._scopes._entries import Entry
+from fencelock._scopes._entries import Entries
 from fencelock._scopes._tracking import CallerId, this_thread
 from fencelock.errors import LossReason
 
@@ -178,7 +178,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         self._options = options
         self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
         self._client = client
-        self._entries: list[Entry[LeaseT]] = []
+        self._entries: Entries[LeaseT] = Entries()
         server, prefix = client._store
         self._key: LockKey = (server, prefix, name)
         # The locks that `lock_all` acquires together with this one.
@@ -257,7 +257,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
                     setattr(lock, slot, getattr(self, slot))
         lock._native, lock._name = native, native.name
         lock._key = (*self._client._store, native.name)
-        lock._entries = []
+        lock._entries = Entries()
         return lock
 
     def _take_lingering(self, caller_id: CallerId | None) -> LeaseT | None:

@@ -7,6 +7,7 @@ part, so the table needs no mutex, which a forked child could inherit locked.
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 from weakref import ref
 
@@ -32,13 +33,15 @@ class ThreadLeases:
     Attributes:
         by_lock: The leases of each lock, which may have ended. They are weak references, so that a
             lease that the program discards is collected, and expires.
+        has_task_scopes: Whether a task of this thread has ever entered a scope.
         is_secondary: Whether the thread is not the main thread, and so may outlive it.
     """
 
-    __slots__ = ("__weakref__", "_prune_at", "by_lock", "is_secondary")
+    __slots__ = ("__weakref__", "_prune_at", "by_lock", "has_task_scopes", "is_secondary")
 
     def __init__(self) -> None:
         self.by_lock: dict[LockKey, set[ref[LeaseBase]]] = {}
+        self.has_task_scopes = False
         self.is_secondary = threading.get_ident() != threading.main_thread().ident
         self._prune_at = PRUNE_AT
         _threads.add(ref(self, _threads.discard))
@@ -51,6 +54,21 @@ class ThreadLeases:
         refs = self.by_lock.setdefault(lease._lock._key, set())
         # The callback is no Python function, as Python would drop a KeyboardInterrupt raised in it.
         refs.add(ref(lease, refs.discard))
+
+    def has_held(self, key: LockKey, matches: Callable[[LeaseBase], bool] = lambda _: True) -> bool:
+        """Whether a held lease of a lock matches. Unlike `find_held`, this stops at the first."""
+        ended, refs = [], self.by_lock.get(key, set())
+        try:
+            for weak in refs:
+                if (lease := weak()) is None or not lease._native.is_held():
+                    ended.append(weak)
+                elif matches(lease):
+                    return True
+        except RuntimeError:  # Another thread or the garbage collector has changed the set.
+            return any(map(matches, self.find_held(key)))
+        finally:
+            refs.difference_update(ended)
+        return False
 
     def find_held(self, key: LockKey) -> list[LeaseBase]:
         """Returns the held leases of a lock, and unlists the others. Any thread may call this."""

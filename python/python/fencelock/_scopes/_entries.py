@@ -1,8 +1,9 @@
 """Finds the leases of the `with` block that is ending.
 
-A lock object owns the leases of its open blocks, in the list `_entries`, oldest first. The
-extension reads that list too. A `with` statement enters and exits in the same frame, even in a
-generator that resumes in another thread. So the frame, not the thread or task, identifies an entry.
+A lock object owns the leases of its open blocks, in `_entries`, which the extension reads too.
+A `with` statement enters and exits in the same frame, even in a generator that resumes in another
+thread. So the frame identifies an entry. Compiled code, such as Cython's, has no frames, and its
+blocks are identified by their thread or task.
 """
 
 from __future__ import annotations
@@ -10,10 +11,14 @@ from __future__ import annotations
 import contextlib
 import inspect
 import sys
+from collections.abc import Callable, Hashable
 from types import FrameType
-from typing import Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 
 from fencelock.errors import NotHeldError
+
+if TYPE_CHECKING:
+    from fencelock._scopes._tracking import CallerId
 
 
 class SupportsIsHeld(Protocol):
@@ -30,68 +35,161 @@ class FrameInfo:
     it enters the block.
     """
 
-    __slots__ = ("frame", "is_generator", "module", "owner")
+    __slots__ = ("flags", "frame", "owner", "package")
 
     def __init__(self, entering: FrameType | None, *, with_owner: bool = True) -> None:
         self.frame = frame = find_with_frame(entering)
-        self.module = None if frame is None else frame.f_globals.get("__name__")
-        self.is_generator = frame is not None and frame.f_code.co_flags & inspect.CO_GENERATOR != 0
+        self.flags = 0 if frame is None else frame.f_code.co_flags
+        module = "" if frame is None else str(frame.f_globals.get("__name__"))
+        self.package = module.partition(".")[0]
         self.owner = _frame_self(frame) if with_owner else None
+
+    def site(self, caller: CallerId | None) -> Hashable:
+        """Returns a value that is equal at a block's entry and exit. Blocks of one site nest."""
+        if (
+            _is_task(caller)
+            and self.package in ("", "asyncio", "trio")
+            and not self.flags & inspect.CO_COROUTINE
+        ):
+            # The task is compiled, and this frame is its event loop's.
+            return caller
+        # Under a compiled event loop, all compiled tasks share the frame that has started the loop.
+        return self.frame if self.flags & _RESUMABLE else (self.frame, caller)
+
+    def is_on_stack(self) -> bool:
+        """Whether the frame is one of the callers of this method."""
+        frame: FrameType | None = sys._getframe()
+        while frame is not None and frame is not self.frame:
+            frame = frame.f_back
+        return frame is not None
 
 
 HeldT = TypeVar("HeldT", bound=SupportsIsHeld)
-Entry: TypeAlias = tuple[FrameType | None, HeldT, FrameInfo | None]
-"""An open `with` block: the entering frame, its leases, and its `FrameInfo` if there is no GIL."""
+Entry: TypeAlias = tuple[FrameType | None, HeldT, FrameInfo | None, "CallerId | None", Hashable]
+"""An open `with` block.
+
+It has the entering frame, the leases, the `FrameInfo` if there is no GIL, the caller, and the
+result of `Entries.index`, or None if that was not called.
+"""
 
 
-def find_exiting(entries: list[Entry[HeldT]], name: str) -> Entry[HeldT]:
-    """Finds the entry of the block that is exiting. Call this directly from `__exit__`.
+class Entries(dict[int, Entry[HeldT]]):
+    """The open blocks of a lock object, oldest first, by the `id` of what each holds.
 
-    Raises:
-        NotHeldError: There is no entry, or the right one can't be found.
+    A block adds its entry by an assignment, after which Python runs no signal handler. If other
+    blocks are open, it calls `index` before, so that its exit needs no search.
+
+    There is no mutex, which a forked child could inherit locked. A race can only drop a site from
+    the index, and its blocks are then found by the search.
     """
-    if len(entries) > 1:
-        return _find_by_frame(entries, name, sys._getframe(1).f_back)
-    try:
-        return entries[0]
-    except IndexError:
+
+    _keys_by_site: dict[Hashable, list[int]] | None = None
+
+    def index(self, key: int, entering: FrameType | None, caller: CallerId) -> Hashable:
+        """Records that the entry with this key will be the newest of its site. Returns the site."""
+        site = FrameInfo(entering, with_owner=False).site(caller)
+        if self._keys_by_site is None:
+            self._keys_by_site = {}
+        self._keys_by_site.setdefault(site, []).append(key)
+        return site
+
+    def find_exiting(self, name: str, current_caller: Callable[[], CallerId]) -> Entry[HeldT]:
+        """Finds the entry of the block that is exiting. Call this directly from `__exit__`.
+
+        Raises:
+            NotHeldError: There is no entry, or the right one can't be found.
+        """
+        if len(self) == 1:
+            try:
+                (only,) = self.values()
+            except (ValueError, RuntimeError):  # Another thread has entered or left meanwhile.
+                pass
+            else:
+                return only
+        exiting, caller = FrameInfo(sys._getframe(1).f_back, with_owner=False), current_caller()
+        site = exiting.site(caller)
+        for key in reversed((self._keys_by_site or {}).get(site, ())):
+            # An interrupted block leaves its key behind, and Python reuses ids.
+            if (entry := self.get(key)) is not None and entry[4] == site:
+                return entry
+        return _search(list(self.copy().values())[::-1], name, exiting, caller)
+
+    def remove(self, entry: Entry[HeldT]) -> None:
+        """Removes an entry, unless it is gone already."""
+        key, site = id(entry[1]), entry[4]
+        if by_site := self._keys_by_site:
+            keys = by_site.get(site, [])
+            if len(self) == 1:
+                by_site.clear()
+            elif len(keys) > 1 and keys[-1:] == [key]:
+                del keys[-1:]
+            else:
+                by_site.pop(site, None)
+        self.pop(key, None)
+
+
+def _search(
+    newest_first: list[Entry[HeldT]], name: str, exiting: FrameInfo, caller: CallerId
+) -> Entry[HeldT]:
+    """Finds the entry of an exiting block that the index does not have."""
+    if not newest_first:
         raise NotHeldError(
             f"lock {name!r}: it is not held by a `with`; enter before you leave", lock=name
-        ) from None
-
-
-def remove_entry(entries: list[Entry[HeldT]], entry: Entry[HeldT]) -> None:
-    """Removes an entry, unless it is gone already."""
-    try:
-        entries.remove(entry)
-    except ValueError:
-        pass
-
-
-def _find_by_frame(inside: list[Entry[HeldT]], name: str, frame: FrameType | None) -> Entry[HeldT]:
-    entries, with_frame = inside[::-1], find_with_frame(frame)
-    for entry in entries:
-        if (
-            with_frame is not None
-            and (entry[2].frame if entry[2] else find_with_frame(entry[0])) is with_frame
-        ):
+        )
+    site = exiting.site(caller)
+    for entry in newest_first:
+        if _site_of(entry) == site:
+            return entry
+    of_task = _find_by_task(newest_first, caller)
+    if of_task is not None and site is caller:
+        return of_task
+    for entry in newest_first:
+        if exiting.frame is not None and frame_info_of(entry).frame is exiting.frame:
             return entry
     # A wrapper class of the program may enter and exit the lock in two different methods, and
     # so in two frames. Match those frames by their `self`.
-    caller = _frame_self(with_frame)
-    of_caller = [entry for entry in entries if (entry[2] or FrameInfo(entry[0])).owner is caller]
-    if caller is not None and len(of_caller) == 1:
-        return of_caller[0]
-    for entry in entries:
+    owner = _frame_self(exiting.frame)
+    of_owner = [entry for entry in newest_first if (entry[2] or FrameInfo(entry[0])).owner is owner]
+    if owner is not None and len(of_owner) == 1:
+        return of_owner[0]
+    for entry in newest_first:
         # The block can't be identified, but choosing a lost lease is safe, as that releases no
         # lock. The block that exits last gets the held lease.
         if not entry[1].is_held():
-            return entry
+            return of_task if of_task is not None and not of_task[1].is_held() else entry
+    if of_task is not None or len(newest_first) == 1:
+        return of_task or newest_first[0]
     raise NotHeldError(
-        f"lock {name!r}: {len(entries)} callers hold it, and it is unclear which of them "
+        f"lock {name!r}: {len(newest_first)} callers hold it, and it is unclear which of them "
         "leaves; use a `with` statement, or `acquire()` and the lease's `release()`",
         lock=name,
     )
+
+
+def _find_by_task(newest_first: list[Entry[HeldT]], caller: CallerId) -> Entry[HeldT] | None:
+    """Finds the calling task's innermost block, if its blocks nest and their frame does not run.
+
+    A compiled coroutine enters in the frame that awaits it. When it is resumed by an exception,
+    such as a cancellation, Python does not put that frame on the stack.
+    """
+    own = [entry for entry in newest_first if _is_task(caller) and entry[3] == caller]
+    if len(set(map(_site_of, own))) != 1 or frame_info_of(own[0]).is_on_stack():
+        return None
+    return own[0]
+
+
+def _is_task(caller: CallerId | None) -> bool:
+    return caller is not None and caller[1] is not None
+
+
+def _site_of(entry: Entry[HeldT]) -> Hashable:
+    *_, caller, site = entry
+    return site or frame_info_of(entry).site(caller)
+
+
+def frame_info_of(entry: Entry[HeldT]) -> FrameInfo:
+    """Describes the frame of an entry's `with` statement. The `owner` may be missing."""
+    return entry[2] or FrameInfo(entry[0], with_owner=False)
 
 
 def find_with_frame(frame: FrameType | None) -> FrameType | None:
@@ -110,3 +208,4 @@ def _frame_self(frame: FrameType | None) -> object:
 
 _CONTEXTLIB_GLOBALS = vars(contextlib)
 _CONTEXT_MANAGER_METHODS = {"__enter__", "__exit__", "__aenter__", "__aexit__"}
+_RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR

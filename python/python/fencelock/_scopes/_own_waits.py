@@ -29,7 +29,7 @@ acquire_code: object = None
 def has_acquired(key: LockKey) -> bool:
     """Whether the calling thread has acquired a lease of this lock that is still held."""
     thread = this_thread.leases
-    return any(lease._thread is thread for lease in thread.find_held(key))
+    return thread.has_held(key, lambda lease: lease._thread is thread)
 
 
 def refuse_behind_interrupted() -> None:

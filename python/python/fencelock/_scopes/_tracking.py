@@ -6,6 +6,7 @@ thread.
 
 from __future__ import annotations
 
+import inspect
 import sys
 import threading
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from weakref import ref
 
 from fencelock._process import _ending, _greenlets
 from fencelock._process._leases import LockKey, ThreadLeases
-from fencelock._scopes._entries import FrameInfo
+from fencelock._scopes._entries import frame_info_of
 from fencelock.errors import WouldDeadlockError, WouldDeadlockTimeoutError
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
     if thread is not lease._thread:
         thread.add(lease)
     if task is not None:
-        lease._task_thread = thread
+        lease._task_thread, thread.has_task_scopes = thread, True
     outer = _current_scope.get()
     while outer is not None and ((held := outer[1]()) is None or not held._native.is_held()):
         outer = outer[2]
@@ -90,7 +91,7 @@ def check_not_nested(key: LockKey, *, has_timeout: bool) -> None:
         WouldDeadlockError: The caller would wait for itself.
     """
     # Look at the scopes only if needed, as a transaction has one for each lock that it keeps.
-    if not this_thread.leases.find_held(key):
+    if not this_thread.leases.has_held(key):
         return
     for lease in enclosing_leases(key):
         if lease._is_held_indefinitely() and not _can_end_elsewhere(lease):
@@ -111,8 +112,8 @@ def check_holder_not_blocked(key: LockKey, *, has_timeout: bool) -> None:
         WouldDeadlockError: A task of this thread holds the lock, and could never release it.
     """
     thread = this_thread.leases
-    if any(
-        one._task_thread is thread and one._is_held_indefinitely() for one in thread.find_held(key)
+    if thread.has_task_scopes and thread.has_held(
+        key, lambda one: one._task_thread is thread and one._is_held_indefinitely()
     ):
         raise deadlock_error(
             "another task of this thread's event loop holds it, and can't release it while this "
@@ -128,18 +129,13 @@ def _can_end_elsewhere(lease: LeaseBase) -> bool:
     This is true in a suspended generator, and for a scope that a worker thread entered on behalf of
     other code, as with `sync_to_async(lock.__enter__)`.
     """
-    entry = next((entry for entry in lease._lock._entries.copy() if entry[1] is lease), None)
+    entry = lease._lock._entries.get(id(lease))
     if entry is None:
         return False
-    entered = entry[2] or FrameInfo(entry[0], with_owner=False)
-    if str(entered.module).partition(".")[0] in _EXECUTOR_PACKAGES:
+    entered = frame_info_of(entry)
+    if entered.package in _EXECUTOR_PACKAGES:
         return True
-    if not entered.is_generator:
-        return False
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame is not entered.frame:
-        frame = frame.f_back
-    return frame is None
+    return bool(entered.flags & inspect.CO_GENERATOR) and not entered.is_on_stack()
 
 
 def current_caller(task: object = None) -> CallerId:

@@ -26,7 +26,7 @@ from fencelock._arguments._options import Duration, optional_seconds, timeout_se
 from fencelock._arguments._templates import warn_if_template
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
-from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._entries import FrameInfo, find_with_frame
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
@@ -225,7 +225,9 @@ class Lock(LockBase[Lease]):
         caller_id = current_caller(task)
         lease = self._take_fast(caller_id) or await self._acquire(None, caller_id)
         lease._cancel_block_on_loss(task)
-        self._entries.append((frame, lease, FrameInfo(frame) if NO_GIL else None))
+        key, inside = id(lease), self._entries
+        site = inside.index(key, frame, caller_id) if inside else None
+        inside[key] = frame, lease, FrameInfo(frame) if NO_GIL else None, caller_id, site
         return lease
 
     def __aexit__(
@@ -239,8 +241,8 @@ class Lock(LockBase[Lease]):
         Raises:
             LockLostError: The lease was lost, and the block raised no other exception.
         """
-        entry = find_exiting(self._entries, self._name)
-        remove_entry(self._entries, entry)
+        entry = self._entries.find_exiting(self._name, current_caller)
+        self._entries.remove(entry)
         return entry[1].__aexit__(exc_type, exc, traceback)
 
     def __call__(

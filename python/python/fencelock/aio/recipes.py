@@ -13,7 +13,7 @@ from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarte
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
@@ -110,7 +110,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: list[Entry[Leases]] = []
+        self._entries: Entries[Leases] = Entries()
 
     def acquire(self, timeout: Duration | None = None) -> Entering[Leases]:
         """Acquires all locks. Await the call, or use it in `async with`.
@@ -152,10 +152,13 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `acquire`.
         """
         frame, task = find_with_frame(sys._getframe().f_back), current_task()
-        leases = await self._acquire(None, current_caller(task))
+        caller_id = current_caller(task)
+        leases = await self._acquire(None, caller_id)
         for lease in leases:
             lease._cancel_block_on_loss(task)
-        self._entries.append((frame, leases, FrameInfo(frame) if NO_GIL else None))
+        key, inside = id(leases), self._entries
+        site = inside.index(key, frame, caller_id) if inside else None
+        inside[key] = frame, leases, FrameInfo(frame) if NO_GIL else None, caller_id, site
         return leases
 
     async def __aexit__(
@@ -169,8 +172,8 @@ class Locks(LocksBase[Lock]):
         Raises:
             LockLostError: A lease was lost, and the block raised no other exception.
         """
-        entry = find_exiting(self._entries, self._first.name)
-        remove_entry(self._entries, entry)
+        entry = self._entries.find_exiting(self._first.name, current_caller)
+        self._entries.remove(entry)
         await entry[1].__aexit__(exc_type, exc, traceback)
 
 
