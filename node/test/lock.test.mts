@@ -313,7 +313,8 @@ test("a scope stops waiting for the server after 1 s, and warns", async () => {
     }
     const took = performance.now() - begun;
     assert.ok(took > 900, `${took}`);
-    assert.match(received.join(), /warn a release was not confirmed: lock "a"/);
+    const warnings = () => received.filter((line) => line.startsWith('warn a release was not confirmed: lock "a"'));
+    await eventually(() => warnings().length === 1, "one warning");
     setLog(undefined);
     await other.close();
     await own.stop();

@@ -371,4 +371,5 @@ def test_an_unconfirmed_release_waits_one_second(
         await client.close()
 
     run(main())
-    assert "a release was not confirmed" in caplog.text
+    eventually(lambda: "a release was not confirmed" in caplog.text, "the warning")
+    assert caplog.text.count("a release was not confirmed") == 1

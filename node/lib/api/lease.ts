@@ -1,9 +1,8 @@
 /** A lease: a lock that is held. */
 
 import { native } from "#binary";
-import { FencelockError, LockLostError, type LossReason, NotHeldError, toError, unwrap } from "../base/error.js";
+import { FencelockError, LockLostError, type LossReason, toError, unwrap } from "../base/error.js";
 import { quoted } from "../base/text.js";
-import { warn } from "../engine/log.js";
 import { outcome, port, unwatch, watch } from "../engine/port.js";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
 import type { Lock } from "./lock.js";
@@ -378,10 +377,7 @@ export class Lease implements AsyncDisposable {
             if (!(error instanceof FencelockError)) {
                 throw error;
             }
-            // The body has released the lease, or the server did not confirm the release.
-            if (!(error instanceof NotHeldError)) {
-                warn(`a release was not confirmed: ${error.message}`);
-            }
+            // The body has released the lease, or the server did not confirm the release, which the engine logs.
         }
         return undefined;
     }

@@ -182,10 +182,8 @@ def note_loss(failure: BaseException, loss: LockLostError) -> None:
 
 
 def log_unconfirmed_release(error: FencelockError) -> None:
-    """Logs the failure of a release at the end of a scope. The engine keeps retrying it."""
-    _events.logger.warning(
-        "a release was not confirmed: %s", error, extra=_events.log_extra(error.lock)
-    )
+    """Logs a failed release at the end of a scope, for debugging. The engine warns, and retries."""
+    _events.logger.debug("a scope's release failed: %s", error, extra=_events.log_extra(error.lock))
 
 
 def exit_scope(release: Callable[[], object], failure: BaseException | None) -> None:

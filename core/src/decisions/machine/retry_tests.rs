@@ -198,3 +198,23 @@ fn a_periodic_job_logs_an_outage_and_its_end() {
         stage.fails = |_| false;
     }
 }
+
+#[test]
+fn warnings_about_unconfirmed_releases_are_combined() {
+    // A release fails either by its response, or by its caller's time limit.
+    for limit in [None, Some(Duration::ZERO)] {
+        let mut stage = Stage::new(|request| matches!(request, Request::Release { .. }));
+        for name in ["a", "b", "c"] {
+            let Event::Acquired { lease, .. } = stage.acquire(name, None) else {
+                panic!("the lock was not acquired")
+            };
+            stage.machine.release(lease, CallId(2), limit, stage.now);
+            assert!(matches!(stage.run(), Event::Failed { .. }));
+        }
+        stage.machine.handle_timeout(stage.now + Duration::from_secs(10));
+        let log: Vec<_> = std::iter::from_fn(|| stage.machine.poll_log_record()).collect();
+        let log = format!("{log:?}");
+        assert_eq!(log.matches("a release was not confirmed").count(), 1, "{log}");
+        assert!(log.contains("unconfirmed release in the last 10 s: 2"), "{log}");
+    }
+}

@@ -347,6 +347,11 @@ impl Machine {
                     && !pending.is_in_background =>
             {
                 (pending.is_in_background, pending.until) = (true, at + BACKGROUND_RELEASE);
+                self.log_records.extend(self.warnings.not_released(
+                    &pending.name,
+                    &error,
+                    self.now,
+                ));
                 self.events.push_back(Event::Failed { call, error: error.at(&pending.name) });
                 self.background_jobs.add(BackgroundJob::RetryTokenCall(call), at);
                 return;

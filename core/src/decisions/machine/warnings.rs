@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::base::clock::Moment;
-use crate::base::error::LossReason;
+use crate::base::error::{Error, ErrorKind, LossReason};
 use crate::base::log_record::LogRecord;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::warnings::{SUMMARY_INTERVAL, Summary};
@@ -21,6 +21,7 @@ pub(super) struct Warnings {
     lost: (Summary, Moment),
     possibly_lost: (Summary, Moment),
     not_renewed: (Summary, Moment),
+    not_released: (Summary, Moment),
     bursts: Unhashed<Vec<Burst>>,
 }
 
@@ -40,6 +41,7 @@ impl Default for Warnings {
             lost: none(),
             possibly_lost: none(),
             not_renewed: none(),
+            not_released: none(),
             bursts: Unhashed::default(),
         }
     }
@@ -108,9 +110,30 @@ impl Warnings {
             .then_some(log_record)
     }
 
+    /// Returns the warning about a failed release, or `None` if it goes into the next summary. A
+    /// closing client reports its unreleased leases itself.
+    pub(super) fn not_released(
+        &mut self,
+        lock: &Arc<str>,
+        error: &Error,
+        now: Moment,
+    ) -> Option<LogRecord> {
+        if error.kind() == ErrorKind::Closed || !should_log_now(&mut self.not_released, lock, now) {
+            return None;
+        }
+        // The usual advice for an outage is to try again, which the client does by itself.
+        let why = if error.kind() == ErrorKind::Unavailable {
+            format!("lock {lock:?}: {}; it is retried until the lease ends", error.what())
+        } else {
+            error.clone().at(lock).to_string()
+        };
+        Some(LogRecord::warning(format!("a release was not confirmed: {why}")).of(lock))
+    }
+
     /// When a summary is due.
     pub(super) fn next_deadline(&self) -> Moment {
-        let first = self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1);
+        let first =
+            self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1).min(self.not_released.1);
         self.bursts.0.iter().map(|burst| burst.summary.1).fold(first, Moment::min)
     }
 
@@ -120,6 +143,7 @@ impl Warnings {
             (&mut self.lost, "leases lost"),
             (&mut self.possibly_lost, "leases possibly lost before their release"),
             (&mut self.not_renewed, "leases not renewed"),
+            (&mut self.not_released, "locks with an unconfirmed release"),
         ];
         let bursts = self.bursts.0.iter_mut().map(|burst| (&mut burst.summary, burst.what));
         for ((summary, due), what) in all.into_iter().chain(bursts) {

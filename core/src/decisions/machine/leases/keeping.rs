@@ -140,6 +140,8 @@ impl Machine {
             if lease.release_call.take_if(|(waiting, _)| *waiting == call).is_some() {
                 // The error must not be retryable, or the caller would repeat its work.
                 error = error.permanent();
+                let warning = self.warnings.not_released(&lease.claim.name, &error, self.now);
+                self.log_records.extend(warning.map(|line| lease.describe(line, self.now)));
             }
             error = error.at(&lease.claim.name);
         }
@@ -459,6 +461,11 @@ impl Machine {
                     lease.release_call = Some((call, self.now + outage));
                     self.leases.set_deadline(call, id, self.now + outage);
                     return self.release_unawaited(id);
+                }
+                // A call that has timed out before was reported then.
+                if waiting.is_some() {
+                    let warning = self.warnings.not_released(&name, &error, self.now);
+                    self.log_lease_warning(id, warning);
                 }
                 self.release_unawaited(id);
                 Err(error)

@@ -167,7 +167,9 @@ internal class ExpiringHold(granted: Lease) : ThreadHold() {
         } catch (failed: FencelockException) {
             if (failed !is UnavailableException && failed !is ClosedException) throw failed
             val line = "a release was not confirmed, so the lock may stay taken until it expires: ${failed.message}"
-            writeLog(System.Logger.Level.WARNING, line, mapOf("lock" to name, "fence" to fence))
+            // In an outage the engine warns, and combines its warnings.
+            val level = if (failed is ClosedException) System.Logger.Level.WARNING else System.Logger.Level.DEBUG
+            writeLog(level, line, mapOf("lock" to name, "fence" to fence))
             wasHeld
         }
         if (!isConfirmed) throw lossException()

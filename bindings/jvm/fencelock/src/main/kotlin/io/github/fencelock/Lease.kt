@@ -145,7 +145,8 @@ public class Lease internal constructor(
             awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true))
         } catch (unconfirmed: UnavailableException) {
             val fields = mapOf("lock" to name, "fence" to fence)
-            writeLog(System.Logger.Level.WARNING, "a release was not confirmed: ${unconfirmed.message}", fields)
+            // The engine warns of this, and combines the warnings of an outage.
+            writeLog(System.Logger.Level.DEBUG, "a scope's release failed: ${unconfirmed.message}", fields)
         }
     }
 
