@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -13,6 +14,10 @@ import (
 
 // lockerRetryDelay is how long a Locker pauses after a failed acquire before it retries.
 const lockerRetryDelay = 250 * time.Millisecond
+
+// checkedLeases is how many of a Locker's oldest leases each Unlock checks for a loss. Further ones report their loss
+// themselves, so that an Unlock costs the same among any number of readers.
+const checkedLeases = 64
 
 // Locker adapts a lock to [sync.Locker], for code such as [sync.Cond]. [Client.Locker] creates it. It is safe for
 // concurrent use.
@@ -30,6 +35,8 @@ type Locker struct {
 	// mutex guards leases, which are ordered from oldest to newest.
 	mutex  sync.Mutex
 	leases []*Lease
+	// mayHaveLost is true if a lease beyond the first checkedLeases may be lost.
+	mayHaveLost *atomic.Bool
 }
 
 // Locker returns a [sync.Locker] for a lock, without acquiring it. Name and options are those of [Client.Lock].
@@ -37,7 +44,10 @@ func (c *Client) Locker(name string, options ...LockOption) *Locker {
 	var lock engine.Lock
 	applyLockOptions(&lock, options)
 	isShared := lock.Option("shared").Number != 0 || lock.Option("slots").Number > 1
-	return &Locker{client: c, name: name, options: slices.Clone(options), isShared: isShared, local: &sync.RWMutex{}}
+	return &Locker{
+		client: c, name: name, options: slices.Clone(options), isShared: isShared,
+		local: &sync.RWMutex{}, mayHaveLost: &atomic.Bool{},
+	}
 }
 
 // RLocker returns a Locker for the readers of this lock, as [sync.RWMutex.RLocker] does. Each call returns a new Locker,
@@ -63,6 +73,23 @@ func (l *Locker) Lock() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	l.leases = append(l.leases, lease)
+	if len(l.leases) > checkedLeases {
+		l.watch(lease)
+	}
+}
+
+// watch makes the loss of a lease set mayHaveLost.
+func (l *Locker) watch(lease *Lease) {
+	// The engine keeps this function, which must not keep a discarded Locker's leases from being collected.
+	mayHaveLost := l.mayHaveLost
+	noteEnd := func(cause error) {
+		if errors.Is(cause, ErrLost) {
+			mayHaveLost.Store(true)
+		}
+	}
+	lease.Context() // This starts the engine's watch.
+	lease.contexts.add(noteEnd)
+	noteEnd(lease.Err())
 }
 
 func (l *Locker) acquire() (*Lease, error) {
@@ -89,10 +116,8 @@ func (l *Locker) Unlock() {
 		panic(&Error{Kind: ErrNotHeld, Code: engine.NotHeld, Message: message, Lock: l.name})
 	}
 	defer l.localLocker().Unlock()
-	// A loss needs no warning here, as the engine has logged it.
-	if err := lease.Close(); err != nil && !errors.Is(err, ErrLost) {
-		logger().Warn("fencelock: the release of a Locker was not confirmed", "lock", l.name, "error", err)
-	}
+	// The error is ignored, as the engine logs a loss and an unconfirmed release.
+	_ = lease.Close()
 }
 
 // takeLease removes and returns a lease; nil if there is none. Unlock can't identify its reader, so a lost lease is
@@ -105,11 +130,27 @@ func (l *Locker) takeLease() *Lease {
 	}
 	index := 0
 	if len(l.leases) > 1 {
-		index = max(0, slices.IndexFunc(l.leases, func(lease *Lease) bool { return !lease.Held() }))
+		index = max(0, l.findLost())
 	}
 	lease := l.leases[index]
-	l.leases = slices.Delete(l.leases, index, index+1)
+	// Move the older leases, of which there are usually none, rather than all newer ones.
+	copy(l.leases[1:], l.leases[:index])
+	l.leases[0] = nil
+	l.leases = l.leases[1:]
 	return lease
+}
+
+// findLost returns the index of a lease that is not held; -1 if there is none. The mutex must be locked.
+func (l *Locker) findLost() int {
+	isLost := func(lease *Lease) bool { return !lease.Held() }
+	if !l.mayHaveLost.Swap(false) {
+		return slices.IndexFunc(l.leases[:min(len(l.leases), checkedLeases)], isLost)
+	}
+	index := slices.IndexFunc(l.leases, isLost)
+	if index >= 0 {
+		l.mayHaveLost.Store(true)
+	}
+	return index
 }
 
 // Lease returns the lease between Lock and Unlock, for its [Lease.Fence], [Lease.Context] and [Lease.Err]; otherwise

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
@@ -109,6 +110,38 @@ func TestReadersShareALockerAndALostLeaseIsUnlockedFirst(t *testing.T) {
 	readers.Unlock()
 	if isTaken(t, client, "a") {
 		t.Fatal("still locked")
+	}
+}
+
+// countingLease counts how often a lease is checked.
+type countingLease struct {
+	engine.Lease
+	checks *atomic.Int64
+}
+
+func (l countingLease) IsHeld() bool {
+	l.checks.Add(1)
+	return l.Lease.IsHeld()
+}
+
+func TestAnUnlockAmongManyReadersChecksFewLeasesAndFindsALostOne(t *testing.T) {
+	readers := connect(t).Locker("a", TTL(time.Hour)).RLocker()
+	var checks atomic.Int64
+	for i := range 3 * checkedLeases {
+		readers.Lock()
+		readers.leases[i].engine = countingLease{readers.leases[i].engine, &checks}
+	}
+	readers.Unlock()
+	if checks.Load() > checkedLeases {
+		t.Fatal("leases checked:", checks.Load())
+	}
+	oldest := readers.Lease()
+	readers.options = append(readers.options, MaxHold(time.Second))
+	readers.Lock()
+	testredis.Eventually(t, "the loss", readers.mayHaveLost.Load)
+	readers.Unlock()
+	if readers.Lease() != oldest {
+		t.Fatal("a held lease was released before the lost one")
 	}
 }
 
