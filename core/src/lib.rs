@@ -198,6 +198,7 @@ pub use {
     decisions::done_markers::mark_of,
     decisions::periodic::{LastSuccess, periodic_marker_of},
     internal::completion,
+    native::net::runtime_cas::add_runtime_cas,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,
     process::exit::{close_at_end, is_ending as process_is_ending},

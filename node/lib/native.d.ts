@@ -191,6 +191,9 @@ export declare class Port {
   end(): void
 }
 
+/** Makes later clients trust these CAs, in PEM, beside the system's. */
+export declare function addRuntimeCas(texts: Array<string>): void
+
 /** Options of a client. Times are in ms, certificates are a path or PEM. */
 export interface ConnectParts {
   /** The text before every lock's name. */

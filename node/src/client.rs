@@ -149,6 +149,12 @@ impl Client {
     }
 }
 
+/// Makes later clients trust these CAs, in PEM, beside the system's.
+#[napi(catch_unwind)]
+pub(crate) fn add_runtime_cas(texts: Vec<String>) {
+    fencelock::add_runtime_cas(texts);
+}
+
 impl Drop for Client {
     fn drop(&mut self) {
         self.port.unregister_client(self.number);

@@ -1,6 +1,6 @@
 /** `connect` and `Client`: the connection to the server of one URL. */
 
-import { module, native } from "#binary";
+import { module, native, shareCas } from "#binary";
 import { InvalidArgumentError, unwrap } from "../base/error.js";
 import { type Holder, toHolder } from "../base/holder.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
@@ -10,7 +10,6 @@ import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
-import { refusePrefix } from "../redis/parameters.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
@@ -81,9 +80,6 @@ export interface Inspection {
  * @throws {DeniedError} The server refuses the password, the user or the client certificate.
  */
 export async function connect(url?: string | RedisClient, options: ConnectOptions = {}): Promise<Client> {
-    if (isRedisClient(url) && options?.prefix === undefined) {
-        refusePrefix(readRedisClient(url).ignored);
-    }
     const client = isRedisClient(url)
         ? Client.lazy(...toTarget(readRedisClient(url), options))
         : Client.lazy(resolveUrl(url), options);
@@ -156,6 +152,7 @@ export class Client implements AsyncDisposable {
 
     /** Creates a client that connects on first use. @internal */
     static lazy(url: string, options: ConnectOptions): Client {
+        shareCas(url);
         const client = new Client(unwrap(native.Client.describe(port, url, connectParts(options))));
         if (options.credentials !== undefined) {
             credentialsOfClients.set(client, options.credentials);

@@ -6,6 +6,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type * as Native from "../native.js";
+import { newCasFor } from "./node-cas.js";
 
 /** Returns the platform's name in packages, such as `linux-x64-gnu`. */
 function platformName(): string {
@@ -122,3 +123,11 @@ function loadBundledCopy(name: string): typeof Native | undefined {
 
 /** @internal */
 export const { native, module } = chooseModule();
+
+/** Makes the native module trust Node's CAs, before it gets this URL. WebAssembly uses Node's own TLS. @internal */
+export function shareCas(url: string): void {
+    const cas = module === "native" ? newCasFor(url) : [];
+    if (cas.length > 0) {
+        native.addRuntimeCas(cas);
+    }
+}

@@ -22,3 +22,6 @@ setPlatform({
 
 export const module = "wasm";
 export { native };
+
+/** Does nothing, as an edge worker verifies certificates itself. */
+export function shareCas(): void {}

@@ -1,5 +1,6 @@
 //! Opens connections to servers: TCP, and TLS over TCP.
 
+pub(crate) mod runtime_cas;
 pub(crate) mod silent_addresses;
 #[cfg(feature = "tls")]
 mod small_file;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
@@ -15,6 +16,7 @@ use super::rotating::Rotating;
 use super::verifier::{Unchecked, Verifier};
 use crate::base::error::{Error, Result};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
+use crate::native::net::runtime_cas::runtime_cas;
 
 /// How to open a TLS connection to one server. It has no mutex, so a forked child may use it, too.
 #[derive(Clone, Debug)]
@@ -40,9 +42,14 @@ impl Settings {
                     Ok(GivenRoots { roots: given_roots(&certificates)?, certificates })
                 };
                 Arc::new(Verifier(Rotating::new(ca, build)?, algorithms))
+            } else if !runtime_cas().is_empty() {
+                // Node verifies by OpenSSL, so its list may also have a server's own certificate.
+                let certificates = default_certificates()?;
+                let roots = given_roots(&certificates)?;
+                Arc::new(Verifier(GivenRoots { roots, certificates }, algorithms))
             } else {
                 let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(system_certificates()?);
+                roots.add_parsable_certificates(default_certificates()?);
                 let builder =
                     WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
                 builder.build().map_err(|error| unusable(&error))?
@@ -124,14 +131,23 @@ pub(super) fn given_roots(certificates: &[CertificateDer<'static>]) -> Result<Ro
     Err(Error::invalid("tls_ca has no certificate that can be read", "give the CA's certificate"))
 }
 
-pub(super) fn system_certificates() -> Result<Vec<CertificateDer<'static>>> {
+/// Returns the CAs that are trusted without `tls_ca`: the system's and the runtime's.
+pub(super) fn default_certificates() -> Result<Vec<CertificateDer<'static>>> {
     let system = rustls_native_certs::load_native_certs();
-    if system.certs.is_empty() {
+    let mut certificates = system.certs;
+    for text in runtime_cas().iter() {
+        // Like Node, use the certificates of a text up to the first broken one.
+        let parsed = CertificateDer::pem_slice_iter(text.as_bytes());
+        certificates.extend(parsed.map_while(std::result::Result::ok));
+    }
+    certificates.sort_unstable_by(|one, other| one[..].cmp(&other[..]));
+    certificates.dedup();
+    if certificates.is_empty() {
         let why = system.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
         return Err(Error::invalid(
             format!("this system has no CA certificates{why}"),
             "install them (Debian: ca-certificates), or give the server's CA as tls_ca",
         ));
     }
-    Ok(system.certs)
+    Ok(certificates)
 }

@@ -13,7 +13,7 @@ use rustls::{CertificateError, OtherError};
 
 use self::chain::Authorities;
 use super::rotating::Rotating;
-use super::settings::{Settings, given_roots, system_certificates, versions};
+use super::settings::{Settings, default_certificates, given_roots, versions};
 use super::verifier::{self, Policy, Presented, Rejection, Unchecked, Verifier};
 use super::x509::Certificate;
 use crate::base::error::Result;
@@ -38,7 +38,7 @@ impl Settings {
             };
             match &options.ca {
                 Some(ca) => Arc::new(Verifier(Rotating::new(ca, build)?, algorithms)),
-                None => Arc::new(Verifier(build(system_certificates()?)?, algorithms)),
+                None => Arc::new(Verifier(build(default_certificates()?)?, algorithms)),
             }
         };
         let versions = match policy.max_version {
