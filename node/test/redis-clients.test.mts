@@ -21,7 +21,7 @@ import Redlock from "fencelock/redlock";
 import { Cluster, Redis } from "ioredis";
 import { Valkey } from "iovalkey";
 import { createClient, createClientPool, createCluster, createSentinel } from "redis";
-import { LONG, LONG_TTL, PACKAGE, type Server, sendCommand, startServer, withServers } from "./server.mjs";
+import { LONG, LONG_TTL, PACKAGE, run, type Server, sendCommand, startServer, withServers } from "./server.mjs";
 
 const HOST = "127.0.0.1";
 const PASSWORD = "p@ss:/?#%&=+ä,'x";
@@ -277,23 +277,33 @@ if (LONG) {
         }));
 }
 
-test("a prefix that the client carries and ignores is refused, unless an option decides", async () => {
-    const url = `${server.url}?prefix=billing:`;
-    const lazy = { lazyConnect: true };
-    const refusal = { name: "InvalidArgumentError", message: /parameter (prefix|keyPrefix)/ };
-    for (const redis of [
-        new Redis(url, lazy),
-        new Valkey(url, lazy),
-        new Cluster([url], lazy),
-        createClient({ url }),
-        createClient({ url: `${server.url}?keyPrefix=billing:` }),
-        createCluster({ rootNodes: [{ url }] }),
-    ]) {
-        await assert.rejects(connect(redis, { lazy: true }), refusal);
-        assert.throws(() => new DistributedLock("a", { client: redis }), refusal);
-        await (await connect(redis, { lazy: true, prefix: "" })).close();
+test("a client that carries a prefix and ignores it keeps its keys, and gets a warning", async () => {
+    const clients = [
+        "new Redis(url, lazy)",
+        "new Valkey(url, lazy)",
+        "new Cluster([url], lazy)",
+        "createClient({ url })",
+        'createClient({ url: url.replace("prefix", "keyPrefix") })',
+        "createCluster({ rootNodes: [{ url }] })",
+    ];
+    // A process warns only once.
+    for (const client of clients) {
+        const program = `
+            import { connect, DistributedLock, setLog } from "fencelock";
+            import { Cluster, Redis } from "ioredis";
+            import { Valkey } from "iovalkey";
+            import { createClient, createCluster } from "redis";
+            const [url, lazy] = [process.env.FENCELOCK_URL, { lazyConnect: true }];
+            const client = ${client};
+            setLog(({ message }) => console.log(message));
+            console.log([(await connect(client, { lazy: true, prefix: "chosen:" })).prefix]);
+            console.log([(await connect(client, { lazy: true })).prefix]);
+            new DistributedLock("a", { client });`;
+        const { code, output, errors } = await run(`${server.url}?prefix=billing:`, program);
+        assert.equal(code, 0, errors);
+        assert.match(output, /^\[ 'chosen:' \]\n.*don't exclude those of a URL.*\n\[ '' \]\n$/, client);
     }
-    await assertSeesLock(new Redis(url, { keyPrefix: "billing:" }));
+    await assertSeesLock(new Redis(`${server.url}?prefix=billing:`, { keyPrefix: "billing:" }));
     await assertSeesLock(new Redis(`${server.url}?keyPrefix=billing:`));
 });
 
@@ -314,3 +324,10 @@ test("each other parameter of fencelock gets one warning, and so does the prefix
     assert.equal(await redis.exists("kept-key"), 1);
     assert.deepEqual(reported, [...names, "prefix"]);
 });
+
+test("ioredis keeps its keyPrefix beside another library's option prefix", async () => {
+    const settings = { host: HOST, port, prefix: "shop", keyPrefix: "shop:" };
+    await assertSeesLock(new Redis(settings), {}, keyExistsCheck("shop:seen"));
+});
+
+test("ioredis with readOnly locks on a primary", () => assertSeesLock(new Redis(server.url, { readOnly: true })));

@@ -15,6 +15,7 @@ import redis
 import fencelock
 import fencelock.aio
 import fencelock.redis
+from conftest import eventually
 
 HOUR = 3600
 Log = pytest.LogCaptureFixture
@@ -143,16 +144,29 @@ def test_a_long_name_is_printed_once_before_it_is_refused(locks: Any, template: 
 
 
 @pytest.mark.server
-def test_a_prefix_in_a_redis_client_is_not_dropped(url: str, caplog: Log) -> None:
+@pytest.mark.parametrize(
+    "make_lock",
+    [
+        lambda other, name: fencelock.connect(other).lock(name),
+        lambda other, name: fencelock.DistributedLock(name, other),
+        lambda other, name: fencelock.redis.Lock(other, name, timeout=HOUR),
+    ],
+)
+def test_a_prefix_in_a_redis_client_gets_a_warning_and_changes_no_key(
+    url: str, raw: redis.Redis, name: str, caplog: Log, make_lock: Any
+) -> None:
     other = redis.Redis.from_url(f"{url}?prefix=billing:")
-    simple = functools.partial(fencelock.DistributedLock, "a")
-    for connect in (fencelock.connect, fencelock.aio.connect, simple):
-        with pytest.raises(fencelock.InvalidArgumentError, match="parameter prefix"):
-            connect(other)
     fencelock.connect(other, prefix="").close()
     assert not warnings_with("parameter prefix", caplog)
-    with fencelock.redis.Lock(other, "as-in-redis-py", timeout=HOUR):
-        assert warnings_with("parameter prefix", caplog) == 1
+    with make_lock(other, name):
+        assert raw.exists(name)
+    assert warnings_with("don't exclude those of a URL", caplog) == 1
+
+
+def test_a_parameter_in_the_prefix_is_named_without_its_value(caplog: Log) -> None:
+    with fencelock.connect("memory:?prefix=shop:,password=secret"):
+        eventually(lambda: warnings_with("parameter password is part of the prefix", caplog))
+    assert not warnings_with("secret", caplog)
 
 
 def test_each_other_parameter_in_a_redis_client_is_reported(caplog: Log) -> None:

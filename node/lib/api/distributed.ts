@@ -23,7 +23,7 @@ import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { checkMs, checkName, checkOptions, checkText, checkUrl, refuseWork, unrunWorkError } from "./options.js";
-import { checkedClientOf, clientFor } from "./shared-clients.js";
+import { clientFor, clientOf } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;
@@ -148,7 +148,7 @@ export class DistributedLock {
         }
         this.name = name;
         this.#timeout = timeout;
-        const given = client ? checkedClientOf(client) : url === undefined ? undefined : clientFor(url);
+        const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
         // Settings are often loaded after the modules, so the first acquire reads the environment.
         this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
         // Creating a lock validates the name and the options now, rather than at the first acquire.

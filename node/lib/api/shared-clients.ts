@@ -2,7 +2,6 @@
 
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { isRedisClient, type RedisClient, readRedisClient, selectedDatabase } from "../redis/clients.js";
-import { refusePrefix } from "../redis/parameters.js";
 import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
 import { type ConnectOptions, checkText } from "./options.js";
@@ -12,7 +11,6 @@ const fixedLoginClients = new Map<string, Client>();
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, Client>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when its database changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, { db: unknown; client: Client }>();
-const checkedClients = new WeakSet<RedisClient>();
 
 /** Returns the shared client for this URL and these options. @internal */
 export function clientFor(url: string, options?: ConnectOptions): Client {
@@ -52,13 +50,4 @@ export function clientOf(given: Client | RedisClient, database?: number): Client
     const client = clientFor(...toTarget({ ...settings, db: db ?? settings.db }, {}));
     clientsByRedisClient.set(given, { db, client });
     return client;
-}
-
-/** Like `clientOf`, but refuses an ignored prefix, which only a drop-in accepts, as its library does. @internal */
-export function checkedClientOf(given: Client | RedisClient): Client {
-    if (isRedisClient(given) && !checkedClients.has(given)) {
-        refusePrefix(readRedisClient(given).ignored);
-        checkedClients.add(given);
-    }
-    return clientOf(given);
 }

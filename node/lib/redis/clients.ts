@@ -125,7 +125,7 @@ function readIoredis(client: RedisClient & UntypedFields): Settings {
     if (options.Connector) {
         refuseClient("has a custom Connector");
     }
-    if (options.role === "slave" || options.readOnly) {
+    if (options.role === "slave") {
         refuseClient("reads from replicas, which grant no locks", "give a client of the primary");
     }
     const { username, password, keyPrefix: prefix } = options;

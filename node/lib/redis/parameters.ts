@@ -3,7 +3,6 @@
  * and other lock libraries ignore them, and would then not be excluded.
  */
 
-import { InvalidArgumentError } from "../base/error.js";
 import { URL } from "../base/globals.js";
 import { warn } from "../engine/log.js";
 
@@ -64,26 +63,16 @@ function entriesOf(source: unknown): [string, unknown][] {
     return [...new URL(source.replace(/^[^?]*/, "redis://host")).searchParams];
 }
 
-/** Refuses a client whose URL names other locks than the client itself does. @internal */
-export function refusePrefix(ignored: string[]): void {
-    const name = ignored.find(isPrefix);
-    if (name !== undefined) {
-        throw new InvalidArgumentError(
-            `the Redis client has fencelock's parameter ${name}, but ignores it, so its locks would not exclude those of its ` +
-                'URL; give fencelock the URL itself, or choose by connect(redis, { prefix }), where "" is no prefix',
-        );
-    }
-}
-
 /** Warns once of each parameter that has no effect. An option for the prefix replaces the URL's. @internal */
 export function warnOfParameters(ignored: string[], { prefix }: { prefix?: unknown }): void {
     for (const name of ignored) {
         if (!warnedOf.has(name) && (prefix === undefined || !isPrefix(name))) {
             warnedOf.add(name);
-            warn(
-                `the Redis client has fencelock's parameter ${name}, which has no effect there; use connect(url) in its place, ` +
-                    "or remove the parameter",
-            );
+            const advice = isPrefix(name)
+                ? ", so its locks don't exclude those of a URL with that prefix; to keep its locks, remove the parameter, and " +
+                  "leave the client's own keyPrefix as it is; to move to the URL's, stop all its programs, and use connect(url)"
+                : "; use connect(url) in its place, or remove the parameter";
+            warn(`the Redis client has fencelock's parameter ${name}, which has no effect there${advice}`);
         }
     }
 }

@@ -9,7 +9,7 @@ from fencelock import _native
 from fencelock._api._base import ClientBase
 from fencelock._arguments._options import TlsParts, check_url
 from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
-from fencelock._redis._parameters import refuse_prefix, warn_of_parameters
+from fencelock._redis._parameters import warn_of_parameters
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 
@@ -29,8 +29,6 @@ def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server
     `has_prefix` says whether the program has given the prefix as an option.
     """
     if library_of(given):
-        if not has_prefix:
-            refuse_prefix(given)
         warn_of_parameters(given, has_prefix=has_prefix)
         return read_server(given, tls)
     return Server(_native.resolve_url(None if given is None else check_url(given)), tls)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Final
 
 from fencelock._arguments._warnings import warn_once
-from fencelock.errors import InvalidArgumentError
 
 _PREFIXES: Final = {"prefix", "keyprefix"}
 _OTHERS: Final = {
@@ -39,23 +38,15 @@ def _find(client: object, wanted: set[str]) -> list[str]:
     return [name for name in names if name.replace("_", "").replace("-", "").lower() in wanted]
 
 
-def refuse_prefix(client: object) -> None:
-    """Refuses a client whose URL names other locks than the client itself does.
-
-    Raises:
-        InvalidArgumentError: The client carries a prefix.
-    """
-    if found := _find(client, _PREFIXES):
-        raise InvalidArgumentError(
-            f"the Redis client has fencelock's parameter {found[0]}, but ignores it, so its locks "
-            "would not exclude those of its URL; give fencelock the URL itself, or choose by "
-            'connect(client, prefix=…), where "" is no prefix'
-        )
-
-
 def warn_of_parameters(client: object, *, has_prefix: bool = False) -> None:
     """Warns of each parameter that has no effect. An option for the prefix replaces the URL's."""
-    for name in _find(client, _OTHERS if has_prefix else _OTHERS | _PREFIXES):
+    for name in () if has_prefix else _find(client, _PREFIXES):
+        warn_once(
+            f"the Redis client has fencelock's parameter {name}, which has no effect there, so its "
+            "locks don't exclude those of a URL with that prefix; to keep its locks, remove the "
+            "parameter; to move to the URL's, stop all its programs, and use fencelock.connect(url)"
+        )
+    for name in _find(client, _OTHERS):
         warn_once(
             f"the Redis client has fencelock's parameter {name}, which has no effect there; use "
             "fencelock.connect(url) in its place, or remove the parameter"
