@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterator
+from contextlib import closing
 from functools import partial
 from operator import call
 from typing import Any
@@ -44,6 +45,28 @@ def test_each_task_releases_its_own_leases(
 
     run(main())
     assert not client.inspect(name).holders
+
+
+def test_blocks_nest_whichever_code_resumes_their_task(client: fencelock.Client, name: str) -> None:
+    """Profilers wrap the loop's callbacks, and fencelock resumes the task that gets a response."""
+    lock, leases = client.lock(name, shared=True, ttl=600), list[fencelock.Lease]()
+
+    class Loop(asyncio.SelectorEventLoop):
+        def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+            step = partial(callback, *args)
+            return super().call_soon(
+                (lambda: step()) if len(leases) == 1 else step, context=context
+            )
+
+    def work() -> Iterator[Any]:
+        for _ in range(2):
+            yield partial(leases.extend, map(call, [lock.__enter__]))
+        while leases:
+            yield partial(lock.__exit__, None, None, None)
+            assert not leases.pop().is_held()
+
+    with closing(Loop()) as loop:
+        loop.run_until_complete(frameless(work()))
 
 
 def test_a_task_does_not_end_its_open_block_for_another_task(

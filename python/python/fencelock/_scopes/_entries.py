@@ -15,6 +15,7 @@ from collections.abc import Callable, Hashable
 from types import FrameType
 from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 
+from fencelock._process._no_gil import NO_GIL
 from fencelock.errors import NotHeldError
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class FrameInfo:
     it enters the block.
     """
 
-    __slots__ = ("flags", "frame", "owner", "package")
+    __slots__ = ("_is_in_coroutine", "flags", "frame", "owner", "package")
 
     def __init__(self, entering: FrameType | None, *, with_owner: bool = True) -> None:
         self.frame = frame = find_with_frame(entering)
@@ -43,18 +44,23 @@ class FrameInfo:
         module = "" if frame is None else str(frame.f_globals.get("__name__"))
         self.package = module.partition(".")[0]
         self.owner = _frame_self(frame) if with_owner else None
+        self._is_in_coroutine = NO_GIL and _is_in_coroutine(frame)
 
     def site(self, caller: CallerId | None) -> Hashable:
         """Returns a value that is equal at a block's entry and exit. Blocks of one site nest."""
-        if (
-            _is_task(caller)
-            and self.package in ("", "asyncio", "trio")
-            and not self.flags & inspect.CO_COROUTINE
-        ):
-            # The task is compiled, and this frame is its event loop's.
+        if _is_task(caller) and self._is_outside_task():
             return caller
-        # Under a compiled event loop, all compiled tasks share the frame that has started the loop.
         return self.frame if self.flags & _RESUMABLE else (self.frame, caller)
+
+    def _is_outside_task(self) -> bool:
+        """Whether the task is compiled, so that the frame is of the code that has resumed it."""
+        if self.flags & _RESUMABLE:
+            # trio's event loop is a generator.
+            return self.package == "trio" and bool(self.flags & inspect.CO_GENERATOR)
+        # asyncio starts an eager task on the stack of another task's coroutine.
+        return self.package == "asyncio" or not (
+            self._is_in_coroutine if NO_GIL else _is_in_coroutine(self.frame)
+        )
 
     def is_on_stack(self) -> bool:
         """Whether the frame is one of the callers of this method."""
@@ -199,6 +205,12 @@ def find_with_frame(frame: FrameType | None) -> FrameType | None:
     ):
         frame = frame.f_back
     return frame
+
+
+def _is_in_coroutine(frame: FrameType | None) -> bool:
+    while frame is not None and not frame.f_code.co_flags & inspect.CO_COROUTINE:
+        frame = frame.f_back
+    return frame is not None
 
 
 def _frame_self(frame: FrameType | None) -> object:
