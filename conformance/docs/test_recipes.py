@@ -84,7 +84,7 @@ also_in_asyncio = pytest.mark.parametrize("stage", ["python", "asyncio", "node"]
 
 @pytest.mark.parametrize(
     ("stage", "waiters_in_redis"),
-    [("python", 7), ("gevent", 7), ("asyncio", 7), ("node", WAITERS)],
+    [("python", 7), ("gevent", 7), ("asyncio", 7)],
     indirect=["stage"],
 )
 @pytest.mark.parametrize("holder_fails", [False, pytest.param(True, marks=pytest.mark.long)])
@@ -98,6 +98,16 @@ def test_cache_serves_many_waiters_in_one_process(
         assert host.call("raise", "the database is down") == ["compute"]
     outcomes = {"7": WAITERS, "the database is down": 1} if holder_fails else {"7": WAITERS + 1}
     assert host.answer("7") == ["returned", outcomes]
+
+
+@pytest.mark.parametrize("stage", ["node"], indirect=True)
+def test_cache_callers_in_node_share_one_promise(stage: Stage) -> None:
+    host = stage.start("cache")
+    assert host.call("call_together", WAITERS, *CACHED) == ["compute"]
+    assert host.call("raise", "it is down") == ["returned", {"it is down": WAITERS}]
+    assert host.call("call_together", WAITERS, *CACHED) == ["compute"]
+    assert stage.locks.inspect("fill:price").waiters == 0
+    assert host.answer("7") == ["returned", {"7": WAITERS}]
 
 
 @also_in_asyncio
