@@ -401,6 +401,13 @@ impl Lease {
         Ok((call, text))
     }
 
+    /// Gives a held lease its full `max_hold` again, or the given one if that is longer.
+    pub(crate) fn restart_limits(&self, max_hold: Option<Duration>) {
+        drop(self.handle.update(Caller::Background, |client, id, _, now| {
+            client.restart_limits(id, max_hold, now);
+        }));
+    }
+
     /// Has the server confirm the lease soon, because a resource has refused its fence.
     pub(crate) fn confirm(&self) {
         drop(self.handle.update(Caller::Background, |client, id, _, now| client.confirm(id, now)));

@@ -120,6 +120,12 @@ impl Client {
         self.machine.fenced_name(lease, has_mark, now)
     }
 
+    /// Gives a held lease its full `max_hold` again, or the given one if that is longer.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn restart_limits(&mut self, id: LeaseId, max_hold: Option<Duration>, now: Moment) {
+        self.apply(Route::Background, now, |machine| machine.restart_limits(id, max_hold, now));
+    }
+
     /// Has the server confirm a lease soon, because a resource has refused its fence.
     pub(crate) fn confirm(&mut self, lease: LeaseId, now: Moment) {
         self.apply(Route::Background, now, |machine| machine.confirm(lease, now));

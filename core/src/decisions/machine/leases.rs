@@ -3,6 +3,8 @@
 mod job;
 mod keeping;
 mod lapsing;
+#[cfg(not(target_family = "wasm"))]
+mod restarting;
 mod resumption;
 #[cfg(test)]
 mod tests;
