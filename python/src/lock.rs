@@ -16,6 +16,9 @@ use crate::port::{Operation, Port, begin_operation};
 #[derive(Debug)]
 pub(crate) struct Lock {
     inner: blocking::Lock,
+    /// Whether an acquire only takes this lock: it is no job, group, adoption or drop-in.
+    #[pyo3(get)]
+    is_plain: bool,
 }
 
 /// The options of a lock, converted once for all locks that have them.
@@ -47,7 +50,7 @@ impl Settings {
     fn lock(&self, py: Python<'_>, client: &Client, name: &Bound<'_, PyString>) -> PyResult<Lock> {
         let inner = client.inner.lock(text(name)?).settings(&self.0);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Lock { inner })
+        Ok(Lock { inner, is_plain: true })
     }
 }
 
@@ -72,7 +75,7 @@ impl Lock {
         };
         let inner = self.inner.clone().settings(&settings);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        Ok(Self { inner, is_plain: false })
     }
 
     /// Returns the lock whose acquire takes over the detached lease with this text.
@@ -81,7 +84,7 @@ impl Lock {
         let adopt = Some(text.as_bytes().into());
         let inner = self.inner.clone().settings(&LockSettings { adopt, ..LockSettings::default() });
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        Ok(Self { inner, is_plain: false })
     }
 
     /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
@@ -90,7 +93,7 @@ impl Lock {
         let inner =
             self.inner.clone().and(others.into_iter().map(|other| other.get().inner.clone()));
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        Ok(Self { inner, is_plain: false })
     }
 
     /// Makes the lock of a job that runs once for each tick. The end of the job is remembered for
@@ -105,7 +108,7 @@ impl Lock {
         let keep = keep.map(|time| from_seconds(py, time)).transpose()?;
         let inner = self.inner.clone().once(&text(tick)?, keep);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        Ok(Self { inner, is_plain: false })
     }
 
     /// Makes the lock of a job that runs once in each `period` of seconds.
@@ -114,7 +117,7 @@ impl Lock {
         let every = Some(from_seconds(py, period)?);
         let inner = self.inner.clone().settings(&LockSettings { every, ..LockSettings::default() });
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner })
+        Ok(Self { inner, is_plain: false })
     }
 
     #[getter]
@@ -124,7 +127,7 @@ impl Lock {
 
     /// Acquires the lock, and waits up to `timeout` seconds, or without limit. `checked` is the
     /// Python-level lock object, if this wait could prevent the program from exiting.
-    /// `long_wait` has a number of seconds, and a function to call if the wait lasts so long.
+    /// `long_wait` has a number of seconds, and a [`LongWait`] to call if the wait lasts so long.
     #[pyo3(signature = (timeout, checked, long_wait=None, /))]
     fn acquire(
         &self,

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 use pyo3::prelude::*;
 
 use crate::calls::{Interrupt, is_exiting};
+use crate::options::from_seconds;
 
-/// A function that the waiting thread calls once. Its exception ends the wait.
+/// A function that the waiting thread calls. It returns the seconds until its next call, or
+/// `None`. Its exception ends the wait.
 #[derive(Default)]
 pub(crate) struct LongWait {
     pending: Option<(Instant, Py<PyAny>)>,
@@ -30,10 +32,17 @@ impl LongWait {
         wait(Some(&mut || {
             let due = self.pending.take_if(|(due, _)| *due <= Instant::now() && !is_exiting());
             if let Some((_, function)) = due {
-                self.raised = Python::attach(|py| function.into_bound(py).call0().err());
+                self.raised = Python::attach(|py| self.call(py, function).err());
             }
             self.raised.is_some() || interrupt.as_mut().is_some_and(|interrupt| interrupt())
         }))
+    }
+
+    fn call(&mut self, py: Python<'_>, function: Py<PyAny>) -> PyResult<()> {
+        if let Some(delay) = function.bind(py).call0()?.extract::<Option<f64>>()? {
+            *self = Self::after(from_seconds(py, delay)?, function);
+        }
+        Ok(())
     }
 
     /// Returns the function's exception, if any. A lease that arrived in spite of it is dropped.

@@ -302,3 +302,44 @@ print("done")
 @pytest.mark.file
 def test_gevent_hubs_of_other_threads_leave_nothing_open(program: Callable[[str], Program]) -> None:
     assert program(GEVENT + COMMON + HUBS).end() == (0, "done\n")
+
+
+STALL = """
+import django
+from django.conf import settings
+from django.db import connection, transaction
+from fencelock._scopes import _stalled_waits
+
+_stalled_waits.STALL_TIME = 0.05
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+settings.configure(DATABASES={"default": database})
+django.setup()
+client = fencelock.connect()
+holder = client.lock(name + "-b").acquire()
+
+@transaction.atomic
+def request(until_commit):
+    @client.locked(name, until_commit=until_commit)
+    def work():
+        connection.cursor().close()
+        return fencelock.current_lease()
+
+    kept = work()
+    rival.start()
+    until(lambda: client.inspect(name).waiters)
+    try:
+        client.lock(name + "-b").acquire()
+    except fencelock.WouldDeadlockError:
+        print(kept.is_held())
+
+for until_commit in (None, True):
+    rival = threading.Thread(target=lambda: client.lock(name).acquire().release())
+    together(lambda: (request(until_commit), connection.connection.close()))
+    rival.join()
+    until(lambda: not client.inspect(name + "-b").waiters)
+holder.release()
+"""
+
+
+def test_a_stall_in_a_transaction_ends_the_greenlets_wait(green: Green) -> None:
+    assert green(STALL).end() == (0, "False\nTrue\n")

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import contextvars
 import os
-import sqlite3
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -14,48 +13,31 @@ from pathlib import Path
 from typing import Any
 
 import celery
-import django
 import pytest
 import redis
 import sqlalchemy
 from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
-from django.conf import settings
 from django.core.handlers.base import BaseHandler
-from django.db import connection, connections, transaction
+from django.db import connection, transaction
+from django.db.models.query import QuerySet, RawQuerySet
 from django.http import FileResponse, HttpResponse, StreamingHttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.decorators import method_decorator
+from django.utils.functional import SimpleLazyObject
 from django.views import View
 from sqlalchemy.orm import Session
 
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, eventually
+from django_project import INSERT, is_taken, lose, pay, pay_with_lease, read, roll_back
+from django_project import committed as committed
+from django_project import database as database
 from fencelock.celery import LockedTask
 
 pytestmark = [pytest.mark.file, pytest.mark.unix("Celery does not support Windows")]
 
-INSERT = "INSERT INTO paid VALUES (1)"
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
-
-
-@pytest.fixture(scope="module")
-def database(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("database")
-    engine = {"ENGINE": "django.db.backends.sqlite3"}
-    default = engine | {"NAME": folder / "default", "ATOMIC_REQUESTS": True}
-    settings.configure(DATABASES={"default": default, "other": engine | {"NAME": folder / "other"}})
-    django.setup()
-    return folder / "default"
-
-
-@pytest.fixture(autouse=True)
-def committed(database: Path) -> Iterator[Callable[[], int]]:
-    """Counts the committed rows."""
-    with contextlib.closing(sqlite3.connect(database, isolation_level=None)) as reader:
-        reader.executescript("DROP TABLE IF EXISTS paid; CREATE TABLE paid (id)")
-        yield lambda: len(reader.execute("SELECT * FROM paid").fetchall())
-    connections.close_all()
 
 
 @pytest.fixture(params=["locked", "lock", "LockedTask"])
@@ -70,19 +52,6 @@ def locked(request: pytest.FixtureRequest, client: fencelock.Client) -> Decorato
     return decorators[request.param]
 
 
-def pay(*_request: object) -> int:
-    with connection.cursor() as cursor:
-        cursor.execute(INSERT)
-    return 1
-
-
-def lose(client: fencelock.Client, name: str = "a") -> None:
-    """Takes a lock away, and waits until its holder knows."""
-    leases = fencelock._process._leases.find_all_held()
-    client.force_release(name)
-    eventually(lambda: not any(one.name == name and one.is_held() for one in leases))
-
-
 def losing_job(client: fencelock.Client) -> Callable[[fencelock.Lease], None]:
     """Returns a job for `once` that writes, and then loses its lease."""
 
@@ -91,10 +60,6 @@ def losing_job(client: fencelock.Client) -> Callable[[fencelock.Lease], None]:
         lose(client, lease.name)
 
     return job
-
-
-def is_taken(client: fencelock.Client) -> bool:
-    return bool(client.inspect("a").holders)
 
 
 @pytest.mark.parametrize("order", ["lock first", "transaction first"])
@@ -205,42 +170,6 @@ def test_a_kept_lock_hides_no_loss(
     assert committed() == 0
 
 
-def test_a_transaction_keeps_no_lock_while_it_waits(client: fencelock.Client) -> None:
-    taken = client.lock("c").acquire()
-
-    def free_after_a() -> None:
-        with client.lock("a").acquire(HANG_LIMIT):
-            taken.release()
-
-    with transaction.atomic():
-        client.locked("a")(pay)()
-        client.locked("b")(pay)()
-        with pytest.raises(fencelock.AcquireTimeoutError):
-            client.lock("c").acquire(0)
-        assert is_taken(client)
-        other = threading.Thread(target=free_after_a)
-        other.start()
-        # The wait is one acquire, which keeps its place in the queue.
-        assert client.locked("c")(lambda: fencelock.current_lease().waited)() > 0.5
-    other.join()
-
-
-def read(alias: str = "default") -> None:
-    with connections[alias].cursor() as cursor:
-        cursor.execute("SELECT 1")
-
-
-def roll_back(work: Callable[[], object] = pay) -> None:
-    with transaction.atomic():
-        work()
-        transaction.set_rollback(True)
-
-
-def pay_with_lease() -> fencelock.Lease:
-    pay()
-    return fencelock.current_lease()
-
-
 @pytest.mark.parametrize(
     "work",
     [lambda: None, transaction.atomic(lambda: None), roll_back, lambda: read("other")],
@@ -290,6 +219,25 @@ def test_any_work_keeps_the_lock(
         client.locked("a")(lambda: None)()
         assert is_taken(client)
     assert not is_taken(client)
+
+
+def test_an_unevaluated_query_keeps_the_lock(client: fencelock.Client, locked: Decorator) -> None:
+    results: list[object] = []
+
+    @locked
+    def call() -> object:
+        return results.pop()
+
+    def is_kept(result: object) -> bool:
+        results.append(result)
+        with transaction.atomic():
+            call()
+            return is_taken(client)
+
+    query = QuerySet()
+    assert all(map(is_kept, [query, RawQuerySet("SELECT 1"), (1, query), {"rows": query}]))
+    query._result_cache = []
+    assert not any(map(is_kept, [query, [SimpleLazyObject(pay)]]))
 
 
 def test_an_execute_wrapper_may_outlast_the_call(client: fencelock.Client) -> None:
@@ -404,6 +352,7 @@ def test_each_call_gets_the_full_limit_and_lets_no_waiter_in(
         before = lease.remaining()
         eventually(lambda: call().remaining() > before)
         assert client.inspect("a").waiters
+        assert call() is lease
     waiter.join()
 
 
@@ -431,24 +380,6 @@ def test_kept_locks_cost_later_calls_no_steps_and_no_thread(
         patch.delattr(threading.Thread, "start")
         costs = [count_steps(row) for row in range(50)]
     assert min(costs[-5:]) <= min(costs[5:10])
-
-
-@pytest.mark.parametrize("is_decorated", [True, False])
-def test_a_long_wait_in_a_transaction_is_logged(
-    client: fencelock.Client, caplog: pytest.LogCaptureFixture, is_decorated: bool
-) -> None:
-    def plain() -> None:
-        client.lock("a").acquire().release()
-
-    def request() -> None:
-        with contextlib.closing(connection), transaction.atomic():
-            (client.locked("a")(read) if is_decorated else plain)()
-
-    waiter = threading.Thread(target=request)
-    with client.lock("a"):
-        waiter.start()
-        eventually(lambda: "may be a deadlock" in caplog.text)
-    waiter.join()
 
 
 def test_the_sender_of_a_task_is_told_of_its_kept_lock(

@@ -12,7 +12,8 @@ from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
-from fencelock._scopes._commits import CommitGuard, call_scope
+from fencelock._scopes._calls import call_scope, check_until_commit, finish_call
+from fencelock._scopes._commits import CommitGuard
 from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
 
@@ -28,6 +29,10 @@ DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 _MISUSE = (
     "client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. "
     "For a block, use client.lock(name); to see who holds a lock, client.inspect(name).holder"
+)
+_ALWAYS_TRUE = (
+    "client.locked(name) is a decorator, which is always true, and has taken no lock; to see who "
+    "holds a lock, use client.inspect(name).holder. Test an optional decorator by `is not None`"
 )
 
 _sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
@@ -93,10 +98,14 @@ def _check_parentheses(name: LockName, decorate: DecoratorT) -> DecoratorT:
 
 
 def locked(
-    create: Callable[[str], Lock], name: LockName, timeout: Duration | None
+    create: Callable[[str], Lock],
+    name: LockName,
+    timeout: Duration | None,
+    until_commit: bool | None = None,
 ) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Returns the decorator for plain functions. `create` makes the lock with a name."""
     limit = timeout_seconds(timeout)
+    check_until_commit(until_commit)
     # Validate the options now, so that only the name can be invalid during a call.
     create("name")
 
@@ -112,25 +121,30 @@ def locked(
         def call(*args: P.args, **kwargs: P.kwargs) -> R:
             lock = create(name_of(*args, **kwargs))
             lock._enter_timeout = limit
-            with call_scope(lock) as lease, CommitGuard(lease):
+            with call_scope(lock, until_commit) as lease, CommitGuard(lease, until_commit):
                 token = _sync_lease.set(lease)
                 try:
                     result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
+                finish_call(lease, result, until_commit)
             refuse_deferred_work(function, result, strict=True)
             return result
 
         return call
 
-    return as_decorator(_check_parentheses(name, decorate), _MISUSE)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE, truth_warning=_ALWAYS_TRUE)
 
 
 def locked_async(
-    create: Callable[[str], AsyncLock], name: LockName, timeout: Duration | None
+    create: Callable[[str], AsyncLock],
+    name: LockName,
+    timeout: Duration | None,
+    until_commit: bool | None = None,
 ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
     """Returns the decorator for coroutine functions. `create` makes the lock with a name."""
     limit = timeout_seconds(timeout)
+    check_until_commit(until_commit, is_async=True)
     create("name")
 
     def decorate(
@@ -155,4 +169,4 @@ def locked_async(
 
         return call
 
-    return as_decorator(_check_parentheses(name, decorate), _MISUSE)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE, truth_warning=_ALWAYS_TRUE)

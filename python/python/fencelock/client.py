@@ -307,27 +307,38 @@ class Client(ClientBase):
         name: LockName,
         *,
         timeout: Duration | None = None,
+        until_commit: bool | None = None,
         **options: Any,  # noqa: ANN401 -- those of `lock`
     ) -> Callable[[Callable[P, R]], Callable[P, R]]:
         """Returns a decorator: each call holds a lock that its arguments name, as in a `with`.
 
         `fencelock.current_lease()` gives the function its lease. Write this decorator above one
-        that commits, and below one that registers the function, such as a route or a task. If the
-        function works in an open `atomic` of Django, the lock is held until that transaction ends.
-        After a known loss, a commit of Django or SQLAlchemy raises `LockLostError`.
+        that commits, and below one that registers the function, such as a route or a task. After a
+        known loss, a commit of Django or SQLAlchemy raises `LockLostError`.
+
+        With Django, give `until_commit=True`. A wait in its transactions is *stalled* once the lock
+        has had the same holders for 10 s, or for four fifths of a shorter timeout above 1 s.
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or
                 `"invoice-{order.id}"`. A value must not be None, nor print a set or an address.
                 The name may also be a function that takes the same arguments.
             timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
+            until_commit: How long the lock lasts inside an `atomic` block of Django. With True,
+                until the transaction ends on each open database: a stalled wait raises
+                `WouldDeadlockError`, and any earlier end of the lease rolls the transaction back.
+                With False, or outside a transaction, the lock ends with the function. By default,
+                it is kept if the function has worked in the transaction, but a stalled wait or
+                `max_hold` can end it before the commit, with a warning.
             options: Options of `lock`, such as `ttl` and `shared`.
 
         Raises:
             InvalidArgumentError: The template or an option can't be used. A call raises it if its
                 arguments give no valid name, and also raises the errors of `Lock.acquire`.
+            UnsupportedError: A call with `until_commit=True` can't keep its lock: without Django,
+                with autocommit off, in an event loop, or in an open transaction of SQLAlchemy.
         """
-        return locked(lambda filled: self.lock(filled, **options), name, timeout)
+        return locked(lambda filled: self.lock(filled, **options), name, timeout, until_commit)
 
     def adopt(
         self,

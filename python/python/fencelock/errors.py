@@ -110,6 +110,8 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
 class WouldDeadlockError(FencelockError, RuntimeError):
     """The caller holds this lock already, and would wait for itself.
 
+    In a transaction of Django, a stalled wait can raise it, too: see `Client.locked`.
+
     A wait with a time limit raises a subclass that is also an `AcquireTimeoutError`. Tracebacks
     show it as `WouldDeadlockTimeoutError`; catch either of its two bases.
     """

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
@@ -18,7 +17,8 @@ from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _own_waits
-from fencelock._scopes._commits import CommitGuard, call_scope, make_way
+from fencelock._scopes._calls import call_scope, finish_call
+from fencelock._scopes._commits import CommitGuard, open_transaction
 from fencelock._scopes._entries import FrameInfo
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
@@ -92,7 +92,8 @@ class Lock(LockBase[Lease]):
                 another task of this thread's event loop holds the lock, and this call would block
                 the loop. With a timeout, the error is also an `AcquireTimeoutError`. Without one,
                 it is also raised if the main thread has ended, and no thread can release the lease
-                of this process that blocks the wait.
+                of this process that blocks the wait. In a transaction of Django that keeps locks,
+                a stalled wait can raise it, too: see `Client.locked`.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
                 without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.
@@ -125,8 +126,11 @@ class Lock(LockBase[Lease]):
         ):
             return lease
         long_wait = None
-        if "django.db" in sys.modules and (transaction := make_way(self)):
-            long_wait = transaction.deadlock_check(self._name, limit)
+        if "django.db" in sys.modules and (transaction := open_transaction()):
+            if (lease := transaction.lend(self, caller_id)) is not None:
+                return lease
+            transaction.make_way(self, waits=limit != 0, has_timeout=limit is not None)
+            long_wait = transaction.watch_wait(self, limit)
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
@@ -149,8 +153,8 @@ class Lock(LockBase[Lease]):
                     raise
                 return lease
         if hub is not None:
-            with _greenlets.call_if_slow(*long_wait) if long_wait else nullcontext():
-                return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
+            native = hub.run(self._native.begin_acquire, limit, long_wait=long_wait)
+            return self._wrap_lease(native, caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
         if may_block_holder and has_acquired(key):
@@ -188,8 +192,10 @@ class Lock(LockBase[Lease]):
         """Like `_take`, but makes a single attempt."""
         if _events.started_generation != _native.fork_generation():
             _events.start()
-        if "django.db" in sys.modules:
-            make_way(self)
+        if "django.db" in sys.modules and (transaction := open_transaction()):
+            if (lease := transaction.lend(self, caller_id)) is not None:
+                return lease
+            transaction.make_way(self, waits=False, has_timeout=False)
         hub = _greenlets.current_hub()
         if hub is None:
             native = self._native.try_acquire(within)
@@ -271,6 +277,7 @@ class Lock(LockBase[Lease]):
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
             with call_scope(self) as lease, CommitGuard(lease):
                 result = function(*args, **kwargs)
+                finish_call(lease, result)
             refuse_deferred_work(function, result)
             return result
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import islice
@@ -25,7 +26,7 @@ from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
 from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, job_scope, make_way
+from fencelock._scopes._commits import CommitGuard, job_scope, open_transaction
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import (
     CallerId,
@@ -70,8 +71,10 @@ class LocksBase(Generic[LockT]):
 
     def _check_not_nested(self, *, has_timeout: bool) -> None:
         """Raises `WouldDeadlockError` if a scope around the caller holds one of the locks."""
+        transaction = open_transaction()
         for lock in self._locks:
-            make_way(lock)
+            if transaction is not None:
+                transaction.make_way(lock, waits=True, has_timeout=has_timeout)
             check_not_nested(lock._key, has_timeout=has_timeout)
 
     def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
@@ -181,6 +184,14 @@ class Locks(LocksBase[Lock]):
         return self._acquire(timeout_seconds(timeout), None)
 
     def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
+        if (missing := self._missing_beside_kept()) is not None:
+            began_at = time.monotonic()
+            taken = Locks(missing)._acquire(limit, caller_id) if missing else Leases()
+            if (leases := self._add_kept(taken, caller_id)) is not None:
+                return leases
+            # A kept lock has ended during the wait, so it has to be taken in order with the others.
+            left = None if limit is None else max(0, limit - (time.monotonic() - began_at))
+            return self._acquire(left, caller_id)
         if limit != 0:
             self._check_not_nested(has_timeout=limit is not None)
         return self._hand_over(self._first._take(limit, caller_id), caller_id)
@@ -194,8 +205,31 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: The same errors as `Lock.try_acquire`.
         """
+        if (missing := self._missing_beside_kept()) is not None:
+            taken = Locks(missing).try_acquire() if missing else Leases()
+            return None if taken is None else self._add_kept(taken, None)
         first = self._first._try_take(None, None)
         return None if first is None else self._hand_over(first, None)
+
+    def _missing_beside_kept(self) -> list[Lock] | None:
+        """Returns the locks that the caller's transaction can't lend; None if it can lend none."""
+        if (transaction := open_transaction()) is None:
+            return None
+        missing = [lock for lock in self._locks if not transaction.can_lend(lock)]
+        return missing if len(missing) < len(self._locks) else None
+
+    def _add_kept(self, taken: Leases, caller_id: CallerId | None) -> Leases | None:
+        """Completes `taken` by the transaction's leases. If one has ended, releases all instead."""
+        transaction, by_key = open_transaction(), {lease._lock._key: lease for lease in taken}
+        with ExitStack() as undo:
+            undo.callback(taken._release_at_scope_end)
+            for lock in self._locks:
+                if lock._key not in by_key:
+                    if transaction is None or (loan := transaction.lend(lock, caller_id)) is None:
+                        return None
+                    by_key[lock._key] = undo.push(loan)
+            undo.pop_all()
+        return Leases(by_key[lock._key] for lock in self._locks)
 
     def _hand_over(self, first: Lease, caller_id: CallerId | None) -> Leases:
         """Collects the leases of all locks, and makes the caller their owner."""

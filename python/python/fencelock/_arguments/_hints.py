@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable, Mapping
 from typing import Final, NoReturn, Self, TypeVar, cast
 
+from fencelock._arguments._warnings import warn_once
 from fencelock.errors import InvalidArgumentError
 
 ClassT = TypeVar("ClassT", bound=type)
@@ -51,9 +52,11 @@ def async_only(cls: str) -> Hint:
 class _Decorator:
     """A decorator that raises `TypeError` when it is used as a result or as a lock."""
 
-    def __init__(self, decorate: Callable[..., object], misuse: str) -> None:
+    def __init__(
+        self, decorate: Callable[..., object], misuse: str, truth_warning: str | None
+    ) -> None:
         functools.update_wrapper(self, decorate)
-        self._decorate, self._misuse = decorate, misuse
+        self._decorate, self._misuse, self._truth_warning = decorate, misuse, truth_warning
 
     def __call__(self, /, *args: object, **kwargs: object) -> object:
         return self._decorate(*args, **kwargs)
@@ -61,15 +64,24 @@ class _Decorator:
     def _refuse(self, *_arguments: object) -> NoReturn:
         raise TypeError(self._misuse)
 
-    __bool__ = __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
+    def __bool__(self) -> bool:
+        if self._truth_warning is None:
+            self._refuse()
+        warn_once(self._truth_warning)
+        return True
+
+    __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
 
 
-def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
+def as_decorator(
+    decorate: DecoratorT, misuse: str, *, truth_warning: str | None = None
+) -> DecoratorT:
     """Makes `if`, `with` and `await` of a decorator fail with the message `misuse`.
 
-    A plain function is true, so an `if` would run its work without the lock.
+    A plain function is true, so an `if` would run its work without the lock. With
+    `truth_warning`, an `if` only logs that, as programs write `guard(f) if guard else f`.
     """
-    return cast("DecoratorT", _Decorator(decorate, misuse))
+    return cast("DecoratorT", _Decorator(decorate, misuse, truth_warning))
 
 
 _SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
@@ -89,8 +101,10 @@ CLIENT_LOCK: Final = {
     "thread_local": "leave it out: every thread that has the lease may release it",
     "raise_on_release_error": _RAISE_ON_RELEASE_ERROR_HINT,
     "lock_class": "leave it out",
+    "until_commit": "only the synchronous client.locked and LockedTask have it: here, leave it "
+    "out, and begin and commit the transaction under the lock",
 }
-"""Arguments of redis-py's `Redis.lock` that `Client.lock` lacks."""
+"""Arguments of redis-py's `Redis.lock`, and of `Client.locked`, that `Client.lock` lacks."""
 
 LOCK_ACQUIRE: Final = {
     "blocking": "use try_acquire() for one attempt",

@@ -11,11 +11,11 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
@@ -24,20 +24,31 @@ from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
 
 ResultT = TypeVar("ResultT")
 
+LongWait: TypeAlias = tuple[float, Callable[[], float]]
+"""A delay in seconds, and a function that a waiting caller then runs. The function returns the next
+delay, or ends the wait by an exception.
+"""
+
 
 class Waiter:
     """Suspends one greenlet until its operation completes."""
 
-    __slots__ = ("_pause", "_wake", "failure", "is_complete", "result")
+    __slots__ = ("_pause", "_wake", "failure", "is_complete", "long_wait", "result")
 
-    def __init__(self, pause: Callable[[], object], wake: Callable[[], object]) -> None:
+    def __init__(self, pause: Callable[..., object], wake: Callable[[], object]) -> None:
         self._pause, self._wake = pause, wake
         self.is_complete = False
+        self.long_wait: LongWait | None = None
         self.result: Any = None
         self.failure: BaseException | None = None
 
     def pause(self) -> None:
         """Lets other greenlets run until the operation has completed."""
+        if self.long_wait is not None:
+            delay, check = self.long_wait
+            self._pause(delay)
+            while not self.is_complete:
+                self._pause(check())
         while not self.is_complete:
             self._pause()
 
@@ -69,18 +80,21 @@ class Hub(CompletionQueue[Waiter]):
         """Stops watching the descriptor, which is closed in a forked child."""
         raise NotImplementedError
 
-    def run(self, begin: BeginOperation[*Ts], *args: *Ts) -> Any:  # noqa: ANN401
+    def run(self, begin: BeginOperation[*Ts], *args: *Ts, long_wait: LongWait | None = None) -> Any:  # noqa: ANN401
         """Runs an operation and returns its result. A `kill` or a `Timeout` cancels it cleanly."""
-        result = self.finish(*self.begin(begin, *args))
+        result = self.finish(*self.begin(begin, *args, long_wait=long_wait))
         # The greenlet may resume long after the grant, so the engine decides whether the lease is
         # still usable or the acquire must continue.
         while isinstance(result, _native.Lease) and not result.accept():
-            result = self.finish(*self.begin(result.begin_resume))
+            result = self.finish(*self.begin(result.begin_resume, long_wait=long_wait))
         return result
 
-    def begin(self, begin: BeginOperation[*Ts], *args: *Ts) -> tuple[int, Waiter, object]:
+    def begin(
+        self, begin: BeginOperation[*Ts], *args: *Ts, long_wait: LongWait | None = None
+    ) -> tuple[int, Waiter, object]:
         """Starts an operation. Pass the returned tuple to `finish` to wait for it."""
         operation_id, waiter = next(self.operation_ids), self.new_waiter()
+        waiter.long_wait = long_wait
         operation = begin(self.native, operation_id, *args)
         self.receivers[operation_id] = waiter
         if self.native.take_unsent():
@@ -312,17 +326,3 @@ def _after_fork() -> None:
     for hub in list(_hubs.values()):
         hub.stop_watching()
     _hubs.clear()
-
-
-@contextmanager
-def call_if_slow(seconds: float, function: Callable[[], None]) -> Iterator[None]:
-    """Calls a function if the block lasts so long. Once patched, the timer is a greenlet."""
-    timer = threading.Timer(seconds, function)
-    timer.name, timer.daemon = "fencelock-long-wait", True
-    try:
-        timer.start()
-        yield
-    finally:
-        timer.cancel()
-        if timer.is_alive():
-            timer.join()

@@ -11,20 +11,19 @@ import importlib
 import sys
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Self, cast
 from weakref import WeakKeyDictionary
 
 from fencelock._scopes._tracking import is_in_event_loop
-from fencelock.errors import LossReason, NotHeldError
+from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 
 if TYPE_CHECKING:
-    from fencelock._api._base import LeaseBase, LockBase
+    from fencelock._api._base import LeaseBase
 
     # PyInstaller packs only the modules that an import statement names.
     from fencelock._scopes import _sqlalchemy_transactions  # noqa: F401
     from fencelock._scopes._django_transactions import Transaction
     from fencelock.lease import Lease
-    from fencelock.lock import Lock
 
 _guards: ContextVar[tuple[CommitGuard, ...]] = ContextVar("fencelock.commits", default=())
 
@@ -47,13 +46,15 @@ class CommitGuard:
 
     Attributes:
         has_committed: Whether an ORM has begun a commit in the block.
+        is_pinned: Whether the call has `until_commit=True`, so that any end of its lease counts.
     """
 
-    __slots__ = ("_has_ended", "_is_cancelled", "_token", "has_committed", "lease")
+    __slots__ = ("_has_ended", "_is_cancelled", "_token", "has_committed", "is_pinned", "lease")
 
     _token: Token[tuple[CommitGuard, ...]]
 
-    def __init__(self, lease: LeaseBase) -> None:
+    def __init__(self, lease: LeaseBase, until_commit: bool | None = None) -> None:
+        self.is_pinned = bool(until_commit)
         self.lease, self.has_committed = lease, False
         self._has_ended = self._is_cancelled = False
 
@@ -75,12 +76,36 @@ def _active_guards() -> list[CommitGuard]:
     return [guard for guard in _guards.get() if not guard._has_ended]
 
 
+def is_in_pinned_call() -> bool:
+    """Whether the caller is inside a function with `until_commit=True`."""
+    return any(guard.is_pinned for guard in _active_guards())
+
+
+def confirm(lease: Lease) -> None:
+    """Finds a loss that only the server knows of, unless a renewal would prolong a fixed TTL."""
+    if lease._lock.renew and lease.is_held():
+        with suppress(FencelockError):
+            lease.renew()
+
+
 def check_not_lost(lease: LeaseBase) -> None:
     """Raises `LockLostError` for a lost lease, but not for one that was released or detached."""
     # A forked child has only inherited the context, and its transactions are its own.
     if not lease.is_held() and lease.lost_reason() is not LossReason.FORKED:
         with suppress(NotHeldError):
             lease.check()
+
+
+def check_not_ended(lease: LeaseBase) -> None:
+    """Like `check_not_lost`, but also raises for a lease that was released or detached."""
+    if not lease.is_held() and lease.lost_reason() is not LossReason.FORKED:
+        check_not_lost(lease)
+        raise LockLostError(
+            f"lock {lease.name!r}: its lease was released or detached before the commit, which "
+            "until_commit=True forbids; leave the release to the decorator",
+            lock=lease.name,
+            reason=LossReason.REFUSED,
+        )
 
 
 def note_transaction(connection: object, *, is_open: bool) -> None:
@@ -93,7 +118,11 @@ def before_commit(connection: object) -> None:
     cancelled = [guard for guard in _guards_at_begin.pop(connection, ()) if guard._is_cancelled]
     guards = _active_guards() + ([] if is_in_event_loop() else cancelled)
     for guard in guards:
-        check_not_lost(guard.lease)
+        if guard.is_pinned:
+            confirm(cast("Lease", guard.lease))
+            check_not_ended(guard.lease)
+        else:
+            check_not_lost(guard.lease)
     for guard in guards:
         guard.has_committed = True
 
@@ -107,22 +136,7 @@ def open_transaction() -> Transaction | None:
     return Transaction.of_caller()
 
 
-def call_scope(lock: Lock) -> AbstractContextManager[Lease]:
-    """Returns what a decorated call enters to hold `lock`, until the call's work is committed."""
-    transaction = open_transaction()
-    if transaction is None:
-        return lock
-    return transaction.keep(transaction.reuse_lease(lock) or lock.acquire(lock._enter_timeout))
-
-
 def job_scope(lease: Lease) -> AbstractContextManager[object]:
     """Returns a block whose work in the caller's transaction can't commit after a loss."""
     transaction = open_transaction()
     return nullcontext() if transaction is None else transaction.watch(lease)
-
-
-def make_way(lock: LockBase[Any]) -> Transaction | None:
-    """Frees `lock` if only the caller's transaction keeps it. Returns that transaction, if any."""
-    if (transaction := open_transaction()) is not None:
-        transaction.make_way(lock)
-    return transaction

@@ -1,7 +1,8 @@
 """Ties leases to the transactions of Django. Importing this module installs the hooks.
 
-A lease outlives its decorated call while the call's statements are in an open transaction. Django
-has no signals for transactions or savepoints, so this module wraps methods of its connections.
+A lease outlives its decorated call while the call's statements are in an open transaction, or
+with `until_commit=True` until that transaction ends. Django has no signals for transactions or
+savepoints, so this module wraps methods of its connections.
 """
 
 # Django comes without types.
@@ -11,10 +12,10 @@ has no signals for transactions or savepoints, so this module wraps methods of i
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import django
 from django.conf import settings
@@ -22,107 +23,69 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
-from fencelock._process._events import log_extra, logger
-from fencelock._scopes._commits import before_commit, check_not_lost, note_transaction
-from fencelock.errors import FencelockError, LockLostError, LossReason, UnsupportedError
-from fencelock.lease import Lease, exit_scope
+from fencelock._scopes._commits import before_commit, confirm, is_in_pinned_call, note_transaction
+from fencelock._scopes._holds import Hold, Loan
+from fencelock._scopes._stalled_waits import SHORT_TIMEOUT, StallWatch
+from fencelock._scopes._tracking import CallerId, deadlock_error
+from fencelock.errors import FencelockError, LockLostError, LossReason
+from fencelock.lease import Lease
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
+    from fencelock._process._greenlets import LongWait
     from fencelock.lock import Lock
 
-_DEADLOCK_TIMEOUT: Final = 1.0
-"""After a wait of this many seconds, a transaction may be in a deadlock, as PostgreSQL assumes."""
-
-
-@dataclass(slots=True, eq=False)
-class _Hold:
-    """A lease, with the numbers of running calls and of open transactions that need it."""
-
-    lease: Lease
-    call_count: int = 0
-    open_count: int = 0
-    is_shareable: bool = False
-    """Whether the first call has ended, so that further calls may use the lease."""
-    has_outlasted_calls: bool = False
-    """Whether no call is running, and the lease was still held when the last one ended."""
-    loss: LockLostError | None = None
-    """The loss that a release has found, which the lease itself does not record."""
-
-    def check(self) -> None:
-        """Raises `LockLostError` after a loss, but not for a planned end after the calls."""
-        try:
-            if self.loss is not None:
-                raise self.loss
-            check_not_lost(self.lease)
-        except LockLostError as loss:
-            is_ttl = loss.reason is LossReason.EXPIRED and not self.lease._lock.renew
-            is_planned = is_ttl or loss.reason in (LossReason.MAX_HOLD, LossReason.CLOSED)
-            if not (is_planned and self.has_outlasted_calls):
-                raise
-
-    def restart_limits(self) -> None:
-        """Gives another call the full `max_hold` or TTL, without letting a waiter in."""
-        lock = self.lease._lock
-        with suppress(LockLostError, UnsupportedError):
-            if not lock.renew:
-                self.lease.renew()
-            # PostgreSQL refuses an adoption if the transaction has called `fencelock.check`.
-            if lock.max_hold is not None and not lock._client.server.startswith("postgres"):
-                adopted = lock._native.adopting(self.lease.detach()).acquire(0, None)
-                self.lease = lock._wrap_lease(adopted, None).__enter__()
-
-    def release(self, *, is_early: bool = False) -> None:
-        """Releases the lease, unless a call needs it. A loss is left for `check` to raise."""
-        if self.call_count:
-            return
-        if is_early and self.lease.is_held():
-            self.warn("to avoid a deadlock", "take the locks around the transaction")
-        try:
-            exit_scope(self.lease.release, None)
-        except LockLostError as loss:
-            self.loss = loss
-
-    def warn(self, why: str, advice: str) -> None:
-        """Logs that the lock has not lasted until the commit."""
-        text = "lock %r is released before its transaction commits, %s, so the next holder may "
-        extra = log_extra(self.lease.name, fence=self.lease.fence)
-        logger.warning(text + "miss its writes; %s", self.lease.name, why, advice, extra=extra)
+TakenT = TypeVar("TakenT", bound=Lease | None)
 
 
 class _Journal:
-    """The holds that have worked in one connection's transaction."""
+    """The holds that one connection's transaction keeps."""
 
     def __init__(self) -> None:
-        self.running: list[_Hold] = []
+        self.running: list[Hold] = []
         # `holds` is in the order of first statements, so a savepoint only has to store its length.
-        self.holds: dict[_Hold, None] = {}
+        self.holds: dict[Hold, None] = {}
         self.savepoints: dict[str, int] = {}
-        self.by_name: dict[str, list[_Hold]] = {}
+        # The holds with `until_commit=True`, which no savepoint frees.
+        self.pinned: dict[Hold, None] = {}
+        # Whether a call with `until_commit=True` is acquiring its lock.
+        self.is_pinning = False
+        self.by_name: dict[str, list[Hold]] = {}
+
+    def add(self, hold: Hold, table: dict[Hold, None]) -> None:
+        """Adds a hold to `holds` or `pinned`, unless it is there."""
+        if hold not in table:
+            name = hold.lease.name
+            others = [one for one in self.find(name) if one is not hold and one.lease.is_held()]
+            self.by_name[name] = [*others, hold]
+            table[hold] = None
+            hold.open_count += 1
 
     def note_work(self, connection: Any) -> None:
         """Adds the holds of all running calls."""
         for hold in self.running:
             if hold not in self.holds and _will_commit(connection):
-                name = hold.lease.name
-                self.by_name[name] = [one for one in self.find(name) if one.lease.is_held()]
-                self.by_name[name].append(hold)
-                self.holds[hold] = None
-                hold.open_count += 1
+                self.add(hold, self.holds)
 
-    def find(self, name: str) -> list[_Hold]:
+    def find(self, name: str) -> list[Hold]:
         """Returns the holds of the locks with this name, on any server."""
-        return [hold for hold in self.by_name.get(name, ()) if hold in self.holds]
+        named = self.by_name.get(name, ())
+        return [hold for hold in named if hold in self.holds or hold in self.pinned]
 
     def truncate(self, length: int) -> None:
-        """Drops the newest holds, and releases those that no other transaction needs."""
+        """Drops the newest of `holds`, and releases those that nothing else needs."""
         while len(self.holds) > length:
-            hold, _ = self.holds.popitem()
-            hold.open_count -= 1
-            if not hold.open_count:
-                hold.release()
+            self.holds.popitem()[0].leave_transaction()
         if not length:
-            self.savepoints, self.by_name = {}, {}
+            self.savepoints = {}
+            if not self.pinned:
+                self.by_name = {}
+
+    def clear(self) -> None:
+        """Drops all holds, at the end of the transaction."""
+        while self.pinned:
+            self.pinned.popitem()[0].leave_transaction()
+        self.truncate(0)
 
 
 def _journal(connection: Any) -> _Journal:
@@ -142,6 +105,38 @@ def _will_commit(connection: Any) -> bool:
     )
 
 
+def _commits_manually(connection: Any) -> bool:
+    if connection.in_atomic_block:
+        return not connection.commit_on_exit
+    if connection.connection is None:
+        return not connection.settings_dict["AUTOCOMMIT"]
+    return not connection.autocommit
+
+
+def find_obstacle() -> str | None:
+    """Returns where the caller is, if these hooks can't keep a lock until its commit there."""
+    if django.VERSION < (4, 1):
+        return "with a Django before 4.1"
+    if not settings.configured:
+        return "without Django's settings"
+    for connection in connections.all(initialized_only=True):
+        if _commits_manually(connection):
+            return f"while the database {connection.alias!r} has autocommit off"
+    return None
+
+
+def _has_unevaluated_query(result: Any) -> bool:
+    """Whether `result` is a `QuerySet` that has yet to run, or a tuple, list or dict with one."""
+    if (query := sys.modules.get("django.db.models.query")) is None:
+        return False
+    # `isinstance` would evaluate a lazy object, such as `request.user`.
+    if issubclass(type(result), dict):
+        result = list(dict.values(result))
+    items = result if issubclass(type(result), tuple | list) else [result]
+    kinds = query.QuerySet, query.RawQuerySet
+    return any(issubclass(type(item), kinds) and item._result_cache is None for item in items)
+
+
 class Transaction:
     """The open `atomic` blocks of a thread, on one or more databases."""
 
@@ -157,7 +152,7 @@ class Transaction:
         found = list(filter(_will_commit, connections.all(initialized_only=True)))
         return cls(found) if found else None
 
-    def _find(self, lock: LockBase[Any]) -> list[_Hold]:
+    def _find(self, lock: LockBase[Any]) -> list[Hold]:
         named = (hold for journal in self._journals for hold in journal.find(lock.name))
         return [hold for hold in named if hold.lease._lock._key == lock._key]
 
@@ -166,45 +161,83 @@ class Transaction:
         holds = (hold for one in self._journals for hold in one.running + one.find(name))
         return any(hold.lease.name == name and hold.lease.is_held() for hold in holds)
 
-    def reuse_lease(self, lock: Lock) -> Lease | None:
-        """Returns the lease that an earlier call in this transaction has left for `lock`."""
+    def has_pinned(self, lease: Lease) -> bool:
+        """Whether each open database keeps `lease` until its transaction ends."""
+        holds = [hold for hold in self._find(lease._lock) if hold.lease is lease]
+        return all(any(hold in one.pinned for hold in holds) for one in self._journals)
+
+    def take(
+        self, lock: Lock, acquire: Callable[[Lock], TakenT], until_commit: bool | None
+    ) -> Lease | TakenT:
+        """Returns a decorated call's lease: one that an earlier call has left, or a new one."""
+        if until_commit is False:
+            return acquire(lock)
         for hold in self._find(lock):
-            held = hold.lease._lock
-            is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
-            if hold.is_shareable and (is_same_kind or not held._allows_many_holders()):
-                if not hold.call_count and hold.lease.is_held():
-                    hold.restart_limits()
+            if hold.can_serve(lock):
+                if hold.is_kept():
+                    hold.restart_limits(lock)
                 hold.check()
                 if hold.lease.is_held():
                     return hold.lease
-        return None
+        try:
+            self._journals[0].is_pinning = bool(until_commit)
+            return acquire(lock)
+        finally:
+            self._journals[0].is_pinning = False
 
-    def make_way(self, lock: LockBase[Any]) -> None:
-        """Frees `lock` for an acquire, if only this transaction keeps it."""
-        for hold in self._find(lock):
-            hold.release(is_early=True)
+    def can_lend(self, lock: Lock) -> bool:
+        """Whether `lend` would return a lease."""
+        return any(hold.can_lend(lock) for hold in self._find(lock))
 
-    def deadlock_check(
-        self, name: str, limit: float | None
-    ) -> tuple[float, Callable[[], None]] | None:
-        """Returns when and how to break a deadlock of a wait; None if its timeout comes first."""
-        if limit is not None and limit <= _DEADLOCK_TIMEOUT:
+    def lend(self, lock: Lock, caller_id: CallerId | None) -> Lease | None:
+        """Shares a kept lease with a plain acquire; None if there is none that fits."""
+        hold = next((hold for hold in self._find(lock) if hold.can_lend(lock)), None)
+        return None if hold is None else Loan(hold, lock, caller_id)
+
+    def make_way(self, lock: LockBase[Any], *, waits: bool, has_timeout: bool) -> None:
+        """Frees `lock` for an acquire that can't share it, if only this transaction keeps it.
+
+        Raises:
+            WouldDeadlockError: The acquire would wait for a lease with `until_commit=True`.
+        """
+        for hold in filter(Hold.is_kept, self._find(lock)):
+            if not hold.is_pinned:
+                hold.release_early()
+            elif waits:
+                raise deadlock_error(
+                    "this transaction keeps it by until_commit=True, and would wait for itself, as "
+                    "this acquire can't share the lease; take it by client.lock or client.locked "
+                    "each time, first without shared or slots",
+                    lock._key,
+                    has_timeout=has_timeout,
+                )
+
+    def watch_wait(self, lock: Lock, limit: float | None) -> LongWait | None:
+        """Returns when and how to check a wait for a deadlock; None if its timeout suffices."""
+        journals = self._journals
+        has_pinned = is_in_pinned_call() or any(journal.pinned for journal in journals)
+        has_holds = has_pinned or any(journal.holds for journal in journals)
+        if limit is not None and (limit <= SHORT_TIMEOUT or not has_holds):
             return None
-        return _DEADLOCK_TIMEOUT, functools.partial(self._break_deadlock, name)
-
-    def _break_deadlock(self, name: str) -> None:
-        text = (
-            "lock %r: a wait inside a transaction has lasted %g s, and may be a deadlock; take "
-            "locks and rows in the same order everywhere, and give the lock a timeout"
+        watch = StallWatch(
+            lock,
+            limit,
+            lambda: list({hold: None for journal in journals for hold in journal.holds}),
+            fails_on_stall=has_pinned or (limit is None and journals[0].is_pinning),
         )
-        logger.warning(text, name, _DEADLOCK_TIMEOUT, extra=log_extra(name))
-        for hold in [hold for journal in self._journals for hold in journal.holds]:
-            hold.release(is_early=True)
+        return watch.interval, watch.check
+
+    def note_result(self, result: object) -> None:
+        """Counts a returned `QuerySet` that has yet to run as work of the running calls."""
+        if _has_unevaluated_query(result):
+            # A router may send the query, and the writes of its objects, to any database.
+            for connection in self._connections:
+                _journal(connection).note_work(connection)
 
     @contextmanager
-    def watch(self, lease: Lease) -> Iterator[_Hold]:
+    def watch(self, lease: Lease) -> Iterator[Hold]:
         """Makes each transaction in which the block works check `lease` at its commit."""
-        hold = next((one for one in self._find(lease._lock) if one.lease is lease), _Hold(lease))
+        hold = next((one for one in self._find(lease._lock) if one.lease is lease), Hold(lease))
         with ExitStack() as stack:
             for connection, journal in zip(self._connections, self._journals, strict=True):
                 # `execute_wrapper` would remove the last wrapper, which the block may have added.
@@ -219,21 +252,27 @@ class Transaction:
                 hold.call_count -= 1
 
     @contextmanager
-    def keep(self, lease: Lease) -> Iterator[Lease]:
-        """Like `with lease`, but the release waits for the transactions that the block works in."""
+    def scope(self, lease: Lease, until_commit: bool | None) -> Iterator[Lease]:
+        """Like `with lease`, but the release waits for transactions, as `until_commit` says."""
+        if until_commit is False:
+            with lease, self.watch(lease):
+                yield lease
+            return
         with ExitStack() as release, self.watch(lease) as hold:
             release.push(lease if hold.is_shareable else lease.__enter__())
+            if until_commit:
+                hold.is_pinned = True
+                for journal in self._journals:
+                    journal.add(hold, journal.pinned)
             try:
                 yield lease
             finally:
                 hold.is_shareable = True
                 hold.has_outlasted_calls = hold.call_count == 1 and lease.is_held()
-                if hold.open_count or hold.call_count > 1:
+                if hold.open_count or hold.call_count > 1 or hold.borrowers:
                     release.pop_all()
-        # A release would show a loss that only the server knows of, but comes after the commit.
-        if lease.is_held() and lease._lock.renew:
-            with suppress(FencelockError):
-                lease.renew()
+        # A release would show a loss, but comes after the commit.
+        confirm(lease)
         hold.check()
 
 
@@ -285,8 +324,14 @@ def _savepoint_rollback(method: Any, connection: Any, sid: str) -> None:
 
 def _commit(method: Any, connection: Any) -> None:
     connection.validate_no_atomic_block()
+    journal = _journal(connection)
     try:
-        for hold in _journal(connection).holds:
+        for hold in journal.pinned:
+            # A limit must not end during the COMMIT, which could no longer be rolled back.
+            with suppress(FencelockError):
+                hold.restart_limits(hold.lease._lock)
+            confirm(hold.lease)
+        for hold in journal.pinned | journal.holds:
             hold.check()
             if hold.lease.lost_reason() in (LossReason.MAX_HOLD, LossReason.EXPIRED):
                 hold.warn("by its max_hold or ttl", "raise that limit, or commit sooner")
@@ -304,7 +349,7 @@ def _end(method: Any, connection: Any) -> None:
     finally:
         if not _will_commit(connection):
             note_transaction(connection, is_open=False)
-            _journal(connection).truncate(0)
+            _journal(connection).clear()
 
 
 _wrap("cursor", _cursor)

@@ -253,6 +253,7 @@ class Client(ClientBase):
         name: LockName,
         *,
         timeout: Duration | None = None,
+        until_commit: bool | None = None,
         **options: Any,  # noqa: ANN401 -- those of `lock`
     ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
         """Returns a decorator: each call holds the lock that its arguments name.
@@ -265,13 +266,17 @@ class Client(ClientBase):
                 `"invoice-{order.id}"`. A value must not be None or a set, nor print as its address.
                 The name may also be a function that takes the same arguments.
             timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
+            until_commit: False or None: the lock of a coroutine always ends with the function.
             options: Options of `lock`, such as `ttl` and `shared`.
 
         Raises:
             InvalidArgumentError: The template or an option can't be used. A call raises it if its
                 arguments give no valid name, and also raises the errors of `Lock.acquire`.
+            UnsupportedError: `until_commit` is True.
         """
-        return locked_async(lambda filled: self.lock(filled, **options), name, timeout)
+        return locked_async(
+            lambda filled: self.lock(filled, **options), name, timeout, until_commit
+        )
 
     def adopt(
         self,

@@ -33,6 +33,7 @@ from fencelock._arguments._options import (
 from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._calls import call_transaction, check_until_commit, finish_call
 from fencelock._scopes._commits import CommitGuard, open_transaction
 from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
@@ -77,6 +78,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             Default: no limit.
         lock_ttl: How many seconds a killed worker blocks others. Default 10, on Kubernetes 30.
         lock_client: The client to use. Default: the process's client for `FENCELOCK_URL`.
+        until_commit: Whether the lock lasts until an open transaction of Django ends, as in
+            `Client.locked`. A direct call or an eager task can be inside one. Default None.
     """
 
     unique_on: str | Sequence[str] | None = None
@@ -86,6 +89,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     lock_timeout: Duration | None = None
     lock_ttl: Duration = DEFAULT_TTL
     lock_client: Client | None = None
+    until_commit: bool | None = None
 
     _rejected_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
 
@@ -121,6 +125,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
         Raises:
             InvalidArgumentError: An option can't be used.
+            UnsupportedError: `until_commit` is True, and `run` is no plain function.
         """
         super().__init__(*args, **kwargs)
         self._check_options()
@@ -133,6 +138,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         to_seconds(self.lock_countdown, "lock_countdown")
         to_seconds(self.lock_ttl, "lock_ttl")
         timeout_seconds(self.lock_timeout)
+        check_until_commit(self.until_commit, is_async=deferred_kind(self.run) is not None)
         if self.when_locked not in ("skip", "retry", "wait"):
             self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
         if self.lock_client is not None and not isinstance(self.lock_client, Client):
@@ -278,18 +284,23 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             self._check_options()
         if not self._takes_lock():
             return self._guarded_run.let_through(body, args, kwargs)
-        transaction = open_transaction()
+        until_commit = self.until_commit
         try:
             lock = self.lock_for(args, kwargs)
-            lease = (transaction and transaction.reuse_lease(lock)) or self._acquire(lock)
+            if (transaction := call_transaction(lock.name, until_commit)) is None:
+                lease = self._acquire(lock)
+            else:
+                lease = transaction.take(lock, self._acquire, until_commit)
         except FencelockError as error:
             return self._guarded_run.raise_inside(error, args, kwargs)
         if lease is None:
             return None
         outer, finished = _leases.set(((self, lease), *_leases.get())), False
         try:
-            with lease if transaction is None else transaction.keep(lease), CommitGuard(lease):
+            scope = lease if transaction is None else transaction.scope(lease, until_commit)
+            with scope, CommitGuard(lease, until_commit):
                 result = self._guarded_run.let_through(body, args, kwargs)
+                finish_call(lease, result, until_commit)
                 finished = True
         except LockLostError:
             # Don't fail a finished task, as it might then be run again. The loss is already logged.

@@ -1,0 +1,183 @@
+"""A lease that a transaction keeps, and its loans to plain acquires."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+from fencelock._process._events import log_extra, logger
+from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
+from fencelock._scopes._tracking import CallerId, begin_scope
+from fencelock.errors import LockLostError, LossReason, NotHeldError
+from fencelock.lease import Lease, exit_scope
+
+if TYPE_CHECKING:
+    from fencelock import _native
+    from fencelock._api._base import LockBase
+    from fencelock._arguments._options import Duration
+    from fencelock.lock import Lock
+
+
+@dataclass(slots=True, eq=False)
+class Hold:
+    """A lease, with the running calls, loans and open transactions that need it."""
+
+    lease: Lease
+    call_count: int = 0
+    open_count: int = 0
+    borrowers: list[Lock] = field(default_factory=list)
+    """The locks whose plain acquires have a `Loan` of the lease."""
+    is_pinned: bool = False
+    """Whether a call with `until_commit=True` has used the lease, which so must not end early."""
+    is_shareable: bool = False
+    """Whether the first call has ended, so that further calls may use the lease."""
+    has_outlasted_calls: bool = False
+    """Whether no call is running, and the lease was still held when the last one ended."""
+    given_up_at: float | None = None
+    """The monotonic time at which a stalled wait has released the lease."""
+    loss: LockLostError | None = None
+    """The loss that a release has found, which the lease itself does not record."""
+
+    def is_kept(self) -> bool:
+        """Whether the lease is held for transactions alone."""
+        return not self.call_count and not self.borrowers and self.lease.is_held()
+
+    def can_serve(self, lock: Lock) -> bool:
+        """Whether a decorated call that asks for `lock` may use the lease."""
+        held = self.lease._lock
+        is_same_kind = (held.shared, held.slots) == (lock.shared, lock.slots)
+        return (
+            self.is_shareable
+            and (is_same_kind or not held._allows_many_holders())
+            and all(lock.shared and other.shared for other in self.borrowers)
+        )
+
+    def can_lend(self, lock: Lock) -> bool:
+        """Whether a plain acquire of `lock` may use the lease."""
+        held = self.lease._lock
+        # A program may never release a lease without renewal, and rely on its TTL.
+        expires_alike = held.renew == lock.renew and (lock.renew or held.ttl == lock.ttl)
+        return (
+            lock._native.is_plain
+            and (expires_alike or self.is_pinned)
+            and not self.call_count
+            and self.can_serve(lock)
+            and self.lease.is_held()
+        )
+
+    def check(self) -> None:
+        """Raises `LockLostError` if the lease has ended in a way that forbids the commit."""
+        if self.is_pinned:
+            check_not_ended(self.lease)
+            return
+        try:
+            if self.loss is not None:
+                raise self.loss
+            check_not_lost(self.lease)
+        except LockLostError as loss:
+            is_ttl = loss.reason is LossReason.EXPIRED and not self.lease._lock.renew
+            is_planned = is_ttl or loss.reason in (LossReason.MAX_HOLD, LossReason.CLOSED)
+            if not (is_planned and self.has_outlasted_calls):
+                raise
+
+    def restart_limits(self, lock: LockBase[Any]) -> None:
+        """Gives a further use by `lock` the full `max_hold` and TTL."""
+        self.lease._native.restart_limits(lock.max_hold)
+        if not self.lease._lock.renew:
+            with suppress(LockLostError):
+                self.lease.renew()
+
+    def leave_transaction(self) -> None:
+        """Releases the lease, unless another transaction, a call or a loan needs it."""
+        self.open_count -= 1
+        if not (self.open_count or self.call_count or self.borrowers):
+            self._release()
+
+    def release_early(self) -> None:
+        """Releases a kept lease before the commit, with a warning."""
+        self.warn("to avoid a deadlock", "take the locks around the transaction")
+        self._release()
+
+    def _release(self) -> None:
+        """Releases the lease. A loss is left for `check` to raise."""
+        try:
+            exit_scope(self.lease.release, None)
+        except LockLostError as loss:
+            self.loss = loss
+
+    def warn(self, why: str, advice: str) -> None:
+        """Logs that the lock has not lasted until the commit."""
+        text = (
+            "lock %r is released before its transaction commits, %s, so the next holder may miss "
+            "its writes; %s. To roll back instead, give until_commit=True to client.locked or "
+            "LockedTask"
+        )
+        extra = log_extra(self.lease.name, fence=self.lease.fence)
+        logger.warning(text, self.lease.name, why, advice, extra=extra)
+
+
+class Loan(Lease):
+    """A kept lease that a plain acquire shares. Its release leaves the lock to the transaction."""
+
+    __slots__ = ("_borrower", "_hold")
+
+    def __init__(self, hold: Hold, lock: Lock, caller_id: CallerId | None) -> None:
+        hold.restart_limits(lock)
+        super().__init__(hold.lease._native, lock)
+        if caller_id is not None:
+            begin_scope(self, caller_id)
+        if lock._on_lost is not None:
+            self.on_lost(lock._on_lost)
+        self._borrower = lock
+        self._hold: Hold | None = hold
+        hold.borrowers.append(lock)
+
+    def release(self) -> None:
+        hold, self._hold = self._hold, None
+        if hold is None:
+            # This raises, as the loan is lost or returned.
+            self.check()
+            return
+        hold.borrowers.remove(self._borrower)
+        is_needed = hold.open_count or hold.call_count or hold.borrowers
+        if is_needed:
+            confirm(hold.lease)
+        if is_needed and self.is_held():
+            self._callbacks.clear()
+            self._native = cast("_native.Lease", _ReturnedLease(self._native))
+        else:
+            super().release()
+
+    def _release_at_scope_end(self) -> None:
+        self.release()
+
+    def detach(self, keep: Duration | None = None) -> str:
+        text = super().detach(keep)
+        if self._hold is not None and self._hold.open_count and not self._hold.is_pinned:
+            self._hold.warn("by detach", "acquire and detach it after the commit")
+        return text
+
+
+class _ReturnedLease:
+    """Replaces the engine's lease in a loan that has ended, and acts as a released one."""
+
+    def __init__(self, native: _native.Lease) -> None:
+        self.name, self.fence, self.slot = native.name, native.fence, native.slot
+        self.replicas, self.waited, self.thread = native.replicas, native.waited, native.thread
+
+    def is_held(self) -> bool:
+        return False
+
+    def remaining(self) -> float:
+        return 0.0
+
+    def _ignore(self, *_arguments: object) -> None:
+        return None
+
+    def _refuse(self, *_arguments: object) -> NoReturn:
+        message = f"lock {self.name!r}: the lease was released; acquire the lock again"
+        raise NotHeldError(message, lock=self.name)
+
+    lost_reason = watch = confirm = _ignore
+    check = renew = begin_renew = detach = begin_detach = fenced_name = _refuse
