@@ -37,13 +37,12 @@ with connection.schema_editor() as editor:
 Invoice.objects.create(id=17)
 release = views.client.force_release
 
-def lose(execute, *given):
-    if connection.in_atomic_block:
-        connection.on_commit(lambda: release("invoice-17"))
-    return execute(*given)
-
-with connection.execute_wrapper(lose):
-    answer = Client().post("/17/pay")
+losses = []
+connection.connection.set_trace_callback(
+    lambda sql: sql == "COMMIT" and losses.append(release("invoice-17"))
+)
+answer = Client().post("/17/pay")
+assert losses == [True]
 print(answer.status_code, Invoice.objects.get().paid)
 """
 
