@@ -296,8 +296,11 @@ fn parse_reply(bytes: &[u8], depth: usize) -> Parsed<'_, Reply> {
             let Some(length) = length(text)? else { return Ok((Reply::Nil, rest)) };
             let behind = rest.get(length + 2..).ok_or(Stop::Incomplete)?;
             // A verbatim string begins with its format, such as `txt:`.
-            let kind_length = if kind == b'=' { 4 } else { 0 };
-            let text = rest[..length].get(kind_length..).ok_or(Stop::Garbled)?;
+            let text = match &rest[..length] {
+                text if kind != b'=' => text,
+                text if text.iter().position(|&byte| byte == b':') == Some(3) => &text[4..],
+                _ => return Err(Stop::Garbled),
+            };
             if kind == b'!' {
                 return Ok((Reply::Error(ServerError::parse(text)), behind));
             }
@@ -452,6 +455,13 @@ mod tests {
                 let found = decode(&[text, text].concat(), step);
                 assert_eq!(found, [Ok(expected.clone()), Ok(expected.clone())]);
             }
+        }
+    }
+
+    #[test]
+    fn a_verbatim_string_needs_a_format_of_three_bytes() {
+        for text in ["=3\r\ntxt\r\n", "=5\r\ntxt a\r\n", "=4\r\ntx:a\r\n", "=5\r\nt:t:a\r\n"] {
+            assert_eq!(decode(text.as_bytes(), 100), [Err(Garbled)], "{text:?}");
         }
     }
 
