@@ -52,7 +52,12 @@ impl World<'_> {
         }
         if !NAMES.contains(&fault.name) && ![LOST_PACKETS, CLOSE_IDLE_LANES].contains(&fault.name) {
             self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
-            return self.deployment.inject(&mut self.io, fault);
+            self.deployment.inject(&mut self.io, fault);
+            // The fault may move a held lock to another shard.
+            for holding in &mut self.history.holdings {
+                holding.shard = self.deployment.shard_of_lock(&holding.lock);
+            }
+            return;
         }
         let mut rng = fault.rng();
         let (client, node) = (rng.index(self.hosts.len()), rng.index(self.profile.nodes));

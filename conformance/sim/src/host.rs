@@ -361,6 +361,7 @@ impl Host {
             Payload::Close => {
                 cx.io.note_on(socket, || "the client sees the connection end".to_owned());
                 process.sockets.remove(&connection);
+                cx.io.network.end_retransmissions(socket, cx.io.now);
                 if !process.client.break_unread_lane(connection) {
                     process.client.broken(connection, 0, "connection reset", moment);
                 }

@@ -69,7 +69,7 @@ pub(crate) struct World<'a> {
     pub(crate) deployment: Box<dyn Deployment>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) io: Io,
-    history: History,
+    pub(crate) history: History,
     /// When the ends of a dead connection find out that it is dead.
     pub(crate) dead_connections: Vec<(Duration, SocketId)>,
     /// The index of the next fault in the plan.

@@ -16,3 +16,10 @@ fn leases_survive_a_reset_of_a_slow_link() {
     let plans = plans("redis", &[Feature::LongHolds], &[("reset", 0), ("slow-network", 2)]);
     assert_no_rule_is_broken(plans.take(6));
 }
+
+#[test]
+fn a_lease_whose_slot_has_moved_depends_on_its_new_shard() {
+    let round = &[("move-slot", 0), ("flush-scripts", 1), ("restart-empty", 1)];
+    let plans = plans("cluster", &[Feature::Election, Feature::LongHolds], round);
+    assert_no_rule_is_broken(plans.take(8));
+}

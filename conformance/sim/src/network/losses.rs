@@ -1,5 +1,5 @@
 //! Requests that the network has lost. The client's kernel sends them again, even after a normal
-//! close. Only a reset discards them.
+//! close. Only a reset discards them, from either end.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -43,6 +43,14 @@ impl Network {
         if let Some(resent) = ends.chain(delayed).max() {
             socket.lost = Some((self.sent + 1, resent));
             socket.last_arrival[0] = socket.last_arrival[0].max(resent);
+        }
+    }
+
+    /// Discards the lost requests of a connection whose client has seen it end: nothing is left that
+    /// would send or receive them.
+    pub(crate) fn end_retransmissions(&mut self, id: SocketId, now: Duration) {
+        if self.socket(id).lost.is_some_and(|(_, resent)| now < resent) {
+            self.abort(id, now);
         }
     }
 
