@@ -192,7 +192,10 @@ impl PostgresService {
         granted: Answer,
         deadline: Moment,
     ) -> Result<Answer> {
-        match self.extend(std::slice::from_ref(claim), deadline).await.remove(0) {
+        // A copy on the spare link could return the lease while this renewal still waits. It would
+        // then arrive late, and change an expiry that the holder already counts on.
+        let renewed = self.extend_on(&self.main, std::slice::from_ref(claim), deadline).await;
+        match renewed.and_then(|mut each| each.remove(0)) {
             Ok(Some(_)) => Ok(granted),
             Ok(None) => Ok(Answer::Gone),
             Err(error) => Err(error.maybe_done()),

@@ -53,7 +53,7 @@ impl PostgresService {
         renewed
     }
 
-    async fn extend_on(
+    pub(super) async fn extend_on(
         self: &Arc<Self>,
         link: &Link,
         claims: &[Arc<Claim>],
