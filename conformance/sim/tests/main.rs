@@ -4,6 +4,7 @@
 
 mod directed;
 mod kubernetes;
+mod late_requests;
 mod pause;
 mod pile_ups;
 mod planted;

@@ -98,7 +98,7 @@ impl Client {
         machine.set_prefix(&settings.prefix);
         machine.set_url(&settings.server);
         machine.set_default_label(label);
-        machine.set_reclaims(settings.defaults.recovery_pause.is_some());
+        machine.set_recovery_pause(settings.defaults.recovery_pause);
         Self {
             settings: Unhashed(settings),
             now,

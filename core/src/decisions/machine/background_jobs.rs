@@ -222,7 +222,12 @@ impl Machine {
             // A renewal without a response may have extended the lease until a TTL from now.
             let renews =
                 self.leases.renews(lease) && !planted_bug::is_active(PlantedBug::ReleaseGivenUp);
-            let retry_until = if renews { until.max(self.now + claim.ttl()) } else { until };
+            let retry_until = match self.recovery_pause {
+                // Such a renewal restores even an expired lease, for as long as the pause lasts.
+                Some(pause) if claim.fixed.is_none() => until.max(self.now + pause + claim.ttl()),
+                _ if renews => until.max(self.now + claim.ttl()),
+                _ => until,
+            };
             let job = BackgroundJob::Release {
                 lease,
                 claim,

@@ -127,8 +127,9 @@ pub(crate) struct Machine {
     prefix: Arc<str>,
     /// The label of the locks that have none.
     default_label: Arc<str>,
-    /// Whether each lease's claim records its grant, for a recovery pause. That costs an allocation.
-    reclaims: bool,
+    /// The option `recovery_pause`. With it, each lease's claim records its grant, which costs an
+    /// allocation.
+    recovery_pause: Option<Duration>,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
@@ -168,7 +169,7 @@ impl Machine {
             expiries,
             prefix: Arc::default(),
             default_label: Arc::default(),
-            reclaims: false,
+            recovery_pause: None,
             tokens,
             now,
             pending_acquires: Numbered::default(),
@@ -197,8 +198,8 @@ impl Machine {
         self.prefix = prefix.into();
     }
 
-    pub(crate) fn set_reclaims(&mut self, reclaims: bool) {
-        self.reclaims = reclaims;
+    pub(crate) fn set_recovery_pause(&mut self, pause: Option<Duration>) {
+        self.recovery_pause = pause;
     }
 
     pub(crate) fn set_default_label(&mut self, label: Arc<str>) {

@@ -23,7 +23,7 @@ impl Machine {
         if planted_bug::is_active(PlantedBug::FenceFromElsewhere) {
             grant.fence %= 1000;
         }
-        if self.reclaims {
+        if self.recovery_pause.is_some() {
             Arc::make_mut(&mut claim).grant = Some(Arc::new(grant));
         }
         let (since, leases) = (self.now, &mut self.leases);
