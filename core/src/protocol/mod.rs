@@ -18,6 +18,7 @@ pub(crate) mod postgres;
 pub(crate) mod redis;
 pub(crate) mod release;
 mod request;
+mod restorable;
 mod seam;
 #[cfg(any(
     feature = "kubernetes",
@@ -34,6 +35,7 @@ pub(crate) mod withdrawal;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::request::{Request, Response, release_outcome, why};
+pub(crate) use self::restorable::Restorable;
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
     Capabilities, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,

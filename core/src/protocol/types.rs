@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Restorable;
 use crate::base::clock::Moment;
 use crate::base::detached::Predecessor;
 use crate::base::error::{Error, ErrorKind, LossReason};
@@ -73,7 +74,7 @@ pub struct Claim {
     /// still has it.
     pub supersedes: Option<Arc<str>>,
     /// The grant of the claim's lease, if the client may have to restore it in a recovery pause.
-    pub grant: Option<Arc<Granted>>,
+    pub grant: Option<Arc<Restorable>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -162,6 +163,13 @@ impl Change {
 }
 
 impl Claim {
+    /// Keeps the renewals that are still to be sent from restoring the claim's lease.
+    pub(crate) fn note_released(&self) {
+        if let Some(grant) = &self.grant {
+            grant.note_released();
+        }
+    }
+
     /// A new claim.
     pub fn new(name: Arc<str>, token: Token, ttl_ms: u64, label: Arc<str>) -> Self {
         Self {

@@ -53,7 +53,7 @@
 //! | turn | greater fences, for the holder only; reports waiters | `turn::each_turn_gives_the_holder_a_greater_fence_and_reports_waiters` |
 //! |  | answers under OOM ⚔ | `turn::without_memory_a_lock_lingers_on` |
 //! | acquire_fixed, expire | what a cancel spares ⚔; by the lock's key | `fixed::*` |
-//! | reclaim | restores only in the pause, and hands nothing on in it | `reclaim::*` |
+//! | reclaim | restores only in the pause, never after a release, and hands nothing on in it | `reclaim::*` |
 //! | supersede | spares a newer marker | `adopt::a_late_marker_does_not_replace_a_newer_one` |
 //! | bundles | as acquire and release | `bundles::*` |
 //! | inspect |  | `holding::inspect_reports_the_state_and_changes_nothing` |

@@ -218,6 +218,7 @@ impl Machine {
     /// Releases a lease in the background, with retries.
     pub(super) fn release_unawaited(&mut self, lease: LeaseId) {
         if let Some((claim, until)) = self.leases.claim_and_expiry(lease) {
+            claim.note_released();
             let backoff = Backoff::default();
             // A renewal without a response may have extended the lease until a TTL from now.
             let renews =

@@ -549,6 +549,7 @@ impl Machine {
             let until = limit.map_or(Moment::NEVER, |limit| now + limit);
             found.release_call = Some((call, until));
             let claim = found.claim.clone();
+            claim.note_released();
             if planted_bug::is_active(PlantedBug::ForgottenEarly) {
                 self.leases.schedule.remove(&claim.token);
             }

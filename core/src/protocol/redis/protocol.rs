@@ -302,8 +302,11 @@ impl CommandBuilder {
     /// During a recovery pause, returns the call that takes the place of the script `action`.
     fn reclaim(&self, claim: &Claim, action: &str) -> Option<Call> {
         let ends_ms = self.pause_ends_ms.filter(|_| claim.fixed.is_none())?;
-        let grant =
-            claim.grant.as_deref().copied().or((action == "release").then(|| Granted::alone(0)))?;
+        let grant = match &claim.grant {
+            Some(lease) if action == "release" || !lease.is_released() => lease.grant,
+            None if action == "release" => Granted::alone(0),
+            _ => return None,
+        };
         let mut call = self.granting_call(scripts::reclaim(), &claim.name, ALL_KEYS);
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         call.command.number(grant.fence).number(grant.slot.into()).arg(&*claim.label);

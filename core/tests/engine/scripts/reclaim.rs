@@ -5,8 +5,12 @@ use super::stage::{DAY, Stage, TTL, non_waiting, request};
 
 /// Calls the script for the lease of `client`, in a pause with `left` ms.
 fn reclaim(stage: &Stage, client: &str, fence: i64, left: i64, action: &str) -> i64 {
+    reclaim_token(stage, &request(client).token, fence, left, action)
+}
+
+fn reclaim_token(stage: &Stage, token: &str, fence: i64, left: i64, action: &str) -> i64 {
     let mut command = stage.command(lua::reclaim(), 6);
-    command.arg(&request(client).token).arg(DAY).arg(fence).arg(0).arg("");
+    command.arg(token).arg(DAY).arg(fence).arg(0).arg("");
     command.arg(stage.now_ms() + left).arg(action);
     redis::from_redis_value(stage.call(&command).unwrap()).unwrap()
 }
@@ -34,4 +38,23 @@ fn a_release_in_the_pause_hands_nothing_on() {
     let _waiter = stage.queued(&request("waiter"));
     assert_eq!((reclaim(&stage, "stale", fence, DAY, "release"), stage.holder()), (1, None));
     assert_eq!(reclaim(&stage, "a", fence + 1, DAY, "extend"), 2);
+}
+
+#[test]
+fn a_late_renewal_does_not_restore_a_released_reader_or_slot() {
+    for (token, was_restored) in
+        [("fl1-a:r", false), ("fl1-a:r", true), ("fl1-a:3", false), ("fl1-a:3", true)]
+    {
+        let stage = Stage::new();
+        stage.out_of_memory();
+        if was_restored {
+            assert_eq!(reclaim_token(&stage, token, 7, DAY, "extend"), 2);
+        }
+        let replies =
+            ["release", "extend"].map(|action| reclaim_token(&stage, token, 7, DAY, action));
+        assert_eq!((replies, stage.holder()), ([1, 0], None), "{token}");
+        let other = token.replace('a', "b");
+        assert_eq!(reclaim_token(&stage, &other, 6, DAY, "extend"), 2, "{other}");
+        assert_eq!(reclaim_token(&stage, token, 7, DAY, "extend"), 0, "{token}");
+    }
 }

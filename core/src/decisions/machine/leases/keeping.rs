@@ -9,6 +9,7 @@ use super::{
 use crate::base::ids::{CallId, Id, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::urgency::Urgency;
+use crate::protocol::Restorable;
 
 impl Machine {
     /// Creates the lease for a grant, and schedules its renewals. Returns the lease's id.
@@ -24,7 +25,7 @@ impl Machine {
             grant.fence %= 1000;
         }
         if self.recovery_pause.is_some() {
-            Arc::make_mut(&mut claim).grant = Some(Arc::new(grant));
+            Arc::make_mut(&mut claim).grant = Some(Arc::new(Restorable::new(grant)));
         }
         let (since, leases) = (self.now, &mut self.leases);
         let options = &lock.options;

@@ -5,6 +5,46 @@ use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
 use crate::decisions::machine::{Action, Tokens};
 use crate::protocol::ServerStatus;
+use crate::protocol::redis::protocol::CommandBuilder;
+
+const START: Moment = Moment::from_nanos(1);
+const TTL: Duration = Duration::from_secs(3);
+
+/// Returns a machine with one lease, and the claim and the deadline of that lease's first renewal.
+fn renewing(recovery_pause: Option<Duration>) -> (Machine, LeaseId, Arc<Claim>, Moment) {
+    let mut machine = Machine::new(2 * TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
+    machine.set_recovery_pause(recovery_pause);
+    let lock =
+        Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
+    let claim = Arc::new(lock.claim(Token::from_bits(1), &"".into()));
+    let lease = machine.create_lease(&lock, claim, Granted::alone(1), START + TTL, false);
+    machine.handle_timeout(START + TTL / 3);
+    machine.run_due(false);
+    match machine.poll_action() {
+        Some(Action::Request { request: Request::Extend { claims }, deadline, .. }) => {
+            (machine, lease, claims[0].clone(), deadline)
+        }
+        action => panic!("no renewal, but {action:?}"),
+    }
+}
+
+#[test]
+fn a_renewal_that_is_sent_again_after_the_release_restores_nothing() {
+    let usual = CommandBuilder::new("c", "");
+    let paused = CommandBuilder { pause_ends_ms: Some(1), ..usual.clone() };
+    for is_awaited in [true, false] {
+        let (mut machine, lease, claim, _) = renewing(Some(TTL));
+        let restores =
+            || paused.extend(&[&claim]).script_id() != usual.extend(&[&claim]).script_id();
+        assert!(restores());
+        if is_awaited {
+            machine.release(lease, CallId(1), None, START + TTL / 3);
+        } else {
+            machine.drop_lease(lease, START + TTL / 3);
+        }
+        assert!(!restores());
+    }
+}
 
 #[test]
 fn max_hold_frees_the_lock_when_a_late_renewal_precedes_the_timer() {

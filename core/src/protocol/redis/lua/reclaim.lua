@@ -18,12 +18,14 @@ local holder, last, sharing = call('GET', L), last_grant(), sharing_mode(token)
 local score = is_shared_marker(holder) and tonumber(call('ZSCORE', H, token) or nil)
 local is_paused = now < tonumber(ARGV[6])
 local is_known = holder == token or score and math.floor(score / SLOTS) >= now
+-- The field that marks this lease as released. It is in W, as H and I end with the lock's last holder.
+local RELEASED = '-' .. token
 local function is_later(other) return tonumber(other) > tonumber(fence) end
 local function may_share(other) return sharing and sharing_mode(other) == sharing end
 
 -- An earlier grant has ended, or this lease would not exist. A later one wins, and so does another library.
 local function may_restore()
-  if not is_paused or fence == '0' then return false end
+  if not is_paused or fence == '0' or call('HGET', W, RELEASED) then return false end
   if holder and not (last and last.token == holder or is_fixed(last, holder)) then return false end
   return not last or last.token == token or may_share(last.token) or not is_later(last.fence)
 end
@@ -66,6 +68,11 @@ if action == 'release' then
     pcall(trim_record, F)
   elseif score then
     remove_shared_holder(token, holder)
+  end
+  if is_paused and fence ~= '0' and (sharing or not is_held) then
+    -- The record of the last grant can't keep a late renewal from restoring this lease, as it is about others, too.
+    call('HSET', W, RELEASED, '')
+    call('PEXPIRE', W, math.max(ARGV[6] - now, call('PTTL', W)))
   end
   -- A grant in the pause would count as later than a lease that is still to be restored.
   if not is_paused then try_admit_waiters() end
