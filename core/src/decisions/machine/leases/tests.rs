@@ -101,3 +101,9 @@ fn a_restart_gives_a_held_lease_its_full_time() {
         assert_eq!(machine.check(lease, end).unwrap_err().loss(), Some(reason));
     }
 }
+
+#[test]
+fn a_renewal_without_a_response_fails_in_time_for_a_retry() {
+    let (.., deadline) = renewing(None);
+    assert!(deadline <= START + TTL * 2 / 3, "{deadline:?}");
+}
