@@ -510,6 +510,15 @@ impl Caller {
                 call.deadline = call.deadline.max(now + RESPONSE_TIMEOUT + SLACK);
             }
         }
+        // A periodic job makes its attempt at the end of a recovery pause.
+        if let (Step::Acquire, Some(_), Some(call)) = (self.step, self.period(), &mut self.call) {
+            let subject = Subject { client: self.id.client, lock: crate::timers::JOB, shard: None };
+            for pause in cx.io.disturbances.affecting(subject, self.called, now) {
+                if pause.delays_jobs {
+                    call.deadline = call.deadline.max(pause.until + RESPONSE_TIMEOUT * 3 + SLACK);
+                }
+            }
+        }
         // Closing a client ends its waits at once.
         let is_ended = self.step == Step::Acquire && process.is_closing();
         let is_late = |call: &Call| call.result.is_none() && (call.deadline <= now || is_ended);

@@ -70,6 +70,8 @@ pub struct Disturbance {
     pub needs_reclaims: bool,
     /// Whether this is a client's recovery pause on Redis.
     pub pauses_grants: bool,
+    /// Whether this is a recovery pause on any backend, whose end a periodic job waits for.
+    pub delays_jobs: bool,
     /// Whether a lease may not be restorable in that pause. It must still overlap no other.
     pub hinders_reclaims: bool,
 }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::host::Host;
 use crate::base::inspection::{Holder, Inspection};
@@ -206,8 +207,9 @@ struct Inner {
     retryable: bool,
     ambiguous: bool,
     is_refusal: bool,
-    is_pause: bool,
     is_backlog: bool,
+    /// If the server is in a recovery pause, how long that still lasts.
+    pause_left: Option<Duration>,
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
     elsewhere: Option<Redirect>,
@@ -241,8 +243,8 @@ impl Error {
             retryable: matches!(kind, ErrorKind::AcquireTimeout | ErrorKind::Unavailable),
             ambiguous: false,
             is_refusal: false,
-            is_pause: false,
             is_backlog: false,
+            pause_left: None,
             loss: None,
             detail: None,
             elsewhere: None,
@@ -340,13 +342,18 @@ impl Error {
 
     /// Marks the error as that of a recovery pause, in which the server is available.
     #[must_use]
-    pub(crate) fn in_pause(mut self) -> Self {
-        self.0.is_pause = true;
+    pub(crate) fn in_pause(mut self, left: Duration) -> Self {
+        self.0.pause_left = Some(left);
         self
     }
 
     pub(crate) fn is_pause(&self) -> bool {
-        self.0.is_pause
+        self.0.pause_left.is_some()
+    }
+
+    /// How long the recovery pause that has caused this error still lasted.
+    pub(crate) fn pause_left(&self) -> Option<Duration> {
+        self.0.pause_left
     }
 
     /// Clears the ambiguous flag, for a caller whose command was never sent.

@@ -340,7 +340,7 @@ pub(crate) fn pause_error(left: Duration) -> Error {
         "the server has recovered from a crash or a fail-over, and grants no lock for another {} ms",
         left.as_millis()
     ))
-    .advise("try again then, or wait longer: in this recovery pause, holders claim their leases back").in_pause()
+    .advise("try again then, or wait longer: in this recovery pause, holders claim their leases back").in_pause(left)
 }
 
 /// The error for a full queue. It is retryable, as waiters may leave.

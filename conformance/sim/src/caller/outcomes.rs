@@ -122,6 +122,9 @@ impl Caller {
             _ if !error.is_retryable() && error.kind() != ErrorKind::AcquireTimeout => false,
             // The requests after the wait are retried only while the new lease lasts.
             _ if task.tick.is_some() && error.kind() != ErrorKind::AcquireTimeout => false,
+            _ if self.period().is_some() => {
+                error.to_string().contains("grants no lock for another")
+            }
             Wait::Try => false,
             Wait::For(time) => now + spare < began + at_least(time),
             // These 30 s count from the first grant that the replicas have not confirmed.

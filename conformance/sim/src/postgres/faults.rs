@@ -213,7 +213,7 @@ impl Postgres {
         let Some(boot) = server.database.boot else { return };
         if let Ok(rest @ 1..) = u64::try_from(boot.opens - server.clock(io.now)) {
             let (from, until) = (io.now, io.now + Duration::from_micros(rest));
-            io.disturb(Disturbance { from, until, ..Disturbance::default() });
+            io.disturb(Disturbance { from, until, delays_jobs: true, ..Disturbance::default() });
         }
     }
 

@@ -94,6 +94,7 @@ impl Redis {
                 client,
                 outage: Duration::ZERO,
                 pauses_grants: true,
+                delays_jobs: true,
                 spares_releases: true,
                 forgets_places: true,
                 ..Disturbance::outage(io.now, length)

@@ -85,6 +85,8 @@ pub(super) enum AcquireStage {
     Replicating(LeaseId),
     /// The acquire is retried after a delay.
     Delayed,
+    /// A periodic job is due, and makes its attempt when this job runs at the recovery pause's end.
+    AwaitingPauseEnd(JobId),
     /// A request about a job's done marker is in flight, or waits for its retry.
     Marker(MarkerStage),
     /// The acquire has timed out, and waits for the holder's name until this job runs.
@@ -131,6 +133,7 @@ impl PendingAcquire {
             AcquireStage::Acquiring
             | AcquireStage::WaitingLocally(..)
             | AcquireStage::NamingHolder(_)
+            | AcquireStage::AwaitingPauseEnd(_)
             | AcquireStage::Delayed => None,
         }
     }
@@ -255,6 +258,7 @@ impl Machine {
             Ok(Some(lease)) => self.check_done_marker(caller, lease),
             Ok(None) if self.wait_after_attempt(caller) => {}
             Ok(None) => self.finish_without_lock(caller, None),
+            Err(error) if self.await_pause_end(caller, &error) => {}
             Err(error) if self.retry_after_error(caller, &error) => {}
             Err(error) => self.handle_lock_failure(caller, error),
         }
@@ -361,10 +365,10 @@ impl Machine {
             return;
         }
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        if acquire.stage != AcquireStage::Delayed {
+        if !matches!(acquire.stage, AcquireStage::Delayed | AcquireStage::AwaitingPauseEnd(_)) {
             return self.send_marker_request(caller);
         }
-        if let Caller::DoneMarker(_) = caller {
+        if matches!(caller, Caller::DoneMarker(_)) || acquire.stage != AcquireStage::Delayed {
             // Each attempt gets a full response timeout.
             acquire.since = self.now;
         }
@@ -437,7 +441,9 @@ impl Machine {
         match acquire.stage {
             AcquireStage::Acquiring => drop(self.give_up_attempt(caller)),
             AcquireStage::WaitingLocally(lock, waiter) => self.give_up_lingering(lock, waiter),
-            AcquireStage::NamingHolder(timer) => drop(self.background_jobs.remove(timer)),
+            AcquireStage::NamingHolder(timer) | AcquireStage::AwaitingPauseEnd(timer) => {
+                self.background_jobs.remove(timer);
+            }
             _ => {}
         }
         self.release_offers(&mut acquire);

@@ -6,7 +6,7 @@ use crate::base::expiry::ExpirySupport;
 use crate::base::options::LockOptions;
 use crate::base::token::Token;
 use crate::decisions::machine::{Action, Event, Lock, Tokens};
-use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus, Signal};
+use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus, Signal, pause_error};
 
 const TTL: Duration = Duration::from_secs(12);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -20,6 +20,7 @@ struct Stage {
     /// Whether the end of each lease is signalled before its grant.
     ends_early: bool,
     last_token: Option<Token>,
+    pause_ends: Moment,
 }
 
 impl Stage {
@@ -28,7 +29,14 @@ impl Stage {
         let mut machine = Machine::new(timeout, false, ExpirySupport::Lease, Tokens::draw(), now);
         let lock = Arc::new(Lock::single("job".into(), LockOptions { ttl: TTL, ..options }));
         machine.acquire(CALL, &lock, AcquireParams::new(ONCE, true, now), now);
-        Self { machine, now, has_marker: false, ends_early: false, last_token: None }
+        Self {
+            machine,
+            now,
+            has_marker: false,
+            ends_early: false,
+            last_token: None,
+            pause_ends: now,
+        }
     }
 
     fn periodic() -> Self {
@@ -66,22 +74,29 @@ impl Stage {
         }
     }
 
-    /// Serves all requests, and returns the end of the call.
     fn result(&mut self) -> Event {
+        self.serve().expect("the call ends")
+    }
+
+    /// Serves all requests, and returns the end of the call if it has come.
+    fn serve(&mut self) -> Option<Event> {
         self.machine.run_due(false);
         while let Some(Action::Request { reply_to, request, deadline, .. }) =
             self.machine.poll_action()
         {
-            let response = if self.now < deadline {
-                Ok(self.respond(request))
-            } else {
-                Err(Error::unavailable("the request had no time"))
-            };
+            let response =
+                if self.now < self.pause_ends && matches!(request, Request::Attempt { .. }) {
+                    Err(pause_error(self.pause_ends.since(self.now)))
+                } else if self.now < deadline {
+                    Ok(self.respond(request))
+                } else {
+                    Err(Error::unavailable("the request had no time"))
+                };
             self.machine.handle_response(reply_to, response, &servers, self.now);
             self.machine.run_due(false);
         }
         let mut events = std::iter::from_fn(|| self.machine.poll_event());
-        events.find(|event| !matches!(event, Event::Lost { .. })).expect("the call ends")
+        events.find(|event| !matches!(event, Event::Lost { .. }))
     }
 
     fn lease(&mut self) -> LeaseId {
@@ -148,4 +163,25 @@ fn marking_ends_if_the_marker_is_replaced_before_its_grant_is_read() {
     stage.ends_early = true;
     stage.machine.mark_done(lease, CALL, stage.now);
     assert!(matches!(stage.result(), Event::Done { .. }));
+}
+
+#[test]
+fn a_due_job_makes_its_attempt_at_the_end_of_a_pause() {
+    let mut stage = Stage::periodic();
+    stage.pause_ends = stage.now + TTL;
+    assert!(stage.serve().is_none());
+    assert_eq!(stage.machine.poll_timeout(), stage.pause_ends);
+    stage.now = stage.pause_ends;
+    stage.machine.handle_timeout(stage.now);
+    let lease = stage.lease();
+    assert!(stage.machine.accept(lease, stage.now));
+}
+
+#[test]
+fn a_job_that_is_cancelled_in_a_pause_leaves_nothing() {
+    let mut stage = Stage::periodic();
+    stage.pause_ends = stage.now + TTL;
+    assert!(stage.serve().is_none());
+    stage.machine.give_up(CALL, stage.now);
+    assert!(stage.serve().is_none() && !stage.machine.is_busy());
 }
