@@ -80,6 +80,15 @@ impl Turn {
         (due <= now + length / 2).then_some(Self { period, next_due, replaces })
     }
 
+    /// Whether a marker is that of an earlier run than this one, whose lease has this fence.
+    ///
+    /// Either sign is enough: a change of the period can lower the due time, and a marker that
+    /// arrived late has a greater fence.
+    pub(crate) fn follows(&self, marker: &Holder, fence: u64) -> bool {
+        marker.fence.is_some_and(|written| written < fence)
+            || Label::parse(&marker.label).is_some_and(|last| last.due < self.next_due)
+    }
+
     /// The label of the marker for a run by `host`.
     pub(crate) fn marker_label(&self, host: &str) -> String {
         format!("every={} due={} {host}", whole_ms(self.period), self.next_due)

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease, Lock};
-use fencelock::{Error, ErrorKind, LossReason};
+use fencelock::{Error, ErrorKind, LockSettings, LossReason};
 use fencelock_testserver::{TestCluster, TestGroup, TestServer};
 
 use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, patient};
@@ -110,6 +110,46 @@ fn a_running_job_is_marked_as_done_in_the_pause() {
     job.mark_done_with(None).unwrap();
     job.release().unwrap();
     assert_eq!(stage.query::<u8>("EXISTS job:done"), 1);
+}
+
+fn periodic_job(client: &Client) -> Lock {
+    client.lock("job").settings(&LockSettings { every: Some(LONG_TTL), ..LockSettings::default() })
+}
+
+#[test]
+fn a_due_job_runs_at_the_end_of_the_pause() {
+    let stage = Stage::new();
+    let client = Client::connect_with(&(stage.url() + "?recovery_pause=3s"), patient()).unwrap();
+    assert!(periodic_job(&client).ttl(Duration::from_secs(3)).try_acquire().unwrap().is_some());
+}
+
+#[test]
+fn a_success_replaces_the_marker_of_an_old_snapshot() {
+    let stage = Stage::new();
+    let client = connect_after_pause(&stage.url(), &stage.server);
+    let first = take(periodic_job(&client));
+    first.mark_done_with(None).unwrap();
+    first.release().unwrap();
+    stage.query::<()>("SAVE");
+    let old: String = stage.query("GETDEL job:every:done");
+    let second = take(periodic_job(&client));
+    stage.server.restart();
+    await_restored(&client, &second);
+    second.mark_done_with(None).unwrap();
+    assert_ne!(stage.query::<String>("GET job:every:done"), old);
+}
+
+#[test]
+fn a_success_spares_the_marker_of_a_later_run() {
+    let stage = Stage::new();
+    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let earlier = take(periodic_job(&client));
+    stage.query::<()>("DEL job");
+    let later = take(periodic_job(&client));
+    later.mark_done_with(None).unwrap();
+    let marker: String = stage.query("GET job:every:done");
+    earlier.mark_done_with(None).unwrap();
+    assert_eq!(stage.query::<String>("GET job:every:done"), marker);
 }
 
 #[test]

@@ -31,6 +31,9 @@ pub(crate) enum MarkerStage {
     Removing(LeaseId),
     /// Asks whether a `once` job is done, as its lock was taken. Its holder may only be checking.
     AfterBusy,
+    /// Asks which marker is in the way of a periodic job's. It is not the one that the run saw at its
+    /// start, as the server may have gone back to older data.
+    AfterRefusal,
 }
 
 impl MarkerStage {
@@ -38,7 +41,7 @@ impl MarkerStage {
     pub(super) fn lease(self) -> Option<LeaseId> {
         match self {
             Self::Checking(lease) | Self::Removing(lease) => Some(lease),
-            Self::BeforeAttempt | Self::AfterBusy => None,
+            Self::BeforeAttempt | Self::AfterBusy | Self::AfterRefusal => None,
         }
     }
 }
@@ -53,7 +56,7 @@ impl Machine {
             Ok(Some(marker)) => {
                 let params = AcquireParams::new(ONCE, true, now);
                 let mut acquire = PendingAcquire::new(Arc::new(marker), params, lease);
-                acquire.supersedes = self.leases.last_marker(lease);
+                acquire.supersedes = self.leases.turn(lease).and_then(|turn| turn.replaces.clone());
                 self.start_acquire(Caller::DoneMarker(call), acquire);
             }
             Ok(None) => self.done(call),
@@ -81,7 +84,7 @@ impl Machine {
                 self.release_and_forget(marker);
                 self.done(call);
             }
-            // The marker exists: an earlier holder lost the lock but still finished the job.
+            // The marker exists: one of two holders lost the lock, and both finished the job.
             Ok(None) => self.done(call),
             Err(error) => {
                 let name = self.leases.name(job);
@@ -123,6 +126,9 @@ impl Machine {
     /// Ends an acquire whose lock is taken; `timeout` is the error of its wait, if it has waited.
     pub(super) fn finish_without_lock(&mut self, caller: Caller, timeout: Option<Error>) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        if self.leases.turn(acquire.job).is_some() {
+            return self.begin_marker_stage(caller, MarkerStage::AfterRefusal);
+        }
         if acquire.lock.options.once.is_none() || acquire.lock.count() > 1 {
             return self.finish_with_holder(caller, timeout);
         }
@@ -158,7 +164,7 @@ impl Machine {
         let lock = acquire.current_lock();
         let request = match stage {
             MarkerStage::Removing(_) => Request::ForceRelease { name: lock.marker_name() },
-
+            MarkerStage::AfterRefusal => Request::Inspect { name: lock.name.clone() },
             _ => Request::Inspect { name: lock.marker_name() },
         };
         let deadline = match stage {
@@ -215,7 +221,7 @@ impl Machine {
                 return self.finish_acquire(caller, Ok(None));
             }
             (MarkerStage::BeforeAttempt, _) => return self.acquire_next(caller),
-
+            (MarkerStage::AfterRefusal, _) => return self.replace_older_marker(caller, marker),
             (MarkerStage::Checking(lease), Some(period)) => {
                 let fence = self.leases.grant(lease).map_or(0, |grant| grant.fence);
                 let Some(turn) = Turn::of(period, marker, fence) else {
@@ -245,6 +251,20 @@ impl Machine {
         };
         self.leases.set_job(lease, job);
         self.add_lease(caller, lease);
+    }
+
+    /// Writes a periodic job's marker again, in place of `found`, unless that is a later run's.
+    fn replace_older_marker(&mut self, caller: Caller, found: Option<&Holder>) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let run = self.leases.turn(acquire.job).zip(self.leases.grant(acquire.job));
+        let is_older = |marker| run.is_some_and(|(turn, grant)| turn.follows(marker, grant.fence));
+        let id = found.map(|marker| marker.id.as_str().into());
+        // The same request would be refused again.
+        if id == acquire.supersedes || !found.is_none_or(is_older) {
+            return self.finish_acquire(caller, Ok(None));
+        }
+        (acquire.supersedes, acquire.since) = (id, self.now);
+        self.acquire_next(caller);
     }
 
     /// Ends an acquire without a lease, and releases the one that waited for the marker.

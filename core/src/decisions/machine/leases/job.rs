@@ -77,10 +77,10 @@ impl Leases {
         }
     }
 
-    /// The id of the done marker that this lease's periodic job has to replace.
-    pub(in crate::decisions::machine) fn last_marker(&self, lease: LeaseId) -> Option<Arc<str>> {
+    /// The turn of the periodic job that runs under this lease.
+    pub(in crate::decisions::machine) fn turn(&self, lease: LeaseId) -> Option<&Turn> {
         match &self.all.get(&lease)?.job {
-            Job::Periodic(turn) => turn.replaces.clone(),
+            Job::Periodic(turn) => Some(turn),
             _ => None,
         }
     }
