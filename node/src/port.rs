@@ -126,6 +126,10 @@ impl Port {
     /// Cancels an operation, unless its outcome was delivered. It leaves nothing behind.
     #[napi(catch_unwind)]
     pub fn cancel(&self, number: u32) {
+        let operation = self.0.operations.borrow_mut().get_mut(&number).and_then(Option::take);
+        if let Some(operation) = operation {
+            operation.cancel();
+        }
         self.0.remove_operation(number);
     }
 

@@ -66,3 +66,21 @@ test("a signal ends an acquire that was resumed", async () => {
     await eventually(async () => (await client.inspect("aborted")).waiters === 0, "the end of the wait");
     await lease.release();
 });
+
+test("a try does not meet a grant that was cancelled before the event loop read it", async () => {
+    await using own = await connect(server.url);
+    const [lock, controller] = [own.lock("unread"), new AbortController()];
+    await server.command("SET unread other");
+    const waiting = assert.rejects(lock.acquire({ signal: controller.signal }));
+    await eventually(async () => (await own.inspect("unread")).waiters === 1, "the wait");
+    // The event loop is blocked until the waiter has the key.
+    const program = `const socket = (await import("node:net")).connect(${server.port}, "127.0.0.1");
+        const ask = () => socket.write("GET unread\\r\\n");
+        socket.on("data", (reply) => (String(reply).includes("fl1-") ? socket.destroy() : setTimeout(ask, 20)));
+        socket.write("DEL unread\\r\\n");`;
+    runBlocking(server.url, program);
+    controller.abort();
+    await using lease = await lock.tryAcquire();
+    assert.notEqual(lease, null);
+    await waiting;
+});

@@ -112,9 +112,12 @@ pub(crate) struct Operation(Mutex<Option<completion::Operation>>);
 
 #[pymethods]
 impl Operation {
-    /// Cancels the operation, unless its outcome is already on the queue.
+    /// Cancels the operation. A lease that is already on the queue is released.
     fn cancel(&self) {
-        drop(self.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let operation = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(operation) = operation {
+            operation.cancel();
+        }
     }
 }
 

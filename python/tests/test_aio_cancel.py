@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import random
+import select
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -59,6 +60,36 @@ def test_a_cancel_before_anything_began_sends_nothing(
             with pytest.raises(asyncio.CancelledError):
                 await task
             assert is_free(raw, name)
+
+    run(main())
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_try_does_not_meet_a_grant_that_was_cancelled_on_its_way(
+    run: Run, url: str, name: str, raw: redis.Redis, count: int
+) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as client:
+            locks = [client.lock(f"{name}-{number}", ttl=600) for number in range(count)]
+            last = locks[-1]
+            raw.set(last.name, "other")
+
+            async def cancel_and_try() -> None:
+                with pytest.raises(asyncio.CancelledError):
+                    await (client.lock_all(locks) if count > 1 else last).acquire()
+                # The loop is blocked, so only the cancel can have released the lock.
+                eventually(lambda: is_free(raw, last.name))
+                assert await last.try_acquire() is not None
+
+            task = asyncio.create_task(cancel_and_try())
+            await wait_until(lambda: waiters(raw, last.name))
+            await client.inspect(last.name)
+            port = _port.get_port(asyncio.get_running_loop())
+            raw.delete(last.name)
+            eventually(lambda: raw.exists(last.name))
+            select.select([port.native.fileno()], [], [], HANG_LIMIT)
+            task.cancel()
+            await task
 
     run(main())
 

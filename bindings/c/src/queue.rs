@@ -385,19 +385,31 @@ impl PendingCall {
 
     fn decide(&self, what: Payload) {
         if !self.decided.swap(true, Ordering::AcqRel) {
-            self.sender.send(QueuedEvent {
-                userdata: self.userdata,
-                what,
-                cancel: self.cancel.clone(),
-            });
-            self.drop_operation();
+            self.report(what);
         }
+    }
+
+    fn report(&self, what: Payload) {
+        self.sender.send(QueuedEvent {
+            userdata: self.userdata,
+            what,
+            cancel: self.cancel.clone(),
+        });
+        self.drop_operation();
     }
 
     /// Ends the call with `Cancelled`, unless it has ended.
     pub(crate) fn cancel(&self) {
+        if self.decided.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        // Cancel before the event is sent, as its reader may try the lock at once.
+        let operation = open(&self.operation).take();
+        if let Some(operation) = operation {
+            operation.cancel();
+        }
         let failure = Failure::cancelled(self.lock.as_deref());
-        self.decide(match self.kind {
+        self.report(match self.kind {
             FENCELOCK_EVENT_ACQUIRE => Payload::Acquired(Err(failure)),
             kind => Payload::Finished { kind, outcome: Err(failure) },
         });

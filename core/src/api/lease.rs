@@ -57,7 +57,7 @@ pub struct Lease {
     /// takes them.
     pub(crate) others: Mutex<VecDeque<Self>>,
     /// Set if this lease comes from an acquire across clients that can be resumed.
-    pub(super) group: Option<Box<Group>>,
+    pub(crate) group: Option<Box<Group>>,
     /// Whether the lease is the outcome of `begin_try_acquire`, for which a taken lock is no error.
     pub(crate) is_from_try_acquire: bool,
 }

@@ -67,6 +67,12 @@ impl Client {
         is_accepted
     }
 
+    /// Cancels an acquire that has already ended with this lease, unless its caller has accepted it.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn revoke(&mut self, lease: LeaseId, route: Route, now: Moment) {
+        self.apply(route, now, |machine| machine.revoke(lease, now));
+    }
+
     /// Notes that an accepted lease has reached the program, so that its acquire can't be resumed.
     pub(crate) fn end_acquire(&mut self, lease: LeaseId) {
         self.machine.end_acquire(lease);

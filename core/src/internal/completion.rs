@@ -31,9 +31,18 @@ use crate::protocol::Inspection;
 /// the callback already has the outcome.
 #[must_use = "dropping an operation cancels it"]
 #[derive(Debug)]
-pub struct Operation(#[expect(dead_code, reason = "it is only dropped")] ProcessLocal<Handle>);
+pub struct Operation(ProcessLocal<Handle>);
 
 impl Operation {
+    /// Cancels the operation for a caller that will ignore its outcome. Unlike a drop, this also
+    /// releases a lease that the callback already has, unless it was [accepted](Lease::accept). So the
+    /// caller's next try can't find the lock taken by that lease.
+    pub fn cancel(mut self) {
+        if let Some(Handle::Call(call)) = self.0.get_mut() {
+            call.revoke_on_drop();
+        }
+    }
+
     /// Returns a handle whose drop cancels nothing.
     pub(crate) fn without_cancellation() -> Self {
         Handle::None.into()
@@ -72,7 +81,7 @@ impl IfTaken {
 enum Handle {
     /// There is nothing to cancel.
     None,
-    Call(#[expect(dead_code, reason = "it is only dropped")] Call),
+    Call(Call),
     Engine(#[expect(dead_code, reason = "it is only dropped")] AbortOnDrop),
     /// A callback that waits for the end of a lease.
     Watching(#[expect(dead_code, reason = "it is only dropped")] Watch),
@@ -143,6 +152,17 @@ fn begin_acquire(
     let call = description.start(params, Caller::Loop(event_loop));
     let call = call.map_err(|error| error.at(target.name()))?;
     Ok(call.on_end(|outcome| done(into_lease(outcome))).into())
+}
+
+/// Resumes the acquire of a lease that was not accepted.
+fn begin_resume(lease: &Lease, done: impl FnOnce(Acquired) + Send + 'static) -> Result<Operation> {
+    if lease.0.group.is_some() {
+        return begin(resume(&lease.0)?, done);
+    }
+    // Unlike a task on the engine, a call is cancelled before its caller goes on.
+    let name = lease.name().to_owned();
+    let done = move |outcome| done(into_lease(outcome).map_err(|error| error.at(&name)));
+    Ok(lease.0.handle.resume()?.on_end(done).into())
 }
 
 impl Client {
@@ -293,7 +313,7 @@ impl Lock {
         if lease.accept() {
             return Ok(Started::Done(lease));
         }
-        begin(resume(&lease.0)?, done()).map(Started::Begun)
+        begin_resume(&lease, done()).map(Started::Begun)
     }
 
     /// Takes the lock if it lingers in this client and no caller is using it. This saves even a
@@ -354,12 +374,11 @@ impl Lease {
         &self,
         done: impl FnOnce(Result<Option<Self>>) + Send + 'static,
     ) -> Result<Operation> {
-        let resumed = resume(&self.0)?;
         if self.0.is_from_try_acquire {
-            return begin(resumed, |outcome| done(try_outcome(outcome)));
+            return begin_resume(self, |outcome| done(try_outcome(outcome)));
         }
         let name = self.name().to_owned();
-        begin(resumed, move |outcome| done(lease_or_timeout(outcome, &name).map(Some)))
+        begin_resume(self, move |outcome| done(lease_or_timeout(outcome, &name).map(Some)))
     }
 
     /// As [`release`](Self::release). The lease is no longer held when this returns, and the

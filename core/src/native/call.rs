@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::session::{Caller, Session, State};
 use super::slot::Slot;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::ids::CallId;
+use crate::base::ids::{CallId, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::base::sync::Mutex;
 use crate::client::{Command, Tokens};
@@ -33,6 +33,9 @@ pub(crate) type Outcome = crate::client::Outcome<LeaseHandle>;
 /// What a session hands to a call's caller.
 pub(super) struct CallSlot {
     pub(super) outcome: Slot<Result<Outcome>>,
+    /// The id of the outcome's lease, if it has one. It is written and read under the session's mutex,
+    /// so a cancel finds the lease wherever the outcome is by then.
+    pub(super) lease: AtomicU32,
     /// The log records of a call that a thread blocks on. That thread writes them, as the program
     /// may exit before another thread has passed them on.
     pub(super) logs: Option<Mutex<Vec<LogRecord>>>,
@@ -50,6 +53,8 @@ pub(crate) struct Call {
     /// From this moment on, a blocked thread checks whether the engine is stalled.
     expected_end: Moment,
     is_over: bool,
+    /// Whether a drop spares an outcome that the callback already has.
+    spares_delivered: bool,
 }
 
 impl std::fmt::Debug for Call {
@@ -69,7 +74,8 @@ impl Call {
         // Drawing a token is a system call, which should not run under the mutex.
         let tokens = matches!(command, Command::Acquire(..)).then(Tokens::draw);
         let logs = matches!(caller, Caller::Thread { stays: true }).then(Mutex::default);
-        let slot = Arc::new(CallSlot { outcome: Slot::default(), logs });
+        let lease = AtomicU32::new(LeaseId::NONE.0);
+        let slot = Arc::new(CallSlot { outcome: Slot::default(), lease, logs });
         let (started, errand) = session.update_for(caller, |state, route, now| {
             if let Some(tokens) = tokens {
                 state.client.set_tokens(tokens);
@@ -81,7 +87,15 @@ impl Call {
             Ok((id, expected_end))
         });
         let ((id, expected_end), session) = (started?, ProcessLocal::new(session));
-        Ok(Self { session, id, slot, errand, expected_end, is_over: false })
+        Ok(Self {
+            session,
+            id,
+            slot,
+            errand,
+            expected_end,
+            is_over: false,
+            spares_delivered: false,
+        })
     }
 
     /// Blocks until the call ends. If `interrupt` returns true first, the call is dropped, and the
@@ -124,9 +138,15 @@ impl Call {
     }
 
     /// Runs `done` with the outcome: on the thread that ends the call, or at once if it has ended.
-    pub(crate) fn on_end(self, done: impl FnOnce(Result<Outcome>) + Send + 'static) -> Self {
+    pub(crate) fn on_end(mut self, done: impl FnOnce(Result<Outcome>) + Send + 'static) -> Self {
         self.slot.outcome.on_end(Box::new(done));
+        self.spares_delivered = true;
         self
+    }
+
+    /// Makes a drop also release a lease that the callback has, unless its caller has accepted it.
+    pub(crate) fn revoke_on_drop(&mut self) {
+        self.spares_delivered = false;
     }
 
     /// Lets the call and its callback go on without this handle.
@@ -218,11 +238,13 @@ impl Drop for Call {
     fn drop(&mut self) {
         // In a forked child, the mutexes may be locked for ever.
         let Some(session) = self.session.get() else { return };
-        if !self.is_over && !self.slot.outcome.give_up() {
+        if !(self.is_over || self.spares_delivered && self.slot.outcome.give_up()) {
             session.update(Caller::Leaving(None), |state, route, now| {
                 state.slots.remove(&self.id);
                 state.client.cancel(self.id, route, now);
+                state.client.revoke(LeaseId(self.slot.lease.load(Ordering::Relaxed)), route, now);
             });
+            self.slot.outcome.give_up();
         }
         if self.errand.is_some() {
             self.end_errand();

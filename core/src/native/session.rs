@@ -285,8 +285,11 @@ impl Session {
     ) {
         match output {
             Output::Ended(call, outcome) => {
-                let outcome = outcome.and_then(|outcome| self.with_handle(outcome, &state.client));
                 let slot = state.slots.remove(&call);
+                if let (Some(slot), Ok(client::Outcome::Lease(lease))) = (&slot, &outcome) {
+                    slot.lease.store(lease.0, Ordering::Relaxed);
+                }
+                let outcome = outcome.and_then(|outcome| self.with_handle(outcome, &state.client));
                 if let Some(logs) = slot.as_ref().and_then(|slot| slot.logs.as_ref()) {
                     deferred.move_last_logs(logs);
                 }

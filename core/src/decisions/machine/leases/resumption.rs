@@ -110,6 +110,20 @@ impl Machine {
         std::iter::once(lease).chain(others).all(|lease| self.is_held(lease, now))
     }
 
+    /// Releases the leases of an acquire that was cancelled while they were on their way to its
+    /// caller, and invalidates their ids. An accepted lease stays.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn revoke(&mut self, lease: LeaseId, now: Moment) {
+        self.now = now;
+        let Some(first) = self.leases.all.get_mut(&lease) else { return };
+        if first.is_unsafe_to_undo() || first.resume_state.take_if(|of| !of.is_accepted).is_none() {
+            return;
+        }
+        for lease in std::iter::once(lease).chain(std::mem::take(&mut first.others)) {
+            self.release_unreturned(lease);
+        }
+    }
+
     /// Notes that the lease's acquire has returned, and can't be resumed any more.
     pub(crate) fn end_acquire(&mut self, lease: LeaseId) {
         if let Some(found) = self.leases.all.get_mut(&lease) {
