@@ -334,7 +334,8 @@ func TestALockThatIsGrantedAfterTheDeadlineIsReleased(t *testing.T) {
 	testredis.Eventually(t, "both locks are released", func() bool { return client.command("EXISTS a b") == ":0\r\n" })
 }
 
-func TestAConnectionWhoseRequestTimesOutIsReset(t *testing.T) {
+func TestAConnectionWhoseAcquireTimesOutIsReset(t *testing.T) {
+	redis := testredis.Start(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	expect(t, err, nil)
 	defer silent.Close()
@@ -343,6 +344,23 @@ func TestAConnectionWhoseRequestTimesOutIsReset(t *testing.T) {
 		for server, err := silent.Accept(); err == nil; server, err = silent.Accept() {
 			go func() {
 				defer server.Close()
+				upstream, err := net.Dial("tcp", redis.Address)
+				if err != nil {
+					return
+				}
+				defer upstream.Close()
+				go func() { _, _ = io.Copy(server, upstream) }()
+				// Pass the login on, and nothing from the acquire's key on.
+				for lines := bufio.NewReader(server); ; {
+					line, err := lines.ReadString('\n')
+					if err != nil {
+						return
+					}
+					if line == "unanswered\r\n" {
+						break
+					}
+					_, _ = io.WriteString(upstream, line)
+				}
 				// A normal close ends the copy without an error.
 				if _, err := io.Copy(io.Discard, server); err != nil {
 					wasReset.Store(true)
@@ -351,11 +369,11 @@ func TestAConnectionWhoseRequestTimesOutIsReset(t *testing.T) {
 		}
 	}()
 	const limit = 200 * time.Millisecond
-	client, err := Connect(t.Context(), "redis://"+silent.Addr().String(), Lazy(), ConnectTimeout(limit), ResponseTimeout(limit))
+	client, err := Connect(t.Context(), "redis://"+silent.Addr().String(), Lazy(), ResponseTimeout(limit))
 	expect(t, err, nil)
 	defer client.Close()
 	testredis.Eventually(t, "the server sees a reset", func() bool {
-		_, _, err := client.TryLock(t.Context(), "a")
+		_, _, err := client.TryLock(t.Context(), "unanswered")
 		expect(t, err, ErrUnavailable)
 		return wasReset.Load()
 	})

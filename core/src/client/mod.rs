@@ -17,6 +17,7 @@ mod leases;
 mod observed;
 mod output;
 mod requests;
+mod resets;
 mod settings;
 
 use std::collections::VecDeque;
@@ -41,6 +42,7 @@ use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::ids::CallId;
 use crate::base::measurement::Measurement;
+use crate::base::numbered::Numbered;
 use crate::base::unhashed::Unhashed;
 pub use crate::decisions::machine::Lock;
 use crate::decisions::machine::Machine;
@@ -67,6 +69,8 @@ pub(crate) struct Client {
     /// The model checker has too few callers to fill a window.
     flow: Unhashed<Flow>,
     lanes: Lanes,
+    /// The shared connections that stay open only for their subscriptions, and end by a reset.
+    postponed_resets: Numbered<ConnectionId, ()>,
     outputs: VecDeque<Output>,
     /// The calls to report as [continuing](Output::Continues), after the outcomes.
     continuing: Vec<CallId>,
@@ -109,6 +113,7 @@ impl Client {
             requests: Requests::default(),
             flow: Unhashed::default(),
             lanes: Lanes::default(),
+            postponed_resets: Numbered::default(),
             outputs: VecDeque::new(),
             continuing: Vec::new(),
         }
@@ -170,6 +175,9 @@ impl Client {
     /// Handles what has happened on a shared connection.
     pub(crate) fn handle(&mut self, input: Input<'_>, now: Moment) {
         (self.now, self.needs_poll) = (now, true);
+        if let Input::Broken(id, _) = &input {
+            self.postponed_resets.remove(id);
+        }
         self.protocol.handle(input, now);
     }
 
@@ -240,16 +248,18 @@ impl Client {
                     continue;
                 }
                 self.needs_poll = false;
-                return None;
+                return self.poll_postponed_reset();
             };
             match event {
                 Event::Connect(id, dial) => return Some(ConnectionEvent::Connect(id, dial)),
                 Event::StartTls(id, host) => return Some(ConnectionEvent::StartTls(id, host)),
                 Event::IdentifyPeer(id) => return Some(ConnectionEvent::IdentifyPeer(id)),
-                Event::Reset(id) if !self.machine.keeps_unsent_bytes() => {
-                    return Some(ConnectionEvent::Reset(id));
+                Event::Close(id) => return Some(self.end_connection(id, false)),
+                Event::Reset(id) => return Some(self.end_connection(id, true)),
+                Event::ResetOnClose(id) => {
+                    self.postponed_resets.insert(id, ());
+                    return Some(ConnectionEvent::ResetOnClose(id));
                 }
-                Event::Close(id) | Event::Reset(id) => return Some(ConnectionEvent::Close(id)),
                 Event::Response { id, response, is_last: true } => self.respond(id, response),
                 Event::Response { id, response, .. } => self.respond_in_part(id, response),
                 Event::Signal(signal) => self.signal(signal),

@@ -64,6 +64,9 @@ pub(crate) enum ConnectionEvent {
     IdentifyPeer(ConnectionId),
     Close(ConnectionId),
     Reset(ConnectionId),
+    /// Have the end of the process reset this connection, if the host can. A `Reset` follows.
+    #[cfg_attr(target_family = "wasm", allow(dead_code, reason = "only a native host can"))]
+    ResetOnClose(ConnectionId),
 }
 
 impl Client {

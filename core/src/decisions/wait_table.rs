@@ -221,6 +221,11 @@ impl<C> WaitTable<C> {
         self.waiters.get(&id).map(Waiter::obstacle)
     }
 
+    /// Whether a server has given any waiter a place in a queue.
+    pub(crate) fn has_queued(&self) -> bool {
+        self.waiters.values().any(|waiter| waiter.ticket() != 0)
+    }
+
     /// How soon the waiters need their wait loops to run.
     pub(crate) fn urgency(&self) -> Urgency {
         self.waiters.values().map(Waiter::urgency).fold(Urgency::NONE, Urgency::and)

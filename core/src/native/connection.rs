@@ -199,10 +199,10 @@ impl Connection {
         })
     }
 
-    /// Closes the connection, and discards the bytes that the server has not received.
-    pub(super) fn reset(self) {
-        if let State::Open(stream) = self.state {
-            stream.reset();
+    /// Makes the connection's close discard the bytes that the server has not received.
+    pub(super) fn reset_on_close(&self) {
+        if let State::Open(stream) = &self.state {
+            stream.reset_on_close();
         }
     }
 

@@ -122,7 +122,7 @@ impl Work {
             }
             Self::Serve(lane) => lane.finish(session),
             Self::CloseThreadLane(lane) => drop(lane),
-            Self::ResetThreadLane(lane) => lane.reset(),
+            Self::ResetThreadLane(lane) => lane.reset_on_close(),
             Self::Loop(lane, act) => act(&lane),
             Self::Execute { execution, begins_here } => execution.spawn(session, begins_here),
             Self::Flush => task::flush(session),

@@ -90,10 +90,14 @@ impl LoopLane {
 
     /// Closes the socket, and discards the bytes that the server has not received.
     pub(super) fn reset(&self) {
+        self.reset_on_close();
+        self.close();
+    }
+
+    pub(super) fn reset_on_close(&self) {
         if let Some(io) = &*self.io.lock() {
             io.socket.reset_on_close();
         }
-        self.close();
     }
 
     pub(super) fn close(&self) {

@@ -63,6 +63,13 @@ impl State {
                 let lane = self.sockets.loops.remove(&connection);
                 return deferred.extend(lane.map(|lane| Work::Loop(lane, LoopLane::reset)));
             }
+            LaneOutput::ResetOnClose => {
+                // Setting a socket's option never blocks, so it need not be deferred.
+                if let Some(lane) = self.sockets.threads.get(&connection) {
+                    lane.reset_on_close();
+                }
+                LoopLane::reset_on_close
+            }
             LaneOutput::Write => LoopLane::write,
             LaneOutput::WriteLater => LoopLane::write_later,
             LaneOutput::Read => LoopLane::check,

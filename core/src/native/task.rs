@@ -181,7 +181,12 @@ impl Turn<'_> {
             }
             ConnectionEvent::Reset(id) => {
                 if let Some(connection) = self.connections.remove(&id) {
-                    connection.reset();
+                    connection.reset_on_close();
+                }
+            }
+            ConnectionEvent::ResetOnClose(id) => {
+                if let Some(connection) = self.connections.get(&id) {
+                    connection.reset_on_close();
                 }
             }
             ConnectionEvent::Close(id) => {

@@ -62,8 +62,8 @@ impl ThreadLane {
         None
     }
 
-    /// Closes the socket, and discards the bytes that the server has not received.
-    pub(super) fn reset(self) {
+    /// Makes the socket's close discard the bytes that the server has not received.
+    pub(super) fn reset_on_close(&self) {
         self.socket.reset_on_close();
     }
 

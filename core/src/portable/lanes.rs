@@ -150,7 +150,7 @@ impl Client {
             LaneOutput::Lend { for_call } => {
                 self.callers.borrowed.push((lane, self.callers.call.filter(|_| for_call)));
             }
-            LaneOutput::Write | LaneOutput::WriteLater => {}
+            LaneOutput::Write | LaneOutput::WriteLater | LaneOutput::ResetOnClose => {}
             LaneOutput::Read => {
                 self.read_blocked(lane, self.now);
                 self.inner.check_lane(lane, self.now);

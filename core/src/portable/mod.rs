@@ -542,6 +542,8 @@ impl Client {
                 self.inner.handle(Input::PeerUser(connection, None), self.now);
             }
             ConnectionEvent::Close(connection) if self.logins.forget(connection) => {}
+            // Hosts reset a socket only as they close it.
+            ConnectionEvent::ResetOnClose(_) => {}
             ConnectionEvent::Reset(connection) => self.events.push_back(Event::Reset(connection.0)),
             ConnectionEvent::Close(connection) => self.events.push_back(Event::Close(connection.0)),
         }

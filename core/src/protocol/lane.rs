@@ -87,8 +87,8 @@ pub(crate) trait Lane: Any + std::fmt::Debug + Send {
     /// Whether the server still owes a reply, even one that nobody waits for.
     fn is_busy(&self) -> bool;
 
-    /// Whether a request has no reply, even if the lane has ended since.
-    fn has_unanswered(&self) -> bool {
+    /// Whether a request that can take a lock has no reply, even if the lane has ended since.
+    fn needs_reset(&self) -> bool {
         self.is_busy()
     }
 

@@ -191,10 +191,13 @@ pub(crate) enum Event {
     IdentifyPeer(ConnectionId),
     /// Close a connection, after writing what fits without blocking. Later input for it is ignored.
     Close(ConnectionId),
-    /// As `Close`, for a connection that is given up with a request unanswered. Discard the bytes that
-    /// the server has not received: after a normal close, the kernel keeps retransmitting them, and
-    /// an acquire could arrive long after its cancel.
+    /// As `Close`, for a connection that is given up with an unanswered request that can take or
+    /// prolong a lock. Discard the bytes that the server has not received: after a normal close, the
+    /// kernel keeps retransmitting them, and an acquire could arrive long after its cancel.
     Reset(ConnectionId),
+    /// A connection needs a `Reset`, but waiters may rely on its subscription. Reset it at its `Close`,
+    /// or sooner, and then report [`Input::Broken`].
+    ResetOnClose(ConnectionId),
     /// The response to a request, or a part of it: leases on a healthy server must not wait for a
     /// silent one.
     Response {

@@ -88,11 +88,6 @@ impl Withdrawal {
         Self { ttl, is_waiter: true, step: Step::first_repeat(ttl, now) }
     }
 
-    /// Whether a request for the claim may be in flight, and no cancel was answered yet.
-    pub(crate) fn is_straggling(&self) -> bool {
-        matches!(self.step, Step::First { straggling: true, .. })
-    }
-
     /// Returns when to send the next cancel; `None` if the withdrawal is finished.
     pub(crate) fn next(&self) -> Option<Moment> {
         match self.step {

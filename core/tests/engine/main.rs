@@ -40,6 +40,7 @@ mod redis_clients;
 mod released;
 mod released_stores;
 mod replicas;
+mod resets;
 mod resp2;
 mod resumption;
 mod scripts;

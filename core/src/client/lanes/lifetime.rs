@@ -6,6 +6,7 @@ use super::{Connecting, LaneOutput, LaneUser, Lanes, Loan, Open, Stage, Subscrip
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::unhashed::Unhashed;
+use crate::client::resets::is_reset_omitted;
 use crate::client::{Client, Route};
 use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
 use crate::protocol::{ConnectionId, Protocol, Signal};
@@ -183,10 +184,14 @@ impl Client {
         let retires = open.stage == Stage::Closing { retires: true }
             && open.subscription == Subscription::Requested
             && !open.lane.has_ended();
-        if open.lane.has_unanswered() {
-            self.lanes.unanswered.insert(connection, ());
+        let needs_reset = open.lane.needs_reset();
+        if needs_reset {
+            self.lanes.to_reset.insert(connection, ());
         }
-        if retires {
+        if retires && (!needs_reset || self.machine.has_queued_waiters()) {
+            if needs_reset {
+                self.lane_output(connection, LaneOutput::ResetOnClose);
+            }
             self.lanes.retired.insert(connection, self.now + MAX_RETIRED_TIME);
             self.lanes.check_by(self.now + MAX_RETIRED_TIME);
         } else {
@@ -199,6 +204,15 @@ impl Client {
             let others = self.lanes.ready.iter().filter(|(group, user, _)| (*group, *user) == kind);
             for other in others.map(|(.., other)| *other).collect::<Vec<_>>() {
                 self.end_lane(other, Closing::Finish);
+            }
+        }
+    }
+
+    /// Carries out the postponed resets of retired sockets if no waiter is queued.
+    pub(in crate::client) fn reset_unneeded_lanes(&mut self) {
+        if !self.lanes.to_reset.is_empty() && !self.machine.has_queued_waiters() {
+            for connection in self.lanes.to_reset.keys().copied().collect::<Vec<_>>() {
+                self.close_socket(connection);
             }
         }
     }
@@ -222,8 +236,7 @@ impl Client {
         self.lanes.retired.remove(&connection);
         self.lanes.finish_opening(connection, self.now);
         self.lanes.budgets.remove(connection);
-        let resets = self.lanes.unanswered.remove(&connection).is_some()
-            && !self.machine.keeps_unsent_bytes();
+        let resets = self.lanes.to_reset.remove(&connection).is_some() && !is_reset_omitted();
         self.lane_output(connection, if resets { LaneOutput::Reset } else { LaneOutput::Close });
     }
 }

@@ -61,6 +61,8 @@ pub(crate) enum LaneOutput {
     Close,
     /// Close the socket, and discard the bytes that the server has not received.
     Reset,
+    /// Have the end of the process reset this socket, if the host can. A `Reset` follows.
+    ResetOnClose,
 }
 
 /// The numbers in the rules for lanes. Only the model checker and the simulator change them.
@@ -114,8 +116,8 @@ pub(super) struct Lanes {
     open: Numbered<ConnectionId, Open>,
     /// When to close each subscribed socket that has outlived its lane.
     retired: Numbered<ConnectionId, Moment>,
-    /// The sockets whose lanes have ended with a request unanswered.
-    unanswered: Numbered<ConnectionId, ()>,
+    /// The sockets whose lanes have ended with a request that must not arrive late.
+    to_reset: Numbered<ConnectionId, ()>,
     /// The lanes that can take a request now, with the most recently used one last.
     ready: Vec<(LaneGroup, LaneUser, ConnectionId)>,
     budgets: Budgets,
@@ -190,7 +192,7 @@ impl Default for Lanes {
             connecting: Numbered::default(),
             open: Numbered::default(),
             retired: Numbered::default(),
-            unanswered: Numbered::default(),
+            to_reset: Numbered::default(),
             ready: Vec::new(),
             budgets: Budgets::default(),
             next_check: Unhashed(Moment::NEVER),

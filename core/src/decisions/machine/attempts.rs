@@ -125,6 +125,11 @@ impl Machine {
         self.attempts.insert(caller, attempt);
     }
 
+    /// Whether any caller has a place in a server's queue.
+    pub(crate) fn has_queued_waiters(&self) -> bool {
+        self.waits.table.has_queued()
+    }
+
     /// What keeps this caller from its lock.
     pub(super) fn obstacle_of(&self, caller: Caller) -> Obstacle {
         let waiter = self.attempts.get(&caller).and_then(|attempt| attempt.waiter);

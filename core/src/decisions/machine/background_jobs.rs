@@ -167,11 +167,6 @@ impl BackgroundJobs {
         next.is_some_and(|(token, _)| *token == claim.token)
     }
 
-    /// Whether an acquire that was given up may still be in flight, and no cancel of it is confirmed.
-    pub(super) fn has_stray_attempt(&self) -> bool {
-        self.all.values().any(|job| matches!(job, BackgroundJob::Withdraw { withdrawal, .. } if withdrawal.is_straggling()))
-    }
-
     /// Whether any job has a request that the server has not confirmed yet.
     pub(super) fn is_busy(&self) -> bool {
         let waits = |job: &BackgroundJob| {

@@ -54,9 +54,7 @@ enum CloseStage {
         limit: Moment,
     },
     /// The host closes the connections.
-    Disconnecting {
-        keeps_unsent_bytes: bool,
-    },
+    Disconnecting,
     Closed,
 }
 
@@ -68,7 +66,7 @@ impl Closing {
     pub(super) fn next_deadline(&self) -> Moment {
         match self.stage {
             CloseStage::Grace { until } | CloseStage::Releasing { until, .. } => until,
-            CloseStage::Disconnecting { .. } | CloseStage::Closed => Moment::NEVER,
+            CloseStage::Disconnecting | CloseStage::Closed => Moment::NEVER,
         }
     }
 }
@@ -95,16 +93,6 @@ impl Machine {
     pub(crate) fn handle_shutdown(&mut self) {
         if let Some(closing) = &mut self.closing {
             closing.stage = CloseStage::Closed;
-        }
-    }
-
-    /// Whether a connection that is given up closes normally. A closing client can't retry its
-    /// releases for long, so the kernel may still deliver them, unless it could deliver an acquire.
-    pub(crate) fn keeps_unsent_bytes(&self) -> bool {
-        match self.closing.as_ref().map(|closing| closing.stage) {
-            Some(CloseStage::Releasing { .. }) => !self.background_jobs.has_stray_attempt(),
-            Some(CloseStage::Disconnecting { keeps_unsent_bytes }) => keeps_unsent_bytes,
-            _ => planted_bug::is_active(PlantedBug::ResetOmitted),
         }
     }
 
@@ -155,8 +143,7 @@ impl Machine {
             CloseStage::Releasing { until, .. }
                 if now >= until || !(has_requests_in_flight || self.background_jobs.is_busy()) =>
             {
-                let keeps_unsent_bytes = !self.background_jobs.has_stray_attempt();
-                closing.stage = CloseStage::Disconnecting { keeps_unsent_bytes };
+                closing.stage = CloseStage::Disconnecting;
                 self.log_records.extend(unreleased_warnings(self.background_jobs.unreleased()));
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));

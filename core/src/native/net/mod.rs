@@ -38,9 +38,9 @@ impl Stream {
         Self { _inherited: Inherited::register(descriptor), descriptor, bytes: Box::new(bytes) }
     }
 
-    /// Closes the connection, and discards the bytes that the server has not received.
+    /// Makes the connection's close discard the bytes that the server has not received.
     #[expect(unsafe_code, reason = "Tokio's TLS streams only expose a raw descriptor")]
-    pub(crate) fn reset(self) {
+    pub(crate) fn reset_on_close(&self) {
         // SAFETY: `bytes` owns the socket, and keeps it open until this function returns.
         reset_on_close(unsafe { BorrowedFd::borrow_raw(self.descriptor) });
     }

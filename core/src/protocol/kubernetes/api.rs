@@ -57,6 +57,9 @@ pub(super) struct Call {
     pub(super) renews: Option<Duration>,
     /// For a release, when it gets its last try, even if `Retry-After` asks for a longer pause.
     pub(super) retry_by: Option<Moment>,
+    /// Whether the request may reach the server after its connection was given up, as it only reads,
+    /// or ends a claim that never returns.
+    pub(super) may_arrive_late: bool,
 }
 
 /// Identifies a request across its retries: the verb, the path, the name of a new Lease, and
@@ -65,7 +68,8 @@ type CallKey = (Verb, String, Option<String>, bool);
 
 impl Call {
     pub(super) fn new(verb: Verb, path: &str, body: Option<Value>) -> Self {
-        Self { verb, path: path.to_owned(), body, renews: None, retry_by: None }
+        let may_arrive_late = matches!(verb, Verb::Get | Verb::List | Verb::Watch);
+        Self { verb, path: path.to_owned(), body, renews: None, retry_by: None, may_arrive_late }
     }
 
     fn key(&self) -> CallKey {
@@ -337,7 +341,7 @@ impl Api {
             if is_watch { self.open(deadline).await? } else { self.connection(deadline).await? };
         let (request, sent) = (self.encode(call)?, now());
         let response = timeout_at(deadline, async {
-            let head = connection.send(&request).await?;
+            let head = connection.send(&request, call.may_arrive_late).await?;
             let is_stream = is_watch && head.status == 200;
             Ok((head, if is_stream { None } else { Some(connection.read_body().await?) }))
         });

@@ -241,7 +241,7 @@ impl Leases {
         }
         let ids: BTreeSet<_> =
             lock.state().leaving.keys().cloned().chain([id.to_owned()]).collect();
-        let call = self.patch(lock, patches::leave(ids.iter()));
+        let call = Call { may_arrive_late: true, ..self.patch(lock, patches::leave(ids.iter())) };
         match self.send(lock, &call, deadline).await? {
             Outcome::Done(record, _) => {
                 if let Some(holder) = record.holder()

@@ -108,8 +108,16 @@ impl Leases {
         retry_by: Option<Moment>,
         deadline: Moment,
     ) -> Result<bool> {
-        let call = Call { retry_by, ..self.patch(lock, patches::release(holder, self.api.time())) };
-        match self.send(lock, &call, deadline).await? {
+        let call = Call { retry_by, may_arrive_late: true, ..self.release_call(lock, holder) };
+        self.send_release(lock, &call, deadline).await
+    }
+
+    fn release_call(&self, lock: &Lock, holder: &str) -> Call {
+        self.patch(lock, patches::release(holder, self.api.time()))
+    }
+
+    async fn send_release(&self, lock: &Lock, call: &Call, deadline: Moment) -> Result<bool> {
+        match self.send(lock, call, deadline).await? {
             Outcome::Done(..) => Ok(true),
             Outcome::Refused => Ok(false),
             Outcome::Conflict => Err(contended()),
@@ -188,7 +196,8 @@ impl Leases {
             let is_meant = |holder: &&str| id.is_none_or(|id| holder_id(holder) == id);
             let Some(holder) = record.holder().filter(is_meant) else { return Ok(false) };
             let was_held = turn::is_held(record, self.times(&view));
-            if self.free(&lock, holder, None, deadline).await? {
+            // This release must not arrive late: another library may use the identity again.
+            if self.send_release(&lock, &self.release_call(&lock, holder), deadline).await? {
                 let own = lock.state().holding.take_if(|own| record.is_held_by(&id_of(&own.token)));
                 if let Some(Holding { token, .. }) = own {
                     lock.state().stop_guarding(&token);

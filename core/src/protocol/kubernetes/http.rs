@@ -140,11 +140,12 @@ impl Connection {
     }
 
     /// Sends a request, and reads the head of its response.
-    pub(super) async fn send(&mut self, request: &[u8]) -> Result<Head> {
+    pub(super) async fn send(&mut self, request: &[u8], may_arrive_late: bool) -> Result<Head> {
+        self.stream.set_needs_reset(!may_arrive_late);
         self.stream.write(request);
         loop {
             if let Some(head) = self.parser.head()? {
-                self.stream.note_answered();
+                self.stream.set_needs_reset(false);
                 return Ok(head);
             }
             self.fill().await?;

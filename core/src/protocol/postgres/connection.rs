@@ -107,14 +107,13 @@ impl Connection {
         Ok(self.next_reply().await?.map(|mut rows| rows.pop().unwrap_or_default()))
     }
 
-    /// Ends the session, without waiting for the server.
-    pub(super) fn close(mut self) {
-        self.terminate();
-        self.stream.note_answered();
+    /// As [`Stream::set_needs_reset`].
+    pub(super) fn set_needs_reset(&self, needs_reset: bool) {
+        self.stream.set_needs_reset(needs_reset);
     }
 
-    /// As [`close`](Self::close), for a connection on which calls have no reply.
-    pub(super) fn terminate(&mut self) {
+    /// Ends the session, without waiting for the server.
+    pub(super) fn close(mut self) {
         self.output.terminate();
         self.stream.write(&self.output.0);
     }

@@ -168,8 +168,7 @@ impl Task {
         // Reset the backoff only if the connection lasted, or reconnects could spin.
         self.last_failure.take_if(|_| now().since(opened) > RECONNECT_PAUSES.1);
         match served {
-            Ok(()) if self.queue.sent.is_empty() => connection.close(),
-            Ok(()) => connection.terminate(),
+            Ok(()) => connection.close(),
             Err(error) => {
                 drop(connection);
                 log!(debug, "a connection has ended: {error}");
@@ -245,6 +244,7 @@ impl Task {
             }
             let was_idle = self.queue.sent.is_empty();
             self.queue.write(&mut connection.output, info);
+            connection.set_needs_reset(self.queue.needs_reset());
             if was_idle && !self.queue.sent.is_empty() {
                 quiet_since = now();
             }

@@ -154,6 +154,11 @@ impl Queue {
         }
     }
 
+    /// Whether a call that must not arrive late has no reply.
+    pub(super) fn needs_reset(&self) -> bool {
+        self.sent.iter().flat_map(|sent| &sent.call).any(|call| !call.may_arrive_late)
+    }
+
     pub(super) fn fail_unsent(&mut self, error: &Error) {
         self.unsent.drain(..).for_each(|mut request| request.complete(Err(error.clone().into())));
     }
@@ -217,8 +222,33 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::base::token::Token;
+    use crate::protocol::Claim;
+    use crate::protocol::postgres::statements::CommandBuilder;
     use crate::protocol::postgres::tests::run;
+
+    #[test]
+    fn only_a_call_that_can_take_or_prolong_a_lock_needs_a_reset() {
+        run(async {
+            let commands = CommandBuilder { prefix: String::new() };
+            let claims = [Arc::new(Claim::new("a".into(), Token::from_bits(1), 1000, "".into()))];
+            for (call, needs_reset) in [
+                (commands.acquire(&claims[0], true, false), true),
+                (commands.extend(&claims, &[1], false), true),
+                (commands.force_release("a"), true),
+                (commands.release(&claims[0], 1), false),
+                (commands.cancel(&claims[0]), false),
+                (commands.inspect("a"), false),
+            ] {
+                let mut queue = Queue::new(mpsc::unbounded_channel().1);
+                queue.sent.push_back(QueuedCall::new(Some(call), Moment::NEVER).0);
+                assert_eq!(queue.needs_reset(), needs_reset);
+            }
+        });
+    }
 
     #[test]
     fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {

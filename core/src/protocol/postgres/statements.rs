@@ -54,15 +54,28 @@ pub(super) struct Call {
     queues: bool,
     /// Whether a lease may depend on the call, which then overtakes the unsent ones.
     pub(super) is_urgent: bool,
+    /// Whether the call may reach the server after its connection was given up: it can't take a lock,
+    /// not even from its holder by force, and can't prolong one.
+    pub(super) may_arrive_late: bool,
 }
 
 impl Call {
     fn new<const N: usize>(statement: Statement, values: [String; N]) -> Self {
-        Self { statement, values: values.map(Some).into(), queues: false, is_urgent: false }
+        Self {
+            statement,
+            values: values.map(Some).into(),
+            queues: false,
+            is_urgent: false,
+            may_arrive_late: false,
+        }
     }
 
     fn unprepared<const N: usize>(sql: &'static str, values: [String; N]) -> Self {
         Self::new(statement("", sql), values)
+    }
+
+    fn allow_late_arrival(self) -> Self {
+        Self { may_arrive_late: true, ..self }
     }
 
     fn urgent(self) -> Self {
@@ -71,11 +84,13 @@ impl Call {
 
     /// Records on the server that locks of this TTL are in use.
     pub(super) fn record_ttl(ttl_ms: u64) -> Self {
-        Self::unprepared("SELECT fencelock.use($1)", [ttl_ms.to_string()]).urgent()
+        Self::unprepared("SELECT fencelock.use($1)", [ttl_ms.to_string()])
+            .urgent()
+            .allow_late_arrival()
     }
 
     pub(super) fn tidy() -> Self {
-        Self::unprepared("SELECT fencelock.tidy()", [])
+        Self::unprepared("SELECT fencelock.tidy()", []).allow_late_arrival()
     }
 
     /// Terminates an abandoned session, which may still wait for a replica or for this client, and
@@ -83,12 +98,12 @@ impl Call {
     pub(super) fn end_session(session: String) -> Self {
         let sql = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
             WHERE concat(pid, ' ', date_part('epoch', backend_start)) = $1";
-        Self::unprepared(sql, [session]).urgent()
+        Self::unprepared(sql, [session]).urgent().allow_late_arrival()
     }
 
     /// Lists the next page of lock names after `after`.
     pub(super) fn names(after: String) -> Self {
-        Self::unprepared("SELECT * FROM fencelock.names($1)", [after])
+        Self::unprepared("SELECT * FROM fencelock.names($1)", [after]).allow_late_arrival()
     }
 
     /// Reports the server's settings and state for `fencelock doctor`, as lines of `name:value`.
@@ -97,12 +112,12 @@ impl Call {
             let sql = include_str!("sql/server_report.sql");
             sql.replace("@version", &VERSION.to_string()).replace("@missing", &missing_parts())
         });
-        Self::unprepared(&SQL, [])
+        Self::unprepared(&SQL, []).allow_late_arrival()
     }
 
     /// Queries the part of the diagnostic report that requires fencelock's schema.
     pub(super) fn schema_report() -> Self {
-        Self::unprepared(include_str!("sql/schema_report.sql"), [])
+        Self::unprepared(include_str!("sql/schema_report.sql"), []).allow_late_arrival()
     }
 
     /// Writes the statement and its values. The module `transaction` writes the framing around
@@ -171,10 +186,11 @@ impl CommandBuilder {
 
     pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
         Call::new(RELEASE, [self.key(&claim.name), text(&claim.token), fence.to_string()])
+            .allow_late_arrival()
     }
 
     pub(super) fn cancel(&self, claim: &Claim) -> Call {
-        Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)])
+        Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)]).allow_late_arrival()
     }
 
     /// Renews leases. With `skip`, leaves out those whose rows are locked.
@@ -209,6 +225,7 @@ impl CommandBuilder {
 
     pub(super) fn inspect(&self, name: &str) -> Call {
         Call::unprepared("SELECT *, fencelock.clock() FROM fencelock.inspect($1)", [self.key(name)])
+            .allow_late_arrival()
     }
 
     /// Inspects several locks. Each row of `inspect` gets its lock's number, from 1, as the last
@@ -216,11 +233,11 @@ impl CommandBuilder {
     pub(super) fn inspect_all(&self, names: &[Arc<str>]) -> Call {
         let sql = "SELECT i.*, fencelock.clock(), n.number \
             FROM unnest($1::text[]) WITH ORDINALITY n (name, number), fencelock.inspect(n.name) i";
-        Call::unprepared(sql, [array(names.iter().map(|name| self.key(name)))])
+        Call::unprepared(sql, [array(names.iter().map(|name| self.key(name)))]).allow_late_arrival()
     }
 
     pub(super) fn waiters(&self, name: &str) -> Call {
-        Call::unprepared(WAITERS, [self.key(name), WAITERS_SHOWN.to_string()])
+        Call::unprepared(WAITERS, [self.key(name), WAITERS_SHOWN.to_string()]).allow_late_arrival()
     }
 }
 

@@ -21,6 +21,9 @@ pub struct Call {
     pub(super) correlation_id: CorrelationId,
     /// Whether the request must not be retried, so that its reply is awaited until the deadline.
     pub(crate) once: bool,
+    /// Whether the call may reach the server after its connection was given up: it can't take a lock,
+    /// not even from its holder by force, and can't prolong one.
+    pub(super) may_arrive_late: bool,
     /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
     pub(crate) asking: bool,
     pub(super) watermark: WatermarkKey,
@@ -42,9 +45,15 @@ impl Call {
             script,
             correlation_id: CorrelationId::Number(None),
             once: false,
+            may_arrive_late: false,
             asking: false,
             watermark: WatermarkKey::Absent,
         }
+    }
+
+    pub(super) fn allow_late_arrival(mut self) -> Self {
+        self.may_arrive_late = true;
+        self
     }
 
     pub(super) fn key_count(&self) -> usize {

@@ -61,8 +61,8 @@ pub struct ConnectionState<T> {
     /// The error that the login's HELLO or INFO returned. The server may hang up after it.
     hello_error: Option<Error>,
     is_server_full: bool,
-    /// Whether replies were outstanding when the connection ended.
-    has_ended_busy: bool,
+    /// Whether the connection [needed a reset](Self::needs_reset) when it ended.
+    needed_reset: bool,
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
     expected_server: ExpectedServer,
@@ -171,7 +171,7 @@ impl<T> ConnectionState<T> {
             login_error: None,
             hello_error: None,
             is_server_full: false,
-            has_ended_busy: false,
+            needed_reset: false,
             password_may_change: false,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
@@ -236,7 +236,7 @@ impl<T> ConnectionState<T> {
     fn send_as(&mut self, id: RequestId, command: &Command, times: Times, kind: Kind<T>) {
         self.bundle();
         command.write(&mut self.unsent);
-        self.add_outstanding(Request { id, times, kind });
+        self.add_outstanding(Request::new(id, times, kind));
     }
 
     /// Calls a script.
@@ -253,7 +253,7 @@ impl<T> ConnectionState<T> {
         }
         self.send_asking(&call, times);
         self.queue_call(&call, times.sent);
-        self.add_outstanding(Request { id, times, kind: Kind::Script(call, reply_receiver) });
+        self.add_outstanding(Request::new(id, times, Kind::Script(call, reply_receiver)));
         id
     }
 
@@ -426,7 +426,7 @@ impl<T> ConnectionState<T> {
     /// Handles the reply to the oldest request. `is_own` is true if its correlation id was already
     /// checked and stripped.
     fn handle_reply(&mut self, reply: Reply, is_own: bool) -> Option<Event<T>> {
-        let Some(Request { id, times, kind }) = self.outstanding.pop_front() else {
+        let Some(Request { id, times, kind, .. }) = self.outstanding.pop_front() else {
             self.end(unexpected_reply());
             return None;
         };
@@ -682,7 +682,7 @@ impl<T> ConnectionState<T> {
     /// first, or they are lost.
     pub fn end(&mut self, why: Error) {
         self.unsent.clear();
-        self.has_ended_busy |= self.is_busy();
+        self.needed_reset = self.needs_reset();
         self.ended.get_or_insert(why);
     }
 
@@ -757,9 +757,10 @@ impl<T> ConnectionState<T> {
         awaited.map(|request| request.times.deadline).fold(self.silence_limit(), Moment::min)
     }
 
-    /// Whether a request has no reply, even if the connection has ended since.
-    pub(crate) fn has_unanswered(&self) -> bool {
-        self.has_ended_busy || self.is_busy()
+    /// Whether a request that must not arrive late has no reply, even if the connection has ended
+    /// since.
+    pub(crate) fn needs_reset(&self) -> bool {
+        self.needed_reset || self.outstanding.iter().any(|request| !request.may_arrive_late)
     }
 
     /// Whether replies are outstanding, awaited or not.

@@ -2,8 +2,8 @@ use super::*;
 use crate::base::error::ErrorKind;
 use crate::base::ids::ListenerId;
 use crate::base::token::Token;
-use crate::protocol::Claim;
 use crate::protocol::redis::protocol::CommandBuilder;
+use crate::protocol::{Change, Claim, ExpiryRequest, Limit};
 
 const START: Moment = Moment::from_nanos(1_000_000_000);
 const ROUND_TRIP: Duration = Duration::from_millis(1);
@@ -417,5 +417,35 @@ fn silence_also_ends_a_connection_that_has_only_listened() {
             idle == 0,
             "on a new one there is nothing better to do than to wait"
         );
+    }
+}
+
+#[test]
+fn only_a_request_that_can_take_or_prolong_a_lock_needs_a_reset() {
+    let claim = std::sync::Arc::new(Claim::new("x".into(), Token::from_bits(1), 10_000, "".into()));
+    let (commands, claims) = (commands(), [claim.clone()]);
+    let by_value = |change| {
+        let (name, value) = (claim.name.clone(), TOKEN.as_bytes().into());
+        commands.expire(&ExpiryRequest { name, value, change, limit: Limit::None }, false)
+    };
+    for (call, needs_reset) in [
+        (commands.acquire(&claim, false, commands.mode), true),
+        (commands.poll(&claims), true),
+        (commands.extend(&claims), true),
+        (commands.force_release("x", None), true),
+        (by_value(Change::Add { ms: 1, number: 1 }), true),
+        (by_value(Change::Touch), false),
+        (by_value(Change::Release), false),
+        (commands.release(&claim), false),
+        (commands.cancel(&claim), false),
+        (commands.inspect("x"), false),
+    ] {
+        let mut state = new_connection();
+        state.call(call, times(1), 1);
+        assert_eq!(state.expire(times(1).deadline), [1]);
+        let sent = written(&mut state);
+        state.end(timed_out());
+        assert!(state.next_event().is_none());
+        assert_eq!(state.needs_reset(), needs_reset, "{sent}");
     }
 }

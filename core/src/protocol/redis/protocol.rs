@@ -282,6 +282,7 @@ impl CommandBuilder {
         {
             call.command.number(fence);
         }
+        call.may_arrive_late = request.reads_limit() || !request.change.sets_expiry();
         Call { once: !request.is_idempotent(), ..self.with_retention(call, 6) }
     }
 
@@ -311,6 +312,7 @@ impl CommandBuilder {
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         call.command.number(grant.fence).number(grant.slot.into()).arg(&*claim.label);
         call.command.number(ends_ms).arg(action);
+        call.may_arrive_late = action == "release";
         Some(self.with_retention(call, 7))
     }
 
@@ -332,7 +334,7 @@ impl CommandBuilder {
             }
         };
         call.add_owner_token(claim);
-        self.with_retention(call, 1)
+        self.with_retention(call, 1).allow_late_arrival()
     }
 
     /// Ends whatever holds the lock or, with a `holder`, only the lock's one holder with this id.
@@ -361,12 +363,13 @@ impl CommandBuilder {
         if let Some(fixed) = &claim.fixed {
             call.command.number(fixed.kept_fence);
         }
-        call
+        call.allow_late_arrival()
     }
 
     /// Grants the lock to waiters that may hold it beside its holder.
     pub fn admit(&self, name: &str) -> Call {
         self.with_retention(self.granting_call(scripts::admit(), name, ALL_KEYS), 0)
+            .allow_late_arrival()
     }
 
     /// Renews a lease of a lock that others may hold, too.
@@ -420,7 +423,7 @@ impl CommandBuilder {
     pub fn release_key(&self, claim: &Claim) -> Call {
         let mut call = self.call(scripts::release_key(), &claim.name, "");
         call.add_owner_token(claim);
-        call
+        call.allow_late_arrival()
     }
 
     /// Gets a new fence for a held lock, and whether another client waits for it.
@@ -434,13 +437,13 @@ impl CommandBuilder {
     }
 
     pub(crate) fn inspect(&self, name: &str) -> Call {
-        self.call(scripts::inspect(), name, ALL_KEYS)
+        self.call(scripts::inspect(), name, ALL_KEYS).allow_late_arrival()
     }
 
     pub(crate) fn waiters(&self, name: &str) -> Call {
         let mut call = self.call(scripts::waiters(), name, EXCLUSIVE_KEYS);
         call.command.number(crate::protocol::WAITERS_SHOWN as u64);
-        call
+        call.allow_late_arrival()
     }
 
     /// Parses a message; `None` for an unknown kind, which is reserved for later versions. The lock

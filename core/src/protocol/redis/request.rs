@@ -36,6 +36,15 @@ pub(super) struct Request<T> {
     pub(super) id: RequestId,
     pub(super) times: Times,
     pub(super) kind: Kind<T>,
+    /// As [`Call::may_arrive_late`]. An abandoned request no longer has its call.
+    pub(super) may_arrive_late: bool,
+}
+
+impl<T> Request<T> {
+    pub(super) fn new(id: RequestId, times: Times, kind: Kind<T>) -> Self {
+        let may_arrive_late = !matches!(&kind, Kind::Script(call, _) if !call.may_arrive_late);
+        Self { id, times, kind, may_arrive_late }
+    }
 }
 
 /// One call that carries the requests behind it (`connection/bundles.rs`).

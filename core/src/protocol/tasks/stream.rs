@@ -37,8 +37,8 @@ struct Buffers {
     failure: Option<Failure>,
     /// Whether the task has dropped its [`Stream`].
     is_dropped: bool,
-    /// Whether the task has written since it last called [`Stream::note_answered`].
-    has_unanswered: bool,
+    /// As the task has last said by [`Stream::set_needs_reset`].
+    needs_reset: bool,
     reader: Option<Waker>,
 }
 
@@ -97,7 +97,7 @@ impl Streams {
         }
         let is_over = |buffers: &Buffers| buffers.is_dropped && buffers.output.is_empty();
         let (&id, _) = self.buffers.iter().find(|(_, buffers)| is_over(buffers))?;
-        let resets = self.buffers.remove(&id)?.has_unanswered;
+        let resets = self.buffers.remove(&id)?.needs_reset;
         Some(if resets { Event::Reset(id) } else { Event::Close(id) })
     }
 
@@ -112,7 +112,7 @@ fn plain_text() -> Failure {
     Failure::Broken("the server sent plain text in place of TLS".to_owned())
 }
 
-/// An open connection. Dropping it closes the connection, or resets it if a request is unanswered.
+/// An open connection. Dropping it closes the connection, or [resets](Self::set_needs_reset) it.
 pub(crate) struct Stream {
     shared: Arc<Shared>,
     id: ConnectionId,
@@ -214,14 +214,14 @@ impl Stream {
         let mut streams = self.shared.streams.lock();
         if let Some(buffers) = streams.buffers.get_mut(&self.id).filter(|of| of.failure.is_none()) {
             buffers.output.extend_from_slice(bytes);
-            buffers.has_unanswered = true;
         }
     }
 
-    /// Notes that the server owes no response, so that the connection may close normally.
-    pub(crate) fn note_answered(&self) {
+    /// Notes whether an unanswered request can take or prolong a lock. Keep this up to date, as a
+    /// shutdown may drop the task at any `await`.
+    pub(crate) fn set_needs_reset(&self, needs_reset: bool) {
         if let Some(buffers) = self.shared.streams.lock().buffers.get_mut(&self.id) {
-            buffers.has_unanswered = false;
+            buffers.needs_reset = needs_reset;
         }
     }
 }

@@ -146,6 +146,17 @@ impl<T> ConnectionState<T> {
         self.outstanding.front().map(|oldest| oldest.sent)
     }
 
+    /// Whether an outstanding request can take or prolong a lock, and no end of the session follows
+    /// that would undo it.
+    pub(crate) fn needs_reset(&self) -> bool {
+        let verdict = |sent: &Outstanding<T>| match sent.request {
+            Request::Close => Some(false),
+            Request::Create { .. } | Request::Write { .. } | Request::Check(_) => Some(true),
+            _ => None,
+        };
+        self.outstanding.iter().rev().find_map(verdict).unwrap_or(false)
+    }
+
     /// Returns the requests that get no reply any more, as the connection has ended.
     pub fn into_outstanding(self) -> impl Iterator<Item = Outstanding<T>> {
         self.outstanding.into_iter()

@@ -417,3 +417,24 @@ fn connection_of_a_failed_acquire_is_reset() {
         eventually("the connection is reset", || relay.resets().iter().any(|of| open.contains(of)));
     }
 }
+
+/// A reset would discard the release, which nothing retries once the process has ended.
+#[test]
+fn connection_of_a_failed_release_is_closed_normally() {
+    for (kind, has_lane) in [(Kind::Blocking, false), (Kind::Blocking, true), (Kind::Tokio, true)] {
+        let stage = Stage::new();
+        let relay = Relay::start(stage.server.port());
+        let client = if has_lane {
+            kind.connect_warm(&stage, &relay.url())
+        } else {
+            kind.connect(&relay.url()).unwrap()
+        };
+        let lease = client.acquire("a", LONG_TTL).unwrap();
+        let open = relay.accepted();
+        relay.hold(0..open);
+        // The result depends on how soon the retry gets its new connection.
+        drop(lease.release());
+        eventually("the connections end", || (0..open).all(|number| relay.has_ended(number)));
+        assert!(relay.resets().iter().all(|number| *number >= open), "{:?}", relay.resets());
+    }
+}

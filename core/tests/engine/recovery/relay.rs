@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::ops::Range;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex};
 
@@ -14,8 +15,10 @@ pub(super) struct Relay {
 struct State {
     /// The client's side of each connection, in the order in which they were accepted.
     accepted: Vec<TcpStream>,
-    /// The bytes of the connections from this one on are held back.
-    held_from: Option<usize>,
+    /// The bytes of these connections are held back.
+    held: Range<usize>,
+    /// The connections that have ended.
+    ended: Vec<usize>,
     /// The connections that have ended with a reset.
     resets: Vec<usize>,
 }
@@ -49,8 +52,17 @@ impl Relay {
     /// Holds back the bytes of all connections from this one on, or of none. The end of a
     /// connection is passed on in any case.
     pub(super) fn hold_from(&self, connection: Option<usize>) {
-        self.shared.0.lock().unwrap().held_from = connection;
+        self.hold(connection.map_or(0..0, |first| first..usize::MAX));
+    }
+
+    /// Holds back the bytes of these connections, and of no others.
+    pub(super) fn hold(&self, connections: Range<usize>) {
+        self.shared.0.lock().unwrap().held = connections;
         self.shared.1.notify_all();
+    }
+
+    pub(super) fn has_ended(&self, connection: usize) -> bool {
+        self.shared.0.lock().unwrap().ended.contains(&connection)
     }
 
     pub(super) fn resets(&self) -> Vec<usize> {
@@ -81,11 +93,12 @@ fn pass_on(from: &TcpStream, to: &TcpStream, number: usize, shared: Arc<(Mutex<S
         if end.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset) {
             of_reader.0.lock().unwrap().resets.push(number);
         }
+        of_reader.0.lock().unwrap().ended.push(number);
         drop(other.shutdown(Shutdown::Both));
     });
     std::thread::spawn(move || {
         for chunk in chunks {
-            let is_held = |state: &mut State| state.held_from.is_some_and(|first| number >= first);
+            let is_held = |state: &mut State| state.held.contains(&number);
             drop(shared.1.wait_while(shared.0.lock().unwrap(), is_held));
             drop(to.write_all(&chunk));
         }

@@ -130,6 +130,7 @@ impl RedisProtocol {
             ServerEvent::Connect(id, dial) => self.events.push_back(Event::Connect(id, dial)),
             ServerEvent::Close(id) => self.events.push_back(Event::Close(id)),
             ServerEvent::Reset(id) => self.events.push_back(Event::Reset(id)),
+            ServerEvent::ResetOnClose(id) => self.events.push_back(Event::ResetOnClose(id)),
             ServerEvent::EndLanes(group, end) => self.events.push_back(Event::EndLanes(group, end)),
             ServerEvent::Opened { server, is_reconnect } => {
                 self.send_waiting(now);

@@ -252,8 +252,8 @@ impl Lane for RedisLane {
         self.connection.is_busy()
     }
 
-    fn has_unanswered(&self) -> bool {
-        self.connection.has_unanswered()
+    fn needs_reset(&self) -> bool {
+        self.connection.needs_reset()
     }
 
     fn is_usable(&self) -> bool {

@@ -49,6 +49,7 @@ pub(super) enum ServerEvent {
     Connect(ConnectionId, Dial),
     Close(ConnectionId),
     Reset(ConnectionId),
+    ResetOnClose(ConnectionId),
     EndLanes(LaneGroup, LaneEnd),
     /// The server is ready for requests. `is_reconnect` is true after a reconnect: the server may
     /// have lost its data, or been replaced.
@@ -671,14 +672,13 @@ impl Servers {
         };
         if self.connections.get(&number).is_some_and(is_over) {
             let state = self.connections.remove(&number).and_then(|connection| connection.state);
-            if !self.is_retired(number) {
-                let resets = state.is_some_and(|state| state.has_unanswered());
-                self.events.push_back(if resets {
-                    ServerEvent::Reset(number)
-                } else {
-                    ServerEvent::Close(number)
-                });
-            }
+            let needs_reset = state.is_some_and(|state| state.needs_reset());
+            self.events.extend(match (self.is_retired(number), needs_reset) {
+                (false, false) => Some(ServerEvent::Close(number)),
+                (false, true) => Some(ServerEvent::Reset(number)),
+                (true, false) => None,
+                (true, true) => Some(ServerEvent::ResetOnClose(number)),
+            });
         }
     }
 

@@ -284,7 +284,7 @@ impl<T> ConnectionState<T> {
                     correlation_id: CorrelationId::Number(Some(correlation_id)),
                     size: group.len(),
                 };
-                Request { id, times, kind: Kind::Bundle(bundle) }
+                Request::new(id, times, Kind::Bundle(bundle))
             });
             for &at in places.iter().filter(|_| bundle.is_none()) {
                 if let Kind::Script(call, _) = &requests[at].kind {

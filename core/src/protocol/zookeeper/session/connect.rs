@@ -234,6 +234,8 @@ impl Session {
         };
         let login = self.ensemble.url.login.as_ref().map(Secret::reveal);
         let mut connection = ConnectionState::open(&old, self.requested_timeout_ms, newest, login);
+        // A late handshake would prolong the session, and take it from its next connection.
+        stream.set_needs_reset(true);
         stream.write(&connection.take_output());
         let mut welcome = None;
         loop {

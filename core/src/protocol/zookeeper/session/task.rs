@@ -74,9 +74,6 @@ impl Session {
             let begun = tasks::now();
             self.connection_changed.notify_waiters();
             self.serve(&stream, &notify).await;
-            if self.state().connection.as_ref().is_some_and(|of| of.waits_since().is_none()) {
-                stream.note_answered();
-            }
             drop(stream);
             self.close_connection();
             notify(SessionEvent::ConnectionLost);
@@ -122,6 +119,7 @@ impl Session {
                 let mut state = self.state();
                 let Some(connection) = &mut state.connection else { return };
                 let output = connection.take_output();
+                stream.set_needs_reset(connection.needs_reset());
                 let since = connection.waits_since().map(|since| since.max(state.replied));
                 (
                     output,

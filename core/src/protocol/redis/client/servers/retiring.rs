@@ -36,7 +36,7 @@ impl Servers {
         for Retired { connection, .. } in self.retired.extract_if(.., |retired| is_meant(retired)) {
             // A connection with outstanding requests is closed when it ends.
             if !self.connections.contains_key(&connection) {
-                self.events.push_back(ServerEvent::Reset(connection));
+                self.events.push_back(ServerEvent::Close(connection));
             }
         }
     }
