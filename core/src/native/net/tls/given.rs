@@ -24,7 +24,7 @@ fn is_ca_used_as_leaf(error: &rustls::Error) -> bool {
     let rustls::Error::InvalidCertificate(CertificateError::Other(why)) = error else {
         return false;
     };
-    why.0.to_string() == "CaUsedAsEndEntity"
+    matches!(why.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
 impl Policy for GivenRoots {
