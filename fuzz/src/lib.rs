@@ -3,6 +3,7 @@
 
 mod bytes;
 mod c_calls;
+mod chain;
 mod line;
 mod message;
 mod name;
@@ -18,8 +19,9 @@ mod zookeeper;
 pub type Target = fn(&[u8]);
 
 /// Every target with its name, which is also the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("c_calls", c_calls::run),
+    ("chain", chain::run),
     ("line", line::run),
     ("message", message::run),
     ("name", name::run),

@@ -43,3 +43,17 @@ fn a_connection_keeps_its_promises_in_every_short_story() {
         }
     }
 }
+
+#[test]
+fn a_chain_with_any_one_change_is_trusted_only_if_it_is_valid() {
+    let (_, chain) = TARGETS.into_iter().find(|(name, _)| *name == "chain").unwrap();
+    // A server, an intermediate CA and a root, with revocation lists. webpki gives a second opinion
+    // only on the first kind of server certificate.
+    for kind in 0..3 {
+        for (at, byte) in (1..40).flat_map(|at| (1..10).map(move |byte| (at, byte))) {
+            let mut input = [0; 40];
+            (input[0], input[5], input[at]) = (5, kind, byte);
+            chain(&input);
+        }
+    }
+}

@@ -59,6 +59,12 @@ pub mod zookeeper {
     pub use crate::protocol::zookeeper::protocol::{Code, NodeKind, Others, Reply, Request, Stat};
 }
 
+/// The checks of a server's certificates, for the fuzzer.
+#[cfg(feature = "postgres")]
+pub mod tls {
+    pub use crate::native::net::tls::offline::{Rules, Verification};
+}
+
 /// The decoder of PostgreSQL's messages, for the fuzzer.
 #[cfg(feature = "postgres")]
 pub mod postgres {

@@ -23,6 +23,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::no_sigpipe::NoSigpipeStream;
+#[cfg(all(feature = "model", feature = "postgres"))]
+pub(crate) use self::policy::offline;
 pub(crate) use self::settings::Settings;
 pub(crate) use self::upgrade::upgrade;
 use super::silent_addresses::FirstAnswer;

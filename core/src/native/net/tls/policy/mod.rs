@@ -3,6 +3,8 @@
 
 mod chain;
 mod names;
+#[cfg(feature = "model")]
+pub(crate) mod offline;
 mod revocation;
 
 use std::sync::Arc;

@@ -1,0 +1,63 @@
+//! Verifies a chain of certificates without a handshake, for the fuzzer.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+
+use super::{Authorities, Certificate, ListFiles, OpenSslRules, Policy, Presented, given_roots};
+use crate::native::net::tls::given::GivenRoots;
+
+/// The rules by which a server is verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// Those for `tls_ca` on every backend but PostgreSQL. They use no revocation lists.
+    Given,
+    /// OpenSSL's, for `sslmode=verify-full`.
+    OpenSsl {
+        /// Whether the chain must end in a self-signed CA.
+        needs_root: bool,
+    },
+}
+
+/// What a client verifies a server against.
+#[derive(Debug)]
+pub struct Verification<'a> {
+    /// The trusted certificates, in DER.
+    pub trusted: &'a [Vec<u8>],
+    /// A file of revocation lists, in PEM.
+    pub lists: Option<&'a Path>,
+    /// The server's name or address.
+    pub host: &'a str,
+    /// The time since 1970.
+    pub now: Duration,
+}
+
+impl Verification<'_> {
+    /// Verifies the certificates that a server has sent, in DER and with its own first.
+    ///
+    /// # Errors
+    ///
+    /// Why the server is not trusted.
+    pub fn verify(&self, rules: Rules, sent: &[Vec<u8>]) -> Result<(), Box<dyn std::error::Error>> {
+        let [sent, certificates]: [Vec<_>; 2] =
+            [sent, self.trusted].map(|all| all.iter().cloned().map(CertificateDer::from).collect());
+        let (leaf, intermediates) = sent.split_first().ok_or("no certificate was sent")?;
+        let presented = Presented {
+            leaf,
+            intermediates,
+            name: &ServerName::try_from(self.host)?,
+            now: UnixTime::since_unix_epoch(self.now),
+            algorithms: ring::default_provider().signature_verification_algorithms.all,
+        };
+        let roots = given_roots(&certificates)?;
+        let Rules::OpenSsl { needs_root } = rules else {
+            return Ok(GivenRoots { roots, certificates }.check(&presented)?);
+        };
+        let certificates = certificates.iter().filter_map(Certificate::read).collect();
+        let lists = ListFiles { file: self.lists.map(Path::to_owned), ..ListFiles::default() };
+        let authorities = Authorities { certificates, needs_root };
+        Ok(OpenSslRules { authorities, lists, checks_name: true }.check(&presented)?)
+    }
+}
