@@ -4,9 +4,12 @@
 //! `openssl x509 -req` makes them.
 
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
+use x509_cert::ext::pkix::NameConstraints;
+use x509_cert::ext::pkix::constraints::name::GeneralSubtrees;
+use x509_cert::ext::pkix::name::GeneralName;
 
 use super::verifier::{Policy, Presented, Result};
 use super::x509::Certificate;
@@ -25,6 +28,32 @@ fn is_ca_used_as_leaf(error: &rustls::Error) -> bool {
         return false;
     };
     matches!(why.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
+}
+
+/// Whether a CA's constraints on DNS names allow a common name for this host. A name without a dot
+/// belongs to no domain, and is allowed.
+fn permits_host(ca: &Certificate, host: &ServerName<'_>) -> bool {
+    let Ok(constraints) = ca.fields.get_extension::<NameConstraints>() else { return false };
+    let (Some((_, constraints)), ServerName::DnsName(host)) = (constraints, host) else {
+        return true;
+    };
+    let host = host.as_ref().to_ascii_lowercase();
+    let is_in = |domain: &str| {
+        host.strip_suffix(&domain.to_ascii_lowercase()).is_some_and(|rest| {
+            rest.is_empty() || rest.ends_with('.') || domain.is_empty() || domain.starts_with('.')
+        })
+    };
+    // `None` if no subtree is about DNS names.
+    let has_host = |subtrees: Option<GeneralSubtrees>| {
+        let each = subtrees.into_iter().flatten().filter_map(|subtree| match subtree.base {
+            GeneralName::DnsName(domain) => Some(is_in(domain.as_str())),
+            _ => None,
+        });
+        each.max()
+    };
+    !host.contains('.')
+        || has_host(constraints.permitted_subtrees) != Some(false)
+            && has_host(constraints.excluded_subtrees) != Some(true)
 }
 
 impl Policy for GivenRoots {
@@ -57,6 +86,7 @@ impl GivenRoots {
         let is_issuer = |issuer: Certificate| {
             issuer.fields.subject() == leaf.fields.issuer()
                 && issuer.has_signed(&leaf.signed, presented.algorithms) == Some(true)
+                && permits_host(&issuer, presented.name)
         };
         if !self.certificates.iter().filter_map(Certificate::read).any(is_issuer) {
             return Err(CertificateError::UnknownIssuer.into());
@@ -75,8 +105,8 @@ mod tests {
     use std::time::Duration;
 
     use rustls::crypto::ring;
+    use rustls::pki_types::UnixTime;
     use rustls::pki_types::pem::PemObject;
-    use rustls::pki_types::{ServerName, UnixTime};
 
     use super::*;
 

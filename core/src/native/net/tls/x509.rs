@@ -23,11 +23,10 @@ pub(super) struct Signed {
 impl Signed {
     pub(super) fn read(bytes: &[u8]) -> der::Result<Self> {
         AnyRef::from_der(bytes)?.sequence(|reader| {
-            Ok(Self {
-                body: reader.tlv_bytes()?.to_vec(),
-                algorithm: reader.decode()?,
-                signature: reader.decode::<BitStringRef<'_>>()?.raw_bytes().to_vec(),
-            })
+            let (body, algorithm) = (reader.tlv_bytes()?.to_vec(), reader.decode()?);
+            // A signature with unused bits becomes empty, and so is never valid.
+            let signature = reader.decode::<BitStringRef<'_>>()?.as_bytes().unwrap_or_default();
+            Ok(Self { body, algorithm, signature: signature.to_vec() })
         })
     }
 }
