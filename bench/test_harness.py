@@ -7,14 +7,16 @@ import random
 import shutil
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
+import incident
 import pytest
 import run
-from harness import overview, pinned
-from harness.connection import Connection
+from harness import overview, pinned, slow_relay
+from harness.adapter_process import AdapterProcess
+from harness.connection import Connection, encode_command
 from harness.contenders import CONTENDERS, Contender
 from harness.measure import Measure, Results, RoundLimits
 from harness.measures.connections import Connections
@@ -238,3 +240,63 @@ def test_cold_figures_are_neither_published_nor_kept(publish: Publish) -> None:
     page, published = publish(results_of("second", m2={"redsync": HANDOFF}))
     assert "## M1" not in page
     assert "| redsync | 0.12 |" in published
+
+
+def test_a_lease_is_lost_if_its_key_was_ever_missing() -> None:
+    with ExitStack() as stack:
+        server = Server("redis-server", min(pinned.ALLOWED))
+        stack.callback(server.stop)
+        client = stack.enter_context(closing(Connection(server.port)))
+        keys = ["lock:renewed", "lock:deleted", "lock:deleted-restored", "lock:expired-restored"]
+        client.request_all(("SET", key, "token") for key in [*keys, "other"])
+        watch = stack.enter_context(closing(incident.LossWatch(server.port, keys)))
+        client.request("PEXPIRE", "lock:renewed", "600000")
+        assert watch.count_lost() == 0
+        client.request("DEL", "lock:deleted", "lock:deleted-restored", "other")
+        client.request("SET", "lock:expired-restored", "token", "PXAT", "1")
+        client.request_all(("SET", key, "token", "NX") for key in keys[2:])
+        assert watch.count_lost() == 3
+        assert watch.count_lost() == 1
+
+
+@pytest.mark.parametrize(
+    ("ends_s", "expected"),
+    [
+        ([10.5, 11.5, 12.5], 0.5),
+        ([11.5, 11.5, 12.5], 1.5),
+        ([10.5, 12.5, 12.5], 2.5),
+        ([10.5, incident.FAILED, 12.5], 2.5),
+        ([10.5, 11.5, incident.PENDING], None),
+    ],
+)
+def test_recovery_follows_the_last_bad_call(ends_s: list[float], expected: float | None) -> None:
+    starts = [seconds * 10**9 for seconds in (10, 11, 12)]
+    ends = [int(end * 1e9 if end > 0 else end) for end in ends_s]
+    assert incident.recovery_s(starts, ends) == expected
+
+
+def test_the_relay_counts_commands_wherever_reads_divide_them() -> None:
+    stream = encode_command(["SET", "", "*1\r\n$4\r\nPING\r\n"]) * 3
+    for size in range(1, len(stream) + 1):
+        counter = slow_relay.CommandCounter()
+        assert sum(counter.count(stream[i : i + size]) for i in range(0, len(stream), size)) == 3
+
+
+def test_the_relay_queues_commands_and_saves_up_no_idle_time() -> None:
+    limit = slow_relay.RateLimit(100)
+    waits = [limit.reserve(200, now) + slow_relay.CATCH_UP_S for now in (10, 11, 60)]
+    assert waits == pytest.approx([2, 3, 2])
+
+
+def test_the_relay_breaks_connections_and_accepts_new_ones() -> None:
+    core = min(pinned.ALLOWED)
+    with ExitStack() as stack:
+        server = Server("redis-server", core)
+        stack.callback(server.stop)
+        relay = AdapterProcess([sys.executable, slow_relay.__file__, str(server.port)], core)
+        stack.callback(relay.stop)
+        for _ in range(2):
+            with closing(Connection(int(relay.features["port"]))) as client:
+                assert client.request("PING") == "PONG"
+                relay.request("break 1000")
+                assert client.socket.recv(1) == b""

@@ -21,7 +21,7 @@ class ContenderError(Exception):
 class AdapterProcess:
     def __init__(self, command: Sequence[str], core: int, limit_s: float = 60.0) -> None:
         self._limit_s = limit_s
-        # A file, because stderr is only read after a failure, and a full pipe would block.
+        # A file, because stderr is only read at the end, and a full pipe would block.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
         self._buffer = b""
         try:
@@ -90,6 +90,10 @@ class AdapterProcess:
             raise self._failure(f"answered {line!r}")
         return words[1:]
 
+    def read_stderr(self) -> str:
+        self._errors.seek(0)
+        return self._errors.read().decode(errors="replace")
+
     def kill(self) -> None:
         """Kills the process at once, like a crash."""
         self._process.kill()
@@ -120,6 +124,5 @@ class AdapterProcess:
         return line.decode()
 
     def _failure(self, what: str) -> ContenderError:
-        self._errors.seek(0)
-        tail = self._errors.read().decode(errors="replace").strip()[-2000:]
+        tail = self.read_stderr().strip()[-2000:]
         return ContenderError(f"{what}; its stderr ends with: {tail}" if tail else what)

@@ -51,6 +51,7 @@ class Contender:
 
 
 CC = shlex.split("cc -O2 -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror")
+COMPILE_JAVA = ["mvn", "--quiet", "--batch-mode", "--file", str(BENCH / "adapters/java"), "compile"]
 
 
 def _cc(program: str, sources: list[str], *libraries: str) -> list[str]:
@@ -96,7 +97,7 @@ def _has_node_modules() -> bool:
     return installed.exists() and installed.stat().st_mtime >= wanted.stat().st_mtime
 
 
-def _node(name: str, description: str, adapter: str, *arguments: str) -> Contender:
+def node(name: str, description: str, adapter: str, *arguments: str) -> Contender:
     program = os.environ.get("FENCELOCK_NODE", "node")
     install = ["npm", "ci", "--prefix", str(NODE), "--ignore-scripts", "--loglevel=error"]
     installed = _has_node_modules() or adapter == "fencelock.mjs"
@@ -151,7 +152,7 @@ def _on_wasm(name: str, description: str, native: Contender) -> Contender:
 
 def java(name: str, description: str, *main: str) -> Contender:
     """Loads fencelock's native library from bench/out, as the jar's may be a test build."""
-    compile_adapter = f"mvn --quiet --batch-mode --file {BENCH / 'adapters/java'} compile"
+    compile_adapter = shlex.join(COMPILE_JAVA)
     build = ["sh", "-c", f"bindings/uniffi/build.sh release {OUT}/native && {compile_adapter}"]
     classes = f"{OUT}/java/classes:{OUT}/java/lib/*"
     command = ["java", f"-Djna.library.path={OUT}/native/linux-x86-64", "-cp", classes, *main]
@@ -187,7 +188,7 @@ def _python_side(library: str, side: str) -> Contender:
 
 
 def _node_side(library: str, side: str) -> Contender:
-    return _node(library, "", "drop-ins.mjs", library, side)
+    return node(library, "", "drop-ins.mjs", library, side)
 
 
 def _go_side(library: str, side: str) -> Contender:
@@ -260,22 +261,22 @@ CONTENDERS = [
         "mithril-locks==0.1.0",
         "hiredis==3.5.0",
     ),
-    _node("fencelock-node", "fencelock, Node, native module", "fencelock.mjs"),
+    node("fencelock-node", "fencelock, Node, native module", "fencelock.mjs"),
     _on_wasm(
         "fencelock-node-wasm",
         "fencelock, Node, WebAssembly",
-        _node("fencelock-node", "", "fencelock.mjs"),
+        node("fencelock-node", "", "fencelock.mjs"),
     ),
-    _node(
+    node(
         "ioredis", "Node, by hand: SET NX PX + compare-and-delete, polls every 10 ms", "ioredis.mjs"
     ),
-    _node("redlock", "redlock 5.0.0-beta.2 on ioredis", "redlock.mjs"),
+    node("redlock", "redlock 5.0.0-beta.2 on ioredis", "redlock.mjs"),
     _drop_in(_node_side, "redlock"),
     *_old_and_drop_in(_node_side, "redlock4", "redlock 4.2.0 on ioredis"),
-    _node("sesamecare-redlock", "@sesamecare-oss/redlock on ioredis", "sesamecare.mjs"),
+    node("sesamecare-redlock", "@sesamecare-oss/redlock on ioredis", "sesamecare.mjs"),
     _drop_in(_node_side, "sesamecare-redlock"),
-    _node("redlock-universal", "redlock-universal's single lock on ioredis", "universal.mjs"),
-    _node("redis-semaphore", "redis-semaphore's Mutex on ioredis", "semaphore.mjs"),
+    node("redlock-universal", "redlock-universal's single lock on ioredis", "universal.mjs"),
+    node("redis-semaphore", "redis-semaphore's Mutex on ioredis", "semaphore.mjs"),
     _drop_in(_node_side, "redis-semaphore"),
     *_old_and_drop_in(_node_side, "redis-semaphore-slots", "redis-semaphore's Semaphore, 10 slots"),
     _rslock("Rust on Tokio, rslock, one server; not renewed"),
@@ -325,7 +326,7 @@ def build(selected: list[Contender]) -> dict[str, str]:
         if key not in done:
             print(f"building: {key}", file=sys.stderr)
             try:
-                subprocess.run(contender.build, cwd=ROOT, check=True)
+                subprocess.run(contender.build, cwd=ROOT, stdout=sys.stderr, check=True)
                 done[key] = None
             except (OSError, subprocess.CalledProcessError) as error:
                 done[key] = f"not built: {error}"
