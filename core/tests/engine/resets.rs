@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Serves a client that has not connected yet, until one of its calls ends.
 fn serve(client: &mut Client) {
-    let Some(Event::Connect { connection, place: Address::Host(address), .. }) = client.next_event()
+    let Some(Event::Connect { connection, place: Address::Host(address), .. }) =
+        client.next_event()
     else {
         unreachable!("the client connects first")
     };

@@ -92,7 +92,9 @@ impl Crowd {
 impl Script {
     pub(super) fn new(plan: &Plan, crowd: Crowd, servers: &dyn Deployment) -> Self {
         let mut rng = Rng::new(plan.seed, 21);
-        let rate = rng.pick(&[50, 50, 100, 150]);
+        // Replicas get 1 s for a new lease, which waits for the window in flight and then for its own.
+        let least = if servers.profile().waits_for_replicas { 150 } else { 0 };
+        let rate = rng.pick(&[50, 50, 100, 150]).max(least);
         let names_per_request = match plan.backend.name {
             "postgres" | "pooler" => 1,
             _ if crowd == Crowd::Leavers => 7,

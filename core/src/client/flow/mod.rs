@@ -137,14 +137,21 @@ impl Client {
         }
     }
 
-    fn take_permit(&mut self, id: RequestId, request: &Request, server: usize, priority: Priority) {
+    fn take_permit(&mut self, id: RequestId, request: &Request, at: usize, priority: Priority) {
         let (cost, sent) = (self.cost_of(request), self.now);
         let Some(entry) = self.requests.get_mut(id) else { return };
-        let Server { in_flight, served, .. } = &mut self.flow.0.servers[server];
+        let Server { in_flight, served, .. } = &mut self.flow.0.servers[at];
         let (ahead, served) = (in_flight.iter().sum(), *served);
         in_flight[priority as usize] += cost;
-        entry.permit.0 =
-            Some(Permit { server, priority, cost, ahead, served, sent, is_join_on_lane: false });
+        entry.permit.0 = Some(Permit {
+            server: at,
+            priority,
+            cost,
+            ahead,
+            served,
+            sent,
+            is_join_on_lane: false,
+        });
     }
 
     /// Frees the room of a request that has its last response.
