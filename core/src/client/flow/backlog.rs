@@ -141,9 +141,8 @@ impl Client {
     pub(in crate::client) fn run_backlog(&mut self) {
         if self.machine.is_releasing_all() {
             // No lease is left to protect, and the process may end before it reads a response.
-            let mut all: Vec<RequestId> = self.flow.0.unsent.keys().copied().collect();
-            all.sort_unstable();
-            for id in all {
+            let queues = self.flow.0.servers.iter().flat_map(|server| &server.queues);
+            for id in queues.flatten().map(|&(_, id)| id).collect::<Vec<_>>() {
                 self.send_unsent(id);
             }
         }
