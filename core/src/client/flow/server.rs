@@ -118,18 +118,18 @@ impl Server {
             Ok(Response::Replicated(each)) => each.first().and_then(|(_, of)| of.as_ref().err()),
             response => response.as_ref().err(),
         };
+        let (served, time) = (self.served.wrapping_sub(permit.served), now.since(permit.sent));
         match error.filter(|error| error.kind() == ErrorKind::Unavailable && !error.is_refusal()) {
             // An error with a lock's name, or a redirect, says nothing about other locks.
             Some(error) if error.lock().is_some() || error.elsewhere().is_some() => {}
-            Some(error) if error.is_ambiguous() => {}
+            Some(error) if error.is_ambiguous() => self.window.note_timeout(served, time, now),
             Some(error) => self.failure = Some(error.clone()),
             // A protocol answers some requests from memory.
-            None if now <= permit.sent => {}
+            None if time.is_zero() => {}
             None => {
                 (self.quiet_since, self.failure) = (now, None);
                 self.served = self.served.wrapping_add(permit.cost);
-                let served = self.served.wrapping_sub(permit.served);
-                self.window.measure(permit.ahead, served, now.since(permit.sent), now);
+                self.window.measure(permit.ahead, served + permit.cost, time, now);
             }
         }
     }

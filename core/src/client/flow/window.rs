@@ -78,6 +78,18 @@ impl Window {
         } else {
             return;
         };
+        self.resize(size, now);
+    }
+
+    /// Learns from a request that has failed in flight after this `time`, in which the server has
+    /// `served` this many. With short timeouts, no response may come that would shrink the window.
+    pub(super) fn note_timeout(&mut self, served: usize, time: Duration, now: Moment) {
+        if time / 2 > self.round_trip {
+            self.resize(self.size(now).min(served / 2), now);
+        }
+    }
+
+    fn resize(&mut self, size: usize, now: Moment) {
         self.size = size.clamp(self.sizes.min, self.sizes.max);
         self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
     }
@@ -115,6 +127,16 @@ mod tests {
         let mut window = Window::new(Sizes::default());
         size_after(&mut window, 1, 1, 100_000);
         assert_eq!(size_after(&mut window, 8, 500, 100_000), 2048);
+    }
+
+    #[test]
+    fn a_timeout_shrinks_the_window_unless_the_distance_explains_it() {
+        let mut window = Window::new(Sizes::default());
+        let size = size_after(&mut window, 9, 20, 100_000);
+        window.note_timeout(0, Duration::from_millis(10), START);
+        assert_eq!(window.size(START), size);
+        window.note_timeout(90, Duration::from_millis(100), START);
+        assert_eq!(window.size(START), 45);
     }
 
     #[test]
