@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::base::error::{Error, LossReason, Result};
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::protocol::Released;
 use crate::protocol::release::is_worth_retrying;
 
@@ -19,6 +19,10 @@ pub(crate) enum ReleaseOutcome {
 }
 
 impl ReleaseOutcome {
+    /// Replaces an outage's advice to try again, as a second release fails, and the work is done.
+    pub(crate) const UNCONFIRMED_ADVICE: &'static str =
+        "don't repeat the work or the release, which is retried until the lease ends";
+
     /// Interprets the response to a release.
     pub(crate) fn from_response(response: Result<Released>, is_job_recorded: bool) -> Self {
         match response {
@@ -28,6 +32,9 @@ impl ReleaseOutcome {
                 is_job_recorded,
             )),
             // The error must not be retryable, or the caller would repeat work that is done.
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                Self::Unconfirmed(error.permanent().advise(Self::UNCONFIRMED_ADVICE))
+            }
             Err(error) => Self::Unconfirmed(error.permanent()),
         }
     }

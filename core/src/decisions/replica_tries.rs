@@ -83,8 +83,8 @@ pub(crate) fn too_few_replicas(count: u32, wanted: u32) -> Error {
     Error::new(
         ErrorKind::Unavailable,
         format!("only {count} of {wanted} replicas (min_replicas) answered in time"),
-        "check INFO replication on the primary: connected_slaves, and their lag; or lower \
-         min_replicas",
+        "check INFO replication on the primary: connected_slaves, and their lag; lower \
+         min_replicas only if you accept that a fail-over can then give the lock to two holders",
     )
 }
 

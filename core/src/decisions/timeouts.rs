@@ -36,9 +36,11 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
 pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration, now: Moment) -> Error {
     let (why, advice) = match obstacle {
         Obstacle::Lease => return timed_out(waited),
-        Obstacle::Endless => {
-            (ENDLESS, "look at it with inspect; if no client uses it, free it with force_release")
-        }
+        Obstacle::Endless => (
+            ENDLESS,
+            "find out who wrote the key: if it is data, give the lock another name; only if it is \
+             a lock whose holder is gone, call force_release, which deletes the key",
+        ),
         Obstacle::Transaction => (
             "its last holder's transaction is still open, or another waiter is first",
             "wait longer, or end the transaction that has called fencelock.check",

@@ -174,7 +174,8 @@ pub(super) fn io(what: &str, path: &Path, error: &io::Error) -> Error {
         ),
         Io::PermissionDenied | Io::ReadOnlyFilesystem => say(
             ErrorKind::Denied,
-            "give this user write permission for the file and its directory, or name another file",
+            "give this user write permission for the file and its directory; locks in \
+             another file don't exclude those in this one",
         ),
         Io::StorageFull | Io::QuotaExceeded => {
             say(ErrorKind::Unavailable, "free some space; held leases end at their TTL")

@@ -361,7 +361,8 @@ pub(crate) fn mode_conflict(theirs: Mode) -> Error {
     };
     Error::invalid(
         format!("other clients hold the lock {theirs}, but this one {ours}"),
-        "use the same option (shared or slots) wherever this name is used, or another name",
+        "use the same option (shared or slots) wherever this name is used; choose another name \
+         only for another resource",
     )
 }
 

@@ -365,8 +365,8 @@ export class DistributedLock {
         }
         if (own === undefined && this.#holdingStep !== undefined) {
             return refused(
-                "another function acquired it, and has to release it; to release it elsewhere, use the lease of " +
-                    "client.lock(name).acquire(), or client.forceRelease(name)",
+                "another function acquired it, and has to release it; to release it elsewhere, acquire it by " +
+                    "client.lock(name).acquire() instead, and pass that lease on",
             );
         }
         return refused("it is not held here; release it once, in the function that acquired it");

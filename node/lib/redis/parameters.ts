@@ -71,7 +71,8 @@ export function warnOfParameters(ignored: string[], { prefix }: { prefix?: unkno
             const advice = isPrefix(name)
                 ? ", so its locks don't exclude those of a URL with that prefix; to keep its locks, remove the parameter, and " +
                   "leave the client's own keyPrefix as it is; to move to the URL's, stop all its programs, and use connect(url)"
-                : "; use connect(url) in its place, or remove the parameter";
+                : "; to keep its locks, remove the parameter; to apply it, stop all its programs, as the URL may name other " +
+                  "locks, and use connect(url)";
             warn(`the Redis client has fencelock's parameter ${name}, which has no effect there${advice}`);
         }
     }

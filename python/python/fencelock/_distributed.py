@@ -290,7 +290,8 @@ class DistributedLock:
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; {advice}, in the thread "
-                "that acquired it, or set thread_local=False",
+                "that acquired it. Set thread_local=False only to hand a lock to another thread, "
+                "as any thread's release() then frees it, even after a failed acquire()",
                 lock=self.lock_name,
             )
         return lease

@@ -145,8 +145,9 @@ impl Url {
             // This is no error, as the URL works if all clients have it. The value may be a password.
             tracing::warn!(
                 "the URL's parameter {name} is part of the prefix, as no & comes before it, so it \
-                 has no effect, and clients without it don't exclude this one; write &{name}=, \
-                 and as that renames the locks, first stop all clients that have this URL"
+                 has no effect, and clients without it don't exclude this one; write &{name}= \
+                 without the separator before it, and as that renames the locks, first stop all \
+                 clients that have this URL"
             );
         }
         Ok(prefix)

@@ -60,7 +60,8 @@ pub(super) async fn open(
             return Err(Error::new(
                 ErrorKind::Unavailable,
                 format!("{server} does not speak TLS, which sslmode or a TLS option asks for"),
-                "turn ssl on at the server, or write sslmode=disable",
+                "turn ssl on at the server; write sslmode=disable only on a network that you \
+                 trust, as the login and all requests are then unencrypted",
             ));
         }
         // A server sends an error here if it can't start a backend process.

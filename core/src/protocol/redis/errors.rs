@@ -273,7 +273,7 @@ const KNOWN_ERRORS: [KnownError; 16] = [
         words: &[],
         kind: ErrorKind::Backend,
         what: WRONG_TYPE_MESSAGE,
-        advice: "give the lock another name, or set a prefix for the client",
+        advice: "give the lock another name, in all programs that use it",
     },
     KnownError {
         codes: &["FENCELIMIT"],

@@ -89,7 +89,10 @@ _RAISE_ON_RELEASE_ERROR_HINT = (
     "leave it out: a `with` whose lease was lost always raises LockLostError"
 )
 
-USE_LOCKED: Final = "for a lock for each argument, write @client.locked(…), not @client.lock(…)"
+USE_LOCKED: Final = (
+    "for a lock for each argument, write @client.locked(…), not @client.lock(…), and as that "
+    "renames the lock, first stop all programs that use it"
+)
 """The advice for a `Lock` that decorates a function, and has a template as its name."""
 
 CLIENT_LOCK: Final = {
@@ -101,8 +104,9 @@ CLIENT_LOCK: Final = {
     "thread_local": "leave it out: every thread that has the lease may release it",
     "raise_on_release_error": _RAISE_ON_RELEASE_ERROR_HINT,
     "lock_class": "leave it out",
-    "until_commit": "only the synchronous client.locked and LockedTask have it: here, leave it "
-    "out, and begin and commit the transaction under the lock",
+    "until_commit": "only the synchronous client.locked and LockedTask have it: use one of them, "
+    "or leave it out, and take the lock around the outermost transaction, as an atomic() inside "
+    "another one or under ATOMIC_REQUESTS commits nothing",
 }
 """Arguments of redis-py's `Redis.lock`, and of `Client.locked`, that `Client.lock` lacks."""
 
@@ -130,7 +134,8 @@ DISTRIBUTED_LOCK: Final = {
 
 EXTEND: Final = {
     "extend": "leave extend() out: the lease is renewed in the background until it is released, "
-    "and the ttl says how long it outlives a crash"
+    "and the ttl says how long it outlives a crash. With renew=False, call the lease's renew() "
+    "instead, within each ttl"
 }
 """Attributes of redis-py's `Lock` that `DistributedLock` and leases lack."""
 

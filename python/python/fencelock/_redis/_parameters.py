@@ -48,6 +48,7 @@ def warn_of_parameters(client: object, *, has_prefix: bool = False) -> None:
         )
     for name in _find(client, _OTHERS):
         warn_once(
-            f"the Redis client has fencelock's parameter {name}, which has no effect there; use "
-            "fencelock.connect(url) in its place, or remove the parameter"
+            f"the Redis client has fencelock's parameter {name}, which has no effect there; to "
+            "keep its locks, remove the parameter; to apply it, stop all its programs, as the URL "
+            "may name other locks, and use fencelock.connect(url)"
         )

@@ -22,8 +22,9 @@ _IN_COROUTINE: Final = (
     "and call that through sync_to_async"
 )
 _COMMIT_INSIDE: Final = (
-    "leave it out, and begin and commit the transaction inside the locked function, or inside "
-    "`with client.lock(name):`"
+    "leave it out, and begin and commit the outermost transaction inside the locked function, or "
+    "inside `with client.lock(name):`. With Django's autocommit off, call transaction.commit() "
+    "there, as atomic() commits nothing"
 )
 
 

@@ -96,7 +96,10 @@ class Hold:
 
     def release_early(self) -> None:
         """Releases a kept lease before the commit, with a warning."""
-        self.warn("to avoid a deadlock", "take the locks around the transaction")
+        self.warn(
+            "to avoid a deadlock",
+            "replace its locks with one client.lock_all around the outermost transaction",
+        )
         self._release()
 
     def _release(self) -> None:

@@ -106,7 +106,8 @@ class StallWatch:
                 why = "the holder may wait for a row of this transaction"
             raise deadlock_error(
                 f"{what} ({why}); let the transaction roll back, and run it again. To avoid this, "
-                f"{_KEEP_ORDER}, or wait for the lock before the transaction begins",
+                f"{_KEEP_ORDER}, or replace its locks with one client.lock_all around the "
+                "outermost transaction",
                 lock._key,
                 has_timeout=self._has_timeout,
             )

@@ -253,7 +253,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         if transaction.has_lock(name):
             _events.logger.warning(
                 "task %s may not run, as it is queued while the sender's transaction has its lock "
-                '%r; queue it after the last commit (delay_on_commit), or set when_locked="retry"',
+                "%r; queue it after the last commit (delay_on_commit), and if it must run even "
+                'when another caller has the lock, set when_locked="retry"',
                 self.name,
                 name,
                 extra=_events.log_extra(name),

@@ -140,7 +140,7 @@ impl Machine {
             lease.renew_calls.retain(|waiting| waiting.call != call);
             if lease.release_call.take_if(|(waiting, _)| *waiting == call).is_some() {
                 // The error must not be retryable, or the caller would repeat its work.
-                error = error.permanent();
+                error = error.permanent().advise(ReleaseOutcome::UNCONFIRMED_ADVICE);
                 let warning = self.warnings.not_released(&lease.claim.name, &error, self.now);
                 self.log_records.extend(warning.map(|line| lease.describe(line, self.now)));
             }
