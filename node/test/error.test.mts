@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { type AddressInfo, createServer } from "node:net";
+import { type AddressInfo, connect, createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import * as fencelock from "fencelock";
@@ -93,17 +93,27 @@ test("a timeout has the holder, but its JSON does not", async () => {
     await outer.release();
 });
 
-test("a connection whose request times out is reset", async (t) => {
+test("a connection whose acquire times out is reset", async (t) => {
+    const server = await startServer();
+    t.after(server.stop);
     const codes: unknown[] = [];
     const silent = createServer((socket) => {
-        socket.resume().on("error", ({ code }: NodeJS.ErrnoException) => codes.push(code));
+        const upstream = connect(server.port, "127.0.0.1").on("error", () => undefined);
+        upstream.pipe(socket).on("close", () => upstream.destroy());
+        // The login passes, and nothing from the acquire on.
+        let sent = "";
+        socket.on("data", (bytes) => {
+            sent += bytes;
+            if (!sent.includes("never-answered")) upstream.write(bytes);
+        });
+        socket.on("error", ({ code }: NodeJS.ErrnoException) => codes.push(code));
     }).listen(0, "127.0.0.1");
     t.after(() => void silent.close());
     await once(silent, "listening");
     const url = `redis://127.0.0.1:${(silent.address() as AddressInfo).port}`;
-    await using client = await fencelock.connect(url, { lazy: true, connectTimeout: 200, responseTimeout: 200 });
+    await using client = await fencelock.connect(url, { lazy: true, responseTimeout: 200 });
     await eventually(async () => {
-        await assert.rejects(client.lock("a").tryAcquire(), fencelock.UnavailableError);
+        await assert.rejects(client.lock("never-answered").tryAcquire(), fencelock.UnavailableError);
         return codes.includes("ECONNRESET");
     }, "the server sees a reset");
 });
