@@ -79,7 +79,9 @@ def test_a_try_does_not_meet_a_grant_that_was_cancelled_on_its_way(
                     await (client.lock_all(locks) if count > 1 else last).acquire()
                 # The loop is blocked, so only the cancel can have released the lock.
                 eventually(lambda: is_free(raw, last.name))
-                assert await last.try_acquire() is not None
+                lease = await last.try_acquire()
+                assert lease is not None
+                await lease.release()
 
             task = asyncio.create_task(cancel_and_try())
             await wait_until(lambda: waiters(raw, last.name))
