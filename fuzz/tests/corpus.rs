@@ -49,8 +49,10 @@ fn a_chain_with_any_one_change_is_trusted_only_if_it_is_valid() {
     let (_, chain) = TARGETS.into_iter().find(|(name, _)| *name == "chain").unwrap();
     // A server, an intermediate CA and a root, with revocation lists. webpki gives a second opinion
     // only on the first kind of server certificate.
+    // The last of each certificate's eight bytes chooses its flaw.
+    let values = |at: usize| if at.is_multiple_of(8) { 1..10 } else { 1..3 };
     for kind in 0..3 {
-        for (at, byte) in (1..40).flat_map(|at| (1..10).map(move |byte| (at, byte))) {
+        for (at, byte) in (1..40).flat_map(|at| values(at).map(move |byte| (at, byte))) {
             let mut input = [0; 40];
             (input[0], input[5], input[at]) = (5, kind, byte);
             chain(&input);
