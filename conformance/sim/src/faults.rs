@@ -46,18 +46,21 @@ const KEEPALIVE_TIME: Duration = ms(45_000);
 const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
 
 impl World<'_> {
+    fn inject_into_servers(&mut self, fault: &Fault) {
+        self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
+        self.deployment.inject(&mut self.io, fault);
+        // The fault may move a held lock to another shard.
+        for holding in &mut self.history.holdings {
+            holding.shard = self.deployment.shard_of_lock(&holding.lock);
+        }
+    }
+
     pub(crate) fn inject(&mut self, fault: &Fault) {
         if self.inject_extra(fault) || self.aim(fault) {
             return;
         }
         if !NAMES.contains(&fault.name) && ![LOST_PACKETS, CLOSE_IDLE_LANES].contains(&fault.name) {
-            self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
-            self.deployment.inject(&mut self.io, fault);
-            // The fault may move a held lock to another shard.
-            for holding in &mut self.history.holdings {
-                holding.shard = self.deployment.shard_of_lock(&holding.lock);
-            }
-            return;
+            return self.inject_into_servers(fault);
         }
         let mut rng = fault.rng();
         let (client, node) = (rng.index(self.hosts.len()), rng.index(self.profile.nodes));
