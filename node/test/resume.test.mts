@@ -84,3 +84,13 @@ test("a try does not meet a grant that was cancelled before the event loop read 
     assert.notEqual(lease, null);
     await waiting;
 });
+
+test("a signal ends the wait of a periodic job for a recovery pause", async () => {
+    await using own = await connect(`${server.url}?recovery_pause=10m`);
+    const [controller, reason] = [new AbortController(), new Error("stop")];
+    const job = own.every("paused", 60_000, { signal: controller.signal }, () => assert.fail("it ran"));
+    // The job's lookup precedes this one.
+    await own.inspect("paused");
+    controller.abort(reason);
+    await assert.rejects(job, reason);
+});

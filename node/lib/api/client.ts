@@ -322,7 +322,8 @@ export class Client implements AsyncDisposable {
      * @param period The ms from one run to the next: 1 s to 366 days, on Kubernetes 5 s or more.
      * @param options The options of the job's lock.
      * @param job A function that gets the lease of this run.
-     * @returns Whether the job ran here. False comes at once, if the job is not due or runs elsewhere.
+     * @returns Whether the job ran here. False comes at once, if the job is not due or runs elsewhere. In a server's recovery
+     *   pause, a job that is due first waits for the pause's end.
      * @throws {UnavailableError} The server can't be reached. With `ambiguous`, the job may have run.
      * @throws {LockLostError} The lease was lost while the job ran. Another host may run it again.
      * @throws {UnsupportedError} The locks are on ZooKeeper.
@@ -340,7 +341,8 @@ export class Client implements AsyncDisposable {
         checkJob(job, "every", "name, 60_000");
         checkText(name, "the name");
         const handle = this.#handles.get(name, periodicOptions(period, options));
-        return await runIfDue(Lock.of(handle, name, this, options), job);
+        const { signal, ...ofLock } = options;
+        return await runIfDue(Lock.of(handle, name, this, ofLock), job, signal);
     }
 
     /**

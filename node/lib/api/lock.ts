@@ -257,8 +257,14 @@ export class Lock {
             : this.#attemptOnce(options.within);
     }
 
-    #attemptOnce(within?: number): Promise<Lease | null> {
-        return this.#awaitGrant(this.#native.beginTryAcquire(within, this.#nameForHandle));
+    #attemptOnce(within?: number, signal?: AbortSignal): Promise<Lease | null> {
+        return this.#awaitGrant(this.#native.beginTryAcquire(within, this.#nameForHandle), signal);
+    }
+
+    /** Like `tryAcquire`, for a periodic job, whose attempt may wait for the end of a recovery pause. @internal */
+    takeTurn(signal?: AbortSignal): Promise<Lease | null> {
+        const attempt = () => this.#attemptOnce(undefined, signal);
+        return isObserved() ? this.#observe({}, attempt) : attempt();
     }
 
     /**

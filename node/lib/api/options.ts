@@ -127,6 +127,8 @@ export interface OnceOptions extends AcquireOptions {
 export interface EveryOptions extends Pick<OnceOptions, "ttl" | "label" | "group"> {
     /** After how many ms a run loses its lease, so that one that hangs does not stop the job for good. Default: no limit. */
     maxHold?: number | undefined;
+    /** Cancels the call until its job starts, such as while it waits for a recovery pause. It then rejects as `acquire` does. */
+    signal?: AbortSignal | undefined;
 }
 
 /** How to campaign in an election. */
@@ -227,6 +229,7 @@ const EVERY_VALIDATORS: Record<keyof EveryOptions, OptionValidator> = {
     label: checkText,
     group: checkText,
     maxHold: checkMs,
+    signal: checkSignal,
 };
 
 const ELECTION_VALIDATORS: Record<keyof ElectionOptions, OptionValidator> = {
@@ -521,7 +524,8 @@ export function periodicOptions(period: number, options: EveryOptions): NamedOpt
         throwInvalid(`the period is ${describeValue(period)}; give the ms from one run to the next, as a number`);
     }
     checkOptions(options, EVERY_VALIDATORS, "every()", { timeout: "it never waits for the lock" });
-    return [...namedOptions(options), ["every", period]];
+    const { signal: _signal, ...ofLock } = options;
+    return [...namedOptions(ofLock), ["every", period]];
 }
 
 /** @internal */

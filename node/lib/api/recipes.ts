@@ -202,8 +202,8 @@ export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unk
 }
 
 /** Runs a periodic job if it is this caller's turn. Returns whether the job ran here. @internal */
-export async function runIfDue(lock: Lock, job: Body<unknown>): Promise<boolean> {
-    const lease = await lock.tryAcquire();
+export async function runIfDue(lock: Lock, job: Body<unknown>, signal?: AbortSignal): Promise<boolean> {
+    const lease = await lock.takeTurn(signal);
     const checked: Body<void> = async (held) => {
         if (/ (Async)?Generator]$/.test(Object.prototype.toString.call(await job(held)))) {
             const text = "the job of every() has returned a generator, which nothing runs; loop over it in the job";

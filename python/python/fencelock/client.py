@@ -519,6 +519,7 @@ class Client(ClientBase):
 
         Returns:
             Whether the job ran here. False comes at once, if the job is not due or runs elsewhere.
+            In a server's recovery pause, a job that is due first waits for the pause's end.
 
         Raises:
             UnavailableError: The server can't be reached. With `ambiguous`, the job may have run.
