@@ -351,6 +351,11 @@ typedef struct fencelock_leader_watch fencelock_leader_watch;
 typedef struct fencelock_lease fencelock_lease;
 
 /**
+ * The locks that `fencelock_list` has found, sorted by name.
+ */
+typedef struct fencelock_listing fencelock_listing;
+
+/**
  * Options of a lock. An option that is not set has its default.
  */
 typedef struct fencelock_options fencelock_options;
@@ -1362,6 +1367,17 @@ int32_t fencelock_force_release(fencelock_client *client,
                                 fencelock_error **error);
 
 /**
+ * The lock's name, without the client's prefix: UTF-8 of this length, without a NUL at its end.
+ * The inspection owns the text, which is valid until the inspection is freed. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_inspection_name(const fencelock_inspection *inspection,
+                                  const char **name,
+                                  size_t *name_len,
+                                  fencelock_error **error);
+
+/**
  * The number of holders: 0 if the lock was free, at most 1 for an exclusive lock. Functions about
  * one holder take its index, from 0 on. Any thread.
  *
@@ -1731,6 +1747,44 @@ int32_t fencelock_lease_abandon_for(fencelock_lease *lease, uint64_t keep, fence
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
  */
 int32_t fencelock_lease_free(fencelock_lease *lease);
+
+/**
+ * Lists the locks that any client holds or waits for: the first `limit` by name, such as 1000.
+ * `*count` is their number. On success, free `*listing` with `fencelock_listing_free`. Any thread.
+ *
+ * In `pattern`, `*` stands for any text, `?` for one character, and nothing else is special. It is
+ * compared with names without the client's prefix. NULL with a length of 0 matches all names. The
+ * markers of finished jobs are listed only if the pattern ends with `:done`.
+ *
+ * Blocks for many round trips: on Redis it scans all keys, whatever the pattern.
+ *
+ * Errors: as `fencelock_inspect`, also if Redis refuses `SCAN`.
+ */
+int32_t fencelock_list(fencelock_client *client,
+                       const char *pattern,
+                       size_t pattern_len,
+                       size_t limit,
+                       fencelock_listing **listing,
+                       size_t *count,
+                       fencelock_error **error);
+
+/**
+ * Copies the lock with this index, from 0 on. On success, free `*inspection` with
+ * `fencelock_inspection_free`; it may outlive the listing. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no lock has this index.
+ */
+int32_t fencelock_listing_get(const fencelock_listing *listing,
+                              size_t index,
+                              fencelock_inspection **inspection,
+                              fencelock_error **error);
+
+/**
+ * Frees a listing; NULL does nothing. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
+ */
+int32_t fencelock_listing_free(fencelock_listing *listing);
 
 /**
  * Acquires a lock, and waits in the queue for `timeout_ms` ms at most. 0 makes one attempt,

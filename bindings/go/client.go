@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"runtime"
 	"strings"
 	"time"
@@ -134,6 +135,8 @@ type Inspection struct {
 	Holders []Holder
 	// Waiters is the number of waiters in the queue.
 	Waiters int
+	// Name is the lock's name, without the client's prefix.
+	Name string
 }
 
 // Inspect returns the holders of a lock and the number of waiters, without changing the lock. Use it for diagnostics
@@ -144,11 +147,38 @@ func (c *Client) Inspect(ctx context.Context, name string) (Inspection, error) {
 	if err != nil {
 		return Inspection{}, withContextCause(ctx, publicError(err))
 	}
-	inspection := Inspection{Waiters: seen.Waiters}
+	return publicInspection(seen), nil
+}
+
+// List returns the locks that any client holds or waits for: the first limit, sorted by name. A limit of 0 means 1,000.
+//
+// The pattern is compared with names without the client's prefix, and an empty one matches all. * stands for any text,
+// ? for one character, and nothing else is special.
+//
+// On Redis it scans all keys in small steps, whatever the pattern, and fails if the server refuses SCAN. It omits locks
+// that only other libraries use, and markers of finished jobs unless the pattern ends with ":done".
+func (c *Client) List(ctx context.Context, pattern string, limit int) ([]Inspection, error) {
+	defer runtime.KeepAlive(c)
+	if limit < 0 {
+		return nil, invalidArgument("the limit is negative; give a number of locks, or 0 for the default")
+	}
+	found, err := c.engine.List(ctx, cmp.Or(pattern, "*"), int32(min(cmp.Or(limit, 1000), math.MaxInt32)))
+	if err != nil {
+		return nil, withContextCause(ctx, publicError(err))
+	}
+	locks := make([]Inspection, len(found))
+	for i, seen := range found {
+		locks[i] = publicInspection(seen)
+	}
+	return locks, nil
+}
+
+func publicInspection(seen engine.Inspection) Inspection {
+	inspection := Inspection{Name: seen.Name, Waiters: seen.Waiters}
 	for _, holder := range seen.Holders {
 		inspection.Holders = append(inspection.Holders, Holder(holder))
 	}
-	return inspection, nil
+	return inspection
 }
 
 // ForceRelease takes a lock away from its holder, and hands it to the first waiter. It reports whether the lock was

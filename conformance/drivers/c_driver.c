@@ -332,6 +332,34 @@ static int32_t inspect(const struct request *request, struct text *out, fenceloc
   return FENCELOCK_OK;
 }
 
+static int32_t list(const struct request *request, struct text *out, fencelock_error **error) {
+  const struct field *pattern = field(request, "pattern");
+  size_t limit = field(request, "limit") ? number(request, "limit") : 1000, count = 0;
+  fencelock_listing *listing = NULL;
+  int32_t status =
+      fencelock_list(get(&clients, value(request, "client"), 0), pattern ? pattern->value : NULL,
+                     pattern ? pattern->length : 0, limit, &listing, &count, error);
+  if (status != FENCELOCK_OK)
+    return status;
+  append(out, "ok locks=");
+  for (size_t i = 0; i < count; i++) {
+    fencelock_inspection *lock = NULL;
+    const char *name = "", *label = "";
+    size_t name_len = 0, label_len = 0;
+    uint64_t waiters = 0;
+    fencelock_listing_get(listing, i, &lock, NULL);
+    fencelock_inspection_name(lock, &name, &name_len, NULL);
+    fencelock_inspection_holder_label(lock, 0, &label, &label_len, NULL);
+    fencelock_inspection_waiters(lock, &waiters, NULL);
+    append_encoded(out, name, name_len);
+    append(out, ",%llu,", (unsigned long long)waiters);
+    append_encoded(out, label, label_len);
+    append(out, ";");
+    fencelock_inspection_free(lock);
+  }
+  return fencelock_listing_free(listing);
+}
+
 static int32_t watch(const struct request *request, fencelock_error **error) {
   const struct field *name = field(request, "name");
   fencelock_leader_watch *made = NULL;
@@ -556,6 +584,8 @@ static void execute(const struct request *request, struct text *out) {
     append(out, "ok at=%llu", at);
   } else if (strcmp(op, "inspect") == 0) {
     status = inspect(request, out, &error);
+  } else if (strcmp(op, "list") == 0) {
+    status = list(request, out, &error);
   } else if (strcmp(op, "force_release") == 0) {
     status = force_release(request, out, &error);
   } else if (strcmp(op, "sections") == 0) {

@@ -281,6 +281,10 @@ const OPERATIONS = {
         const shown = { foreign: Number(holder.foreign), label: holder.label, slot: holder.slot, ...fence };
         return ok({ holders: holders.length, waiters, ...shown });
     },
+    async list({ client, pattern, limit }) {
+        const locks = await clients.get(client).list(pattern, limit && { limit: Number(limit) });
+        return ok({ locks: locks.map(({ name, waiters, holder }) => `${name},${waiters},${holder.label};`).join("") });
+    },
     async force_release({ client, name }) {
         return ok({ was_held: Number(await clients.get(client).forceRelease(name)) });
     },

@@ -229,6 +229,15 @@ async def inspect(args: Fields) -> str:
     return ok(holders=len(inspection.holders), waiters=inspection.waiters, **holder, **fence)
 
 
+async def list_locks(args: Fields) -> str:
+    client = clients[args["client"]]
+    if "pattern" in args:
+        locks = await client.list(args["pattern"], limit=int(args["limit"]))
+    else:
+        locks = await client.list()
+    return ok(locks="".join(f"{of.name},{of.waiters},{of.holders[0].label};" for of in locks))
+
+
 async def force_release(args: Fields) -> str:
     return ok(was_held=int(await clients[args["client"]].force_release(args["name"])))
 
@@ -372,6 +381,7 @@ async def in_child(args: Fields) -> str:
 Operation = Callable[[Fields], Awaitable[str]]
 OPERATIONS: dict[str, Operation] = {
     "try": try_acquire,
+    "list": list_locks,
     **{
         operation.__name__: operation
         for operation in [

@@ -244,6 +244,15 @@ def inspect(args: Fields) -> str:
     return ok(holders=len(inspection.holders), waiters=inspection.waiters, **holder, **fence)
 
 
+def list_locks(args: Fields) -> str:
+    client = clients[args["client"]]
+    if "pattern" in args:
+        locks = client.list(args["pattern"], limit=int(args["limit"]))
+    else:
+        locks = client.list()
+    return ok(locks="".join(f"{of.name},{of.waiters},{of.holders[0].label};" for of in locks))
+
+
 def force_release(args: Fields) -> str:
     return ok(was_held=int(clients[args["client"]].force_release(args["name"])))
 
@@ -387,6 +396,7 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
         can=f"apart,block,cancel,discard,{CAN_FORK}read_files,release_twice",
     ),
     "try": try_acquire,
+    "list": list_locks,
     **{
         operation.__name__: operation
         for operation in [

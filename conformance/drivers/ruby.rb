@@ -229,6 +229,11 @@ class Request
     fields(holders: seen.holders.size, waiters: seen.waiters, **about)
   end
 
+  def list
+    locks = @args[:pattern] ? client.list(@args[:pattern], limit: @args[:limit].to_i) : client.list
+    fields(locks: locks.map { |lock| "#{lock.name},#{lock.waiters},#{lock.holders.first.label};" }.join)
+  end
+
   def force_release = "was_held=#{digit(client.force_release(@args[:name]))}"
 
   def sections

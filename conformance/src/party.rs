@@ -114,6 +114,21 @@ impl Party {
         self.driver.call_ok("inspect", &fields)
     }
 
+    /// Lists locks by a pattern and a limit, or by the defaults, each as `NAME,WAITERS,LABEL`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that the driver reported.
+    pub fn list(&self, wanted: Option<(&str, usize)>) -> Result<Vec<String>, DriverError> {
+        let mut fields = Fields::default().with("client", &self.client);
+        if let Some((pattern, limit)) = wanted {
+            fields = fields.with("pattern", pattern).with("limit", limit);
+        }
+        let response = self.driver.call("list", &fields)?;
+        let locks = response.text("locks").map_err(DriverError::usage)?;
+        Ok(locks.split_terminator(';').map(str::to_owned).collect())
+    }
+
     /// Takes a lock away from its holder, and returns whether it had one.
     ///
     /// # Errors

@@ -273,6 +273,13 @@ pub fn inspection_fields(inspection: &Inspection) -> Fields {
     }
 }
 
+/// Encodes the response to `list`.
+pub fn listing_fields(locks: &[Inspection]) -> Fields {
+    let each =
+        locks.iter().map(|of| format!("{},{},{};", of.name, of.waiters, of.holders[0].label));
+    Fields::default().with("locks", each.collect::<String>())
+}
+
 /// Encodes an error in the form that all drivers use.
 pub fn to_driver_error(error: &Error) -> DriverError {
     let mut fields = Fields::default()

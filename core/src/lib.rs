@@ -194,8 +194,8 @@ pub use internal::model;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub use {
-    api::listing::matches,
     decisions::done_markers::mark_of,
+    decisions::listing::matches,
     decisions::periodic::{LastSuccess, periodic_marker_of},
     internal::completion,
     native::net::runtime_cas::add_runtime_cas,

@@ -34,6 +34,7 @@ export type {
     EveryOptions,
     FencedOptions,
     FencedTarget,
+    ListOptions,
     LockOptions,
     OnceOptions,
     Pem,

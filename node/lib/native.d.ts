@@ -15,6 +15,8 @@ export declare class Client {
   beginConnect(): number
   /** Inspects a lock. */
   beginInspect(name: string): number
+  /** Lists the locks in use that match a pattern. The outcome is an array of inspections. */
+  beginList(pattern: string, limit: number): number
   /**
    * Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
    * lock. Without `known`, any state counts. The outcome is an inspection.
@@ -273,6 +275,8 @@ export interface HolderParts {
 
 /** The holders and waiters of a lock. */
 export interface InspectionParts {
+  /** The lock's name. */
+  name: string
   /** The holders. */
   holders: Array<HolderParts>
   /** The number of waiters. */

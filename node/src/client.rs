@@ -41,6 +41,8 @@ pub struct HolderParts {
 #[napi(object)]
 #[derive(Debug)]
 pub struct InspectionParts {
+    /// The lock's name.
+    pub name: String,
     /// The holders.
     pub holders: Vec<HolderParts>,
     /// The number of waiters.
@@ -98,6 +100,15 @@ impl Client {
     pub fn begin_inspect(&self, name: String) -> u32 {
         self.port.begin(|number, _| {
             self.inner.begin_inspect(&name, self.port.outcomes().inspect_callback(number))
+        })
+    }
+
+    /// Lists the locks in use that match a pattern. The outcome is an array of inspections.
+    #[napi(catch_unwind)]
+    pub fn begin_list(&self, pattern: String, limit: u32) -> u32 {
+        self.port.begin(|number, _| {
+            let done = self.port.outcomes().list_callback(number);
+            self.inner.begin_list(&pattern, limit as usize, done)
         })
     }
 
@@ -164,7 +175,7 @@ impl Drop for Client {
 impl From<Inspection> for InspectionParts {
     fn from(seen: Inspection) -> Self {
         let holders = seen.holders.into_iter().map(HolderParts::from).collect();
-        Self { holders, waiters: number(seen.waiters) }
+        Self { name: seen.name, holders, waiters: number(seen.waiters) }
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use fencelock::completion::{self, Operation};
 use fencelock::{Error, EventLoop, LossReason, blocking};
 use fencelock_bridge::{Completions, Outcome, Record, Sender};
-use napi::bindgen_prelude::{Either8, Float64Array, FnArgs, Function, FunctionRef};
+use napi::bindgen_prelude::{Either9, Float64Array, FnArgs, Function, FunctionRef};
 use napi::{Env, JsValue, Result};
 use napi_derive::napi;
 use rustc_hash::FxHashMap;
@@ -47,7 +47,7 @@ const NUMBERS_PER_OUTCOME: usize = 5;
 /// The form of other outcomes for JavaScript: the number, whether it failed, and the value.
 type Delivery = (u32, bool, DeliveredValue);
 
-type DeliveredValue = Either8<
+type DeliveredValue = Either9<
     Failure,
     InspectionParts,
     Option<&'static str>,
@@ -56,6 +56,7 @@ type DeliveredValue = Either8<
     f64,
     String,
     CredentialsRequest,
+    Vec<InspectionParts>,
 >;
 
 /// The JavaScript callback that receives the count of [`Numbers`], and the other outcomes.
@@ -331,21 +332,24 @@ impl Inner {
                     let (fence, waited) = (number(lease.fence()), to_millis(lease.waited()));
                     fetched.numbers.push([id.into(), 1.0, self.add(lease).into(), fence, waited]);
                 }
-                Ok(Outcome::Inspected(seen)) => others(false, Either8::B(seen.into())),
-                Ok(Outcome::WasHeld(was_held)) => others(false, Either8::E(was_held)),
-                Ok(Outcome::HeldFor(None)) => others(false, Either8::E(false)),
-                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either8::F(to_millis(valid))),
+                Ok(Outcome::Inspected(seen)) => others(false, Either9::B(seen.into())),
+                Ok(Outcome::Listed(locks)) => {
+                    others(false, Either9::I(locks.into_iter().map(Into::into).collect()));
+                }
+                Ok(Outcome::WasHeld(was_held)) => others(false, Either9::E(was_held)),
+                Ok(Outcome::HeldFor(None)) => others(false, Either9::E(false)),
+                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either9::F(to_millis(valid))),
                 Ok(Outcome::Ended(reason)) => {
-                    others(false, Either8::C(reason.map(LossReason::name)));
+                    others(false, Either9::C(reason.map(LossReason::name)));
                 }
                 Ok(Outcome::Custom(NodeOutcome::Log(record))) => {
-                    others(false, Either8::D(record.into()));
+                    others(false, Either9::D(record.into()));
                 }
-                Ok(Outcome::Custom(NodeOutcome::Detached(text))) => others(false, Either8::G(text)),
+                Ok(Outcome::Custom(NodeOutcome::Detached(text))) => others(false, Either9::G(text)),
                 Ok(Outcome::Custom(NodeOutcome::CredentialsWanted(request))) => {
-                    others(false, Either8::H(request));
+                    others(false, Either9::H(request));
                 }
-                Err(error) => others(true, Either8::A(error.into())),
+                Err(error) => others(true, Either9::A(error.into())),
             }
         }
         fetched

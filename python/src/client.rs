@@ -77,6 +77,19 @@ impl Client {
         Ok(inspection_parts(seen))
     }
 
+    /// The name and the inspection of each lock in use that matches the pattern.
+    #[pyo3(signature = (pattern, limit, /))]
+    fn list_locks(
+        &self,
+        py: Python<'_>,
+        pattern: &Bound<'_, PyString>,
+        limit: usize,
+    ) -> PyResult<Vec<(String, InspectionParts)>> {
+        let pattern = text(pattern)?;
+        run_wait(py, |interrupt| self.inner.list_with(&pattern, limit, interrupt))
+            .map(listing_parts)
+    }
+
     /// Waits until the id of the lock's first holder differs from `known`, which is empty for a free
     /// lock. Returns the same as `inspect`.
     #[pyo3(signature = (name, known, /))]
@@ -224,6 +237,20 @@ impl Client {
         })
     }
 
+    /// Starts `list_locks`, and sends its outcome to `port`.
+    #[pyo3(signature = (port, number, pattern, limit, /))]
+    fn begin_list_locks(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        pattern: &Bound<'_, PyString>,
+        limit: usize,
+    ) -> PyResult<Operation> {
+        let (pattern, done) = (text(pattern)?, port.outcomes.list_callback(number));
+        begin_operation(py, || self.inner.begin_list(&pattern, limit, done))
+    }
+
     /// Starts `force_release`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, /))]
     fn begin_force_release(
@@ -283,6 +310,10 @@ fn options(
 
 pub(crate) fn inspection_parts(seen: Inspection) -> InspectionParts {
     (seen.holders.into_iter().map(holder_parts).collect(), seen.waiters)
+}
+
+pub(crate) fn listing_parts(locks: Vec<Inspection>) -> Vec<(String, InspectionParts)> {
+    locks.into_iter().map(|lock| (lock.name.clone(), inspection_parts(lock))).collect()
 }
 
 pub(crate) fn holder_parts(holder: Holder) -> HolderParts {

@@ -8,7 +8,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::calls::check_running;
-use crate::client::inspection_parts;
+use crate::client::{inspection_parts, listing_parts};
 use crate::error::to_exception;
 use crate::events;
 use crate::fenced_file::FencedFile;
@@ -88,6 +88,7 @@ fn to_python(py: Python<'_>, outcome: Result<Outcome<Custom>, Error>) -> PyResul
         Ok(Outcome::Done | Outcome::Busy) => Ok(py.None()),
         Ok(Outcome::Granted(lease)) => Lease::from(lease).into_py_any(py),
         Ok(Outcome::Inspected(seen)) => inspection_parts(seen).into_py_any(py),
+        Ok(Outcome::Listed(locks)) => listing_parts(locks).into_py_any(py),
         Ok(Outcome::WasHeld(was_held)) => was_held.into_py_any(py),
         Ok(Outcome::HeldFor(valid)) => valid.map(to_seconds).into_py_any(py),
         Ok(Outcome::Ended(reason)) => reason.map(LossReason::name).into_py_any(py),

@@ -45,6 +45,7 @@ BLOCKING_METHODS = {
     "release",
     "renew",
     "inspect",
+    "list",
     "force_release",
     "close",
     "connect",

@@ -17,6 +17,8 @@ pub enum Outcome<Custom> {
     Busy,
     /// A lock was inspected.
     Inspected(Inspection),
+    /// Locks were listed.
+    Listed(Vec<Inspection>),
     /// A lock was released by force. The value says whether it was held.
     WasHeld(bool),
     /// The result of a call by owner token: how long the lock stays held, or `None` if the token
@@ -72,6 +74,14 @@ impl<N: Send + 'static, Custom: Send + 'static> Sender<Numbered<N, Custom>> {
         number: N,
     ) -> impl FnOnce(Result<Inspection, Error>) + Send + 'static + use<N, Custom> {
         self.callback(number, Outcome::Inspected)
+    }
+
+    /// Returns the completion callback of a listing.
+    pub fn list_callback(
+        &self,
+        number: N,
+    ) -> impl FnOnce(Result<Vec<Inspection>, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, Outcome::Listed)
     }
 
     /// Returns the completion callback of a release by force.

@@ -166,6 +166,26 @@ pub unsafe extern "C" fn fencelock_force_release(
     })
 }
 
+/// The lock's name, without the client's prefix: UTF-8 of this length, without a NUL at its end.
+/// The inspection owns the text, which is valid until the inspection is freed. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_inspection_name(
+    inspection: *const fencelock_inspection,
+    name: *mut *const c_char,
+    name_len: *mut usize,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_inspection_name", error, || {
+        let (name, name_len) = (Out::new(name, "name")?, Out::new(name_len, "name_len")?);
+        let seen = handle::find::<Inspection>(inspection)?;
+        name.set(seen.name.as_ptr().cast());
+        name_len.set(seen.name.len());
+        Ok(())
+    })
+}
+
 /// The number of holders: 0 if the lock was free, at most 1 for an exclusive lock. Functions about
 /// one holder take its index, from 0 on. Any thread.
 ///

@@ -27,6 +27,7 @@ mod handle;
 pub mod inspection;
 pub mod leader_watch;
 pub mod lease;
+pub mod listing;
 pub mod lock;
 pub mod log;
 pub mod measurements;

@@ -25,6 +25,7 @@ enum kind {
   REQUEST,
   SCRIPT_CALL,
   FENCED_FILE,
+  LISTING,
   KINDS,
   NONE
 };
@@ -55,6 +56,7 @@ static union {
   fencelock_script_call *call;
   fencelock_command command;
   fencelock_fenced_file *file;
+  fencelock_listing *listing;
 } out, out2;
 static fencelock_error **where;
 static const char TOKEN[] = "fl1-0000000000000000000000";
@@ -173,6 +175,10 @@ CALL(client_options_set_danger_accept_invalid_certs, handle, 0, where)
 CALL(client_options_set_lazy, handle, 0, where)
 CALL(client_options_set_cancel, handle, NULL, where)
 CALL(client_options_free, handle)
+CALL(list, handle, "*", 1, 1, &out.listing, &out2.length, where)
+CALL(listing_get, handle, 0, &out.inspection, where)
+CALL(listing_free, handle)
+CALL(inspection_name, handle, &out.text, &out2.length, where)
 CALL(inspection_holders, handle, &out.length, where)
 CALL(inspection_waiters, handle, &out.wide, where)
 CALL(inspection_fence, handle, 0, &out.wide, where)
@@ -331,6 +337,10 @@ static const struct export EXPORTS[] = {
     EXPORT(client_options_set_lazy, CLIENT_OPTIONS, 0),
     EXPORT(client_options_set_cancel, CLIENT_OPTIONS, 0),
     EXPORT(client_options_free, CLIENT_OPTIONS, 1),
+    EXPORT(list, CLIENT, 0),
+    EXPORT(listing_get, LISTING, 0),
+    EXPORT(listing_free, LISTING, 1),
+    EXPORT(inspection_name, INSPECTION, 0),
     EXPORT(inspection_holders, INSPECTION, 0),
     EXPORT(inspection_waiters, INSPECTION, 0),
     EXPORT(inspection_fence, INSPECTION, 0),
@@ -507,6 +517,10 @@ static void make_one_of_each_result(const char *path) {
   handles[SCRIPT_CALL] = out.call;
   OK(fencelock_fenced_file_open(path, 1, &out.file, &error));
   handles[FENCED_FILE] = out.file;
+  OK(fencelock_list(handles[CLIENT], NULL, 0, SIZE_MAX, &out.listing, &out2.length, &error));
+  handles[LISTING] = out.listing;
+  EXPECT(FENCELOCK_INVALID_ARGUMENT,
+         fencelock_listing_get(handles[LISTING], out2.length, &out.inspection, &error));
 }
 
 static void free_all(int32_t status) {
@@ -516,6 +530,7 @@ static void free_all(int32_t status) {
   CHECK(fencelock_credential_source_free(handles[SOURCE]) == status);
   CHECK(fencelock_script_call_free(handles[SCRIPT_CALL]) == status);
   CHECK(fencelock_fenced_file_free(handles[FENCED_FILE]) == status);
+  CHECK(fencelock_listing_free(handles[LISTING]) == status);
   CHECK(fencelock_event_free(handles[EVENT]) == status);
   CHECK(fencelock_inspection_free(handles[INSPECTION]) == status);
   CHECK(fencelock_options_free(handles[OPTIONS]) == status);

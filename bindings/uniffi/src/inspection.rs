@@ -11,6 +11,8 @@ use crate::error::CallFailed;
 /// The holders and the number of waiters of a lock, at one moment.
 #[derive(Debug, uniffi::Record)]
 pub struct Inspected {
+    /// The lock's name.
+    pub name: String,
     /// The holders; empty if the lock was free.
     pub holders: Vec<HolderDetails>,
     /// The number of waiters in the queue.
@@ -50,6 +52,19 @@ pub async fn inspect(client: i64, name: String) -> Result<Inspected, CallFailed>
     Ok(inspected(shared::client_of(client)?.inspect(&name).await?))
 }
 
+/// Returns the first `limit` locks in use whose names match a pattern with `*` and `?`.
+#[uniffi::export]
+pub async fn list_locks(
+    client: i64,
+    pattern: String,
+    limit: i64,
+) -> Result<Vec<Inspected>, CallFailed> {
+    let limit = usize::try_from(limit)
+        .map_err(|_| shared::invalid(format!("limit is {limit}; give a whole number from 0 on")))?;
+    let locks = shared::client_of(client)?.list(&pattern, limit).await?;
+    Ok(locks.into_iter().map(inspected).collect())
+}
+
 /// Waits until the ID of the lock's first holder differs from `known`, which is empty for a free
 /// lock. Without `known`, it returns the present state. Dropping the future cancels the wait.
 #[uniffi::export]
@@ -82,5 +97,5 @@ impl From<Holder> for HolderDetails {
 
 fn inspected(seen: Inspection) -> Inspected {
     let holders = seen.holders.into_iter().map(HolderDetails::from);
-    Inspected { holders: holders.collect(), waiters: number(seen.waiters) }
+    Inspected { name: seen.name, holders: holders.collect(), waiters: number(seen.waiters) }
 }

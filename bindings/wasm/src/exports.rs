@@ -107,6 +107,9 @@ export! {
     fn inspect(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.inspect(call, &text(&buffer[..length]), moment(now)));
     }
+    fn list(call: u32, length: usize, limit: usize, now: f64) {
+        with_client(|client, buffer| client.list(call, &text(&buffer[..length]), limit, moment(now)));
+    }
     fn watch(call: u32, name: usize, known: i32, now: f64) {
         with_client(|client, buffer| {
             let known = usize::try_from(known).ok().map(|length| text(&buffer[name..][..length]));

@@ -146,6 +146,10 @@ impl Records {
             Event::Told { call, inspection } => {
                 return self.add(Record::new(kind::TOLD, call), inspection_as_json(&inspection));
             }
+            Event::Listed { call, locks } => {
+                let text = list(locks.iter().map(inspection_as_json));
+                return self.add(Record::new(kind::TOLD, call), text);
+            }
             Event::Lost { lease, reason } => {
                 Record { detail: reason as u32, ..Record::new(kind::LOST, lease) }
             }
@@ -204,5 +208,9 @@ fn holder_as_json(holder: &Holder) -> String {
 
 fn inspection_as_json(inspection: &Inspection) -> String {
     let holders = list(inspection.holders.iter().map(holder_as_json));
-    Object::new().raw("holders", holders).raw("waiters", inspection.waiters).end()
+    Object::new()
+        .text("name", &inspection.name)
+        .raw("holders", holders)
+        .raw("waiters", inspection.waiters)
+        .end()
 }

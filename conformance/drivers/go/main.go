@@ -301,6 +301,8 @@ func (r request) execute() (string, error) {
 		return "", nil
 	case "inspect":
 		return r.inspect()
+	case "list":
+		return r.list()
 	case "force_release":
 		wasHeld, err := r.client().ForceRelease(r.ctx, r.args["name"])
 		return fmt.Sprintf("was_held=%d", digit(wasHeld)), err
@@ -379,6 +381,16 @@ func (r request) inspect() (string, error) {
 		}
 	}
 	return response, err
+}
+
+func (r request) list() (string, error) {
+	limit, _ := strconv.Atoi(r.args["limit"])
+	locks, err := r.client().List(r.ctx, r.args["pattern"], limit)
+	text := ""
+	for _, lock := range locks {
+		text += fmt.Sprintf("%s,%d,%s;", lock.Name, lock.Waiters, lock.Holders[0].Label)
+	}
+	return "locks=" + encode(text), err
 }
 
 func (r request) sections() (string, error) {

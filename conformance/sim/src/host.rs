@@ -519,6 +519,7 @@ impl Host {
                 | Event::Done { call, .. }
                 | Event::Busy { call }
                 | Event::Failed { call, .. }
+                | Event::Listed { call, .. }
                 | Event::Told { call, .. } => {
                     is_closed |= process.closing.is_some_and(|(close, _)| close == call);
                     self.end_call(call, event, process, cx);

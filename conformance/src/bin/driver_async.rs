@@ -196,6 +196,7 @@ impl Driver {
                 let inspection = client.inspect(name).await.map_err(|e| to_driver_error(&e))?;
                 Ok(support::inspection_fields(&inspection))
             }
+            "list" => self.list(fields).await,
             op @ ("measure" | "measurements") => Ok(support::measure(op)),
             "force_release" => {
                 let client = self.client(&required_text(fields, "client")?)?;
@@ -281,6 +282,13 @@ impl Driver {
         let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
         let once = if let Some(time) = args.timeout { once.timeout(time) } else { once };
         support::once_fields(&once.run(job).await)
+    }
+
+    async fn list(&self, fields: &Fields) -> Response {
+        let client = self.client(&required_text(fields, "client")?)?;
+        let limit = fields.get("limit").map_or(Ok(1000), str::parse).map_err(DriverError::usage)?;
+        let locks = client.list(fields.get("pattern").unwrap_or("*"), limit).await;
+        Ok(support::listing_fields(&locks.map_err(|e| to_driver_error(&e))?))
     }
 
     /// Acquires and releases the lock `n` times, as fast as possible.

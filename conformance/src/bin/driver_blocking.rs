@@ -174,6 +174,7 @@ impl Driver {
                     .map_err(|e| to_driver_error(&e))?;
                 Ok(support::inspection_fields(&inspection))
             }
+            "list" => self.list(fields),
             op @ ("measure" | "measurements") => Ok(support::measure(op)),
             "force_release" => {
                 let client = self.client(&required_text(fields, "client")?)?;
@@ -255,6 +256,13 @@ impl Driver {
         let once = if let Some(ttl) = args.ttl { once.ttl(ttl) } else { once };
         let once = if let Some(time) = args.timeout { once.timeout(time) } else { once };
         support::once_fields(&once.run(job))
+    }
+
+    fn list(&self, fields: &Fields) -> Response {
+        let client = self.client(&required_text(fields, "client")?)?;
+        let limit = fields.get("limit").map_or(Ok(1000), str::parse).map_err(DriverError::usage)?;
+        let locks = client.list(fields.get("pattern").unwrap_or("*"), limit);
+        Ok(support::listing_fields(&locks.map_err(|e| to_driver_error(&e))?))
     }
 
     /// Acquires and releases the lock `n` times, as fast as possible.

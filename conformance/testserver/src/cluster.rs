@@ -95,6 +95,14 @@ impl TestCluster {
         cluster
     }
 
+    /// Adds a primary without slots, as the last of the servers.
+    pub fn add_primary(&mut self) {
+        let server = TestServer::start_shard();
+        execute(&server, &["CLUSTER", "MEET", "127.0.0.1", &self.servers[0].port().to_string()]);
+        self.servers.push(server);
+        self.await_agreement(self.replicas);
+    }
+
     /// Stops the servers from taking a silent one for failed, so that a stall causes no failover.
     pub fn ignore_silence(&self) {
         self.set_node_timeout("300000");

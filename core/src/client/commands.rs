@@ -10,6 +10,7 @@ use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::ids::{CallId, LeaseId};
 use crate::decisions::attempt::WaitLimit;
+use crate::decisions::listing::{Listing, Selection};
 use crate::protocol::Request;
 
 /// A call. It ends with one [`Output::Ended`](super::Output::Ended), unless it is cancelled.
@@ -39,6 +40,8 @@ pub(crate) enum Command<'a> {
     Watch { name: &'a str, known: Option<&'a str> },
     /// Looks up a lock's holders and its number of waiters.
     Inspect(&'a str),
+    /// Inspects the locks that are in use, up to this many, in the order of their names.
+    List(Selection, usize),
     /// Ends the current holder's lease, and grants the lock to the next waiter.
     ForceRelease(&'a str),
     /// Sends a request as it is, with this response timeout.
@@ -146,6 +149,9 @@ impl Client {
                 let request = Request::Inspect { name: name.into() };
                 return self.query(call, Query::new(request, settings.response_timeout));
             }
+            Command::List(names, limit) => {
+                return self.begin_listing(call, Listing::new(names, limit));
+            }
             Command::ForceRelease(name) => {
                 settings.check_name(name)?;
                 let request = Request::ForceRelease { name: name.into() };
@@ -166,10 +172,11 @@ impl Client {
         Ok(())
     }
 
-    /// Cancels an acquire or a watch: it has no further output, and a lock that it gets is released.
-    /// Any other call continues.
+    /// Cancels an acquire, a watch or a listing: it has no further output, and a lock that it gets
+    /// is released. Any other call continues.
     pub(crate) fn cancel(&mut self, call: CallId, route: Route, now: Moment) {
         self.now = now;
+        self.listings.0.remove(&call);
         self.machine.give_up(call, now);
         self.dispatch(route, None);
     }

@@ -13,6 +13,7 @@ mod commands;
 mod flow;
 mod lanes;
 mod leases;
+mod listings;
 #[cfg(feature = "model")]
 mod observed;
 mod output;
@@ -44,6 +45,7 @@ use crate::base::ids::CallId;
 use crate::base::measurement::Measurement;
 use crate::base::numbered::Numbered;
 use crate::base::unhashed::Unhashed;
+use crate::decisions::listing::Listing;
 pub use crate::decisions::machine::Lock;
 use crate::decisions::machine::Machine;
 pub(crate) use crate::decisions::machine::{
@@ -71,6 +73,8 @@ pub(crate) struct Client {
     lanes: Lanes,
     /// The shared connections that stay open only for their subscriptions, and end by a reset.
     postponed_resets: Numbered<ConnectionId, ()>,
+    /// The model checker lists no locks.
+    listings: Unhashed<Numbered<CallId, Listing>>,
     outputs: VecDeque<Output>,
     /// The calls to report as [continuing](Output::Continues), after the outcomes.
     continuing: Vec<CallId>,
@@ -114,6 +118,7 @@ impl Client {
             flow: Unhashed::default(),
             lanes: Lanes::default(),
             postponed_resets: Numbered::default(),
+            listings: Unhashed::default(),
             outputs: VecDeque::new(),
             continuing: Vec::new(),
         }

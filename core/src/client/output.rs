@@ -25,6 +25,8 @@ pub(crate) enum Outcome<L = LeaseId> {
     /// without end, and zero follows a release. `None` if the call found no such holder.
     Held(Option<Duration>),
     Inspection(Box<Inspection>),
+    /// The locks of a listing.
+    Inspections(Box<[Inspection]>),
     /// The response to a [query](super::Command::Query).
     Response(Box<Response>),
 }

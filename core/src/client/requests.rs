@@ -91,7 +91,7 @@ pub(super) enum Receiver {
     Query(CallId, Box<Query>),
 }
 
-/// A call that is a single request, about which the machine has nothing to decide.
+/// A request about which the machine has nothing to decide: a whole call, or a part of a listing.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Query {
@@ -101,16 +101,21 @@ pub(super) struct Query {
     /// Whether the host was blocked since the request was sent, so that a failure says nothing about
     /// the server.
     was_blocked: bool,
+    pub(super) is_for_listing: bool,
 }
 
 impl Query {
     pub(super) fn new(request: Request, timeout: Duration) -> Self {
-        Self { request, timeout, retries: 0, was_blocked: false }
+        Self { request, timeout, retries: 0, was_blocked: false, is_for_listing: false }
+    }
+
+    pub(super) fn for_listing(request: Request, timeout: Duration) -> Self {
+        Self { is_for_listing: true, ..Self::new(request, timeout) }
     }
 
     fn should_retry(&self, response: &Result<Response>) -> bool {
         // A second release by force could end the lease of the next holder.
-        matches!(self.request, Request::Connect | Request::Inspect { .. })
+        (self.is_for_listing || matches!(self.request, Request::Connect | Request::Inspect { .. }))
             && self.was_blocked
             && self.retries < MAX_RETRIES
             && response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable)
@@ -354,7 +359,11 @@ impl Client {
                 if let Some(lock) = query.request.lock() {
                     self.machine.note_host_response(lock, &response, &servers, now);
                 }
-                self.end_call(call, query.outcome(response));
+                if query.is_for_listing {
+                    self.continue_listing(call, response.map_err(|error| query.name_lock(error)));
+                } else {
+                    self.end_call(call, query.outcome(response));
+                }
             }
         }
     }

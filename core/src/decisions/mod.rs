@@ -8,6 +8,7 @@ pub(crate) mod group;
 pub(crate) mod lease_schedule;
 pub(crate) mod lease_state;
 pub(crate) mod linger_table;
+pub(crate) mod listing;
 pub(crate) mod machine;
 pub(crate) mod order;
 pub(crate) mod outages;

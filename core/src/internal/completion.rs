@@ -196,6 +196,22 @@ impl Client {
         begin(async move { client.inspect(&name).await }, done)
     }
 
+    /// As [`list`](Self::list).
+    ///
+    /// # Errors
+    ///
+    /// As [`begin_connect`](Self::begin_connect).
+    #[doc(hidden)]
+    pub fn begin_list(
+        &self,
+        pattern: &str,
+        limit: usize,
+        done: impl FnOnce(Result<Vec<Inspection>>) + Send + 'static,
+    ) -> Result<Operation> {
+        let (client, pattern) = (self.0.clone(), pattern.to_owned());
+        begin(async move { client.list(&pattern, limit).await }, done)
+    }
+
     /// As [`await_change_with`](Self::await_change_with).
     ///
     /// # Errors

@@ -41,8 +41,8 @@ pub(super) struct CallSlot {
     pub(super) logs: Option<Mutex<Vec<LogRecord>>>,
 }
 
-/// A call in progress. Dropping it cancels an acquire or a watch, and releases a lease that has not
-/// reached the caller. Any other call continues.
+/// A call in progress. Dropping it cancels an acquire, a watch or a listing, and releases a lease
+/// that has not reached the caller. Any other call continues.
 #[must_use = "dropping a call cancels it"]
 pub(crate) struct Call {
     session: ProcessLocal<Arc<Session>>,

@@ -332,6 +332,7 @@ impl Session {
             client::Outcome::Done => Outcome::Done,
             client::Outcome::Held(time) => Outcome::Held(time),
             client::Outcome::Inspection(seen) => Outcome::Inspection(seen),
+            client::Outcome::Inspections(locks) => Outcome::Inspections(locks),
             client::Outcome::Response(response) => Outcome::Response(response),
         })
     }

@@ -57,6 +57,7 @@ use crate::client::{
     Tokens, parse_url, wait_limit,
 };
 use crate::decisions::attempt::WaitLimit;
+use crate::decisions::listing::Selection;
 use crate::protocol::factory::Factory;
 use crate::protocol::times::TIMED;
 use crate::protocol::{Input, Protocol};
@@ -133,6 +134,13 @@ pub enum Event {
         call: u32,
         /// The lock's holders and its number of waiters.
         inspection: Box<Inspection>,
+    },
+    /// A call of [`Client::list`] has ended.
+    Listed {
+        /// The call's id.
+        call: u32,
+        /// The locks, sorted by name.
+        locks: Box<[Inspection]>,
     },
     /// A held lease was lost.
     Lost {
@@ -263,6 +271,12 @@ impl Client {
     /// Looks up a lock's holders and its number of waiters. The call ends with [`Event::Told`].
     pub fn inspect(&mut self, call: u32, name: &str, now: Moment) {
         self.start_on(name, call, Command::Inspect(name), now);
+    }
+
+    /// Lists the first `limit` locks in use whose names match a pattern with `*` and `?`. The call
+    /// ends with [`Event::Listed`], and [`give_up`](Self::give_up) cancels it.
+    pub fn list(&mut self, call: u32, pattern: &str, limit: usize, now: Moment) {
+        self.start(call, Command::List(Selection::Pattern(pattern.into()), limit), now);
     }
 
     /// Waits until the id of a lock's first holder differs from `known`, which is empty for a free
@@ -586,6 +600,7 @@ impl Client {
                 Event::Done { call, found: false, valid: Duration::ZERO }
             }
             Outcome::Inspection(inspection) => Event::Told { call, inspection },
+            Outcome::Inspections(locks) => Event::Listed { call, locks },
         })
     }
 }

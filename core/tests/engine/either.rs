@@ -463,6 +463,7 @@ impl Host {
             | Event::Done { call, .. }
             | Event::Busy { call }
             | Event::Failed { call, .. }
+            | Event::Listed { call, .. }
             | Event::Told { call, .. } => drop(self.ended.insert(call, event)),
         }
     }

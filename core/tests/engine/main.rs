@@ -26,6 +26,7 @@ mod idioms;
 mod kvrocks;
 mod lanes;
 mod listening;
+mod listing;
 mod lock;
 mod markers;
 mod measured;

@@ -19,6 +19,7 @@ import {
     type ConnectOptions,
     checkClose,
     checkElection,
+    checkList,
     checkName,
     checkOnce,
     checkText,
@@ -26,6 +27,7 @@ import {
     connectParts,
     type ElectionOptions,
     type EveryOptions,
+    type ListOptions,
     type LockOptions,
     type NamedOption,
     namedOptions,
@@ -356,9 +358,23 @@ export class Client implements AsyncDisposable {
      */
     async inspect(name: string): Promise<Inspection> {
         checkText(name, "the name");
-        const { holders: parts, waiters } = await outcome<InspectionParts>(this.#native.beginInspect(name));
-        const holders = parts.map(toHolder);
-        return { name, holders, holder: holders[0] ?? null, waiters };
+        return toInspection(await outcome<InspectionParts>(this.#native.beginInspect(name)));
+    }
+
+    /**
+     * Returns the locks that any client holds or waits for, sorted by name.
+     *
+     * On Redis it scans all keys in small steps, whatever the pattern. It omits locks that only other libraries use,
+     * and markers of finished jobs unless the pattern ends with `:done`.
+     *
+     * @param pattern Is compared with names without the client's prefix. `*` stands for any text, `?` for one
+     *   character, and nothing else is special. Default: all names.
+     * @throws The errors of `inspect`, also if Redis refuses `SCAN`.
+     */
+    async list(pattern = "*", options: ListOptions = {}): Promise<Inspection[]> {
+        checkList(pattern, options);
+        const locks = await outcome<InspectionParts[]>(this.#native.beginList(pattern, options.limit ?? 1000));
+        return locks.map(toInspection);
     }
 
     /**
@@ -445,4 +461,9 @@ export class Client implements AsyncDisposable {
     [Symbol.for("nodejs.util.inspect.custom")](): string {
         return `Client { ${this.server} }`;
     }
+}
+
+function toInspection({ name, holders: parts, waiters }: InspectionParts): Inspection {
+    const holders = parts.map(toHolder);
+    return { name, holders, holder: holders[0] ?? null, waiters };
 }

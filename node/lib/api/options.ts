@@ -123,6 +123,12 @@ export interface OnceOptions extends AcquireOptions {
     keep?: number | undefined;
 }
 
+/** Options of `Client.list`. */
+export interface ListOptions {
+    /** How many locks to return at most. Default 1,000. */
+    limit?: number | undefined;
+}
+
 /** Options of `Client.every`. */
 export interface EveryOptions extends Pick<OnceOptions, "ttl" | "label" | "group"> {
     /** After how many ms a run loses its lease, so that one that hangs does not stop the job for good. Default: no limit. */
@@ -539,6 +545,15 @@ export function checkWatch(options: WatchOptions): void {
         throwInvalid("watch() takes only a signal, by name: for await (const leader of election.watch({ signal }))");
     }
     checkOptions(options, WATCH_VALIDATORS, "watch()", {});
+}
+
+/** @internal */
+export function checkList(pattern: string, options: ListOptions): void {
+    checkText(pattern, "the pattern");
+    if (typeof options !== "object" || options === null) {
+        throwInvalid(`the options of list() are ${describeValue(options)}; give a limit by name: { limit }`);
+    }
+    checkOptions(options, { limit: checkInteger }, "list()", {});
 }
 
 /** @internal */

@@ -72,6 +72,12 @@ export class Client implements Native.Client {
         return port.begin({ session }, (wasm, number, now) => wasm.inspect(number, instance.putText(name), now));
     }
 
+    beginList(pattern: string, limit: number): number {
+        const { session, port } = this;
+        const { instance } = session.runner;
+        return port.begin({ session }, (wasm, number, now) => wasm.list(number, instance.putText(pattern), limit, now));
+    }
+
     beginAwaitChange(name: string, known?: string | null): number {
         const { session, port } = this;
         return port.begin({ session }, (wasm, number, now) => {

@@ -76,6 +76,7 @@ export interface Exports {
     detached_name(length: number): number;
     confirm(lease: number, now: number): void;
     inspect(call: number, length: number, now: number): void;
+    list(call: number, length: number, limit: number, now: number): void;
     watch(call: number, name: number, known: number, now: number): void;
     credentials(call: number, user: number, length: number, now: number): void;
     force_release(call: number, length: number, now: number): void;

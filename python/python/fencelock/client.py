@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from fencelock._arguments._options import (
     Duration,
     Pem,
     check_bool,
+    check_count,
     check_name,
     check_str,
     lock_options,
@@ -204,7 +206,7 @@ class Client(ClientBase):
     - `lock` creates a mutex, a read-write lock or a semaphore.
     - `lock_all`, `election` and `once` build on locks: several at once, a leader, and a job that
       runs once.
-    - `inspect` and `force_release` are for operators and tests.
+    - `inspect`, `list` and `force_release` are for operators and tests.
 
     `close` releases every lease. The end of a `with` block calls it, and the interpreter's exit
     closes a client that is still open. After a `fork`, the child's copy reconnects at its first
@@ -556,6 +558,26 @@ class Client(ClientBase):
         """
         name, native = check_str(name, "the name"), self._native
         return to_inspection(name, _greenlets.call(native.inspect, native.begin_inspect, name))
+
+    def list(self, pattern: str = "*", *, limit: int = 1000) -> builtins.list[Inspection]:
+        """Returns the locks that any client holds or waits for, sorted by name.
+
+        On Redis it scans all keys in small steps, whatever the pattern. It omits locks that only
+        other libraries use, and markers of finished jobs unless the pattern ends with `:done`.
+
+        Args:
+            pattern: Is compared with names without the client's prefix. `*` stands for any text,
+                `?` for one character, and nothing else is special.
+            limit: How many locks to return at most.
+
+        Raises:
+            FencelockError: The same errors as `inspect`, also if Redis refuses `SCAN`.
+        """
+        pattern, limit = check_str(pattern, "the pattern"), check_count(limit, "limit")
+        locks = _greenlets.call(
+            self._native.list_locks, self._native.begin_list_locks, pattern, limit
+        )
+        return [to_inspection(*lock) for lock in locks]
 
     def force_release(self, name: str) -> bool:
         """Takes a lock away from its holder, and hands it to the first waiter.

@@ -57,6 +57,7 @@ type Client interface {
 	// It returns at the deadline of ctx, with an [*Overdue] if the acquire has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
+	List(ctx context.Context, pattern string, limit int32) ([]Inspection, error)
 	// WatchLeader returns a watch of a lock's first holder. It sends no request.
 	WatchLeader(name string) (LeaderWatch, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
@@ -150,6 +151,7 @@ type ClientOptions struct {
 
 // Inspection is a snapshot of the holders and waiters of a lock.
 type Inspection struct {
+	Name    string
 	Holders []Holder
 	Waiters int
 }

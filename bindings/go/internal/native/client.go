@@ -154,14 +154,38 @@ func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, e
 	})
 }
 
+func (c *client) List(ctx context.Context, pattern string, limit int32) ([]engine.Inspection, error) {
+	return runBlocking(ctx, func() ([]engine.Inspection, error) {
+		var listing *C.fencelock_listing
+		var count C.size_t
+		var cErr *C.fencelock_error
+		bytes, length := cText(pattern)
+		if status := C.fencelock_list(c.native, bytes, length, C.size_t(limit), &listing, &count, &cErr); status != 0 {
+			return nil, takeError(status, cErr)
+		}
+		defer C.fencelock_listing_free(listing)
+		locks := make([]engine.Inspection, count)
+		for i := range locks {
+			var seen *C.fencelock_inspection
+			if status := C.fencelock_listing_get(listing, C.size_t(i), &seen, &cErr); status != 0 {
+				return nil, takeError(status, cErr)
+			}
+			locks[i] = takeInspection(seen)
+		}
+		return locks, nil
+	})
+}
+
 // takeInspection converts a C inspection, and frees it.
 func takeInspection(seen *C.fencelock_inspection) engine.Inspection {
 	defer C.fencelock_inspection_free(seen)
 	var waiters C.uint64_t
-	var holders C.size_t
+	var name *C.char
+	var holders, nameLen C.size_t
+	C.fencelock_inspection_name(seen, &name, &nameLen, nil)
 	C.fencelock_inspection_waiters(seen, &waiters, nil)
 	C.fencelock_inspection_holders(seen, &holders, nil)
-	inspection := engine.Inspection{Waiters: int(waiters)}
+	inspection := engine.Inspection{Name: C.GoStringN(name, C.int(nameLen)), Waiters: int(waiters)}
 	for index := C.size_t(0); index < holders; index++ {
 		inspection.Holders = append(inspection.Holders, readHolder(seen, index))
 	}

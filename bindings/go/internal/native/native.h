@@ -65,6 +65,7 @@
 #pragma weak fencelock_inspection_holder_slot
 #pragma weak fencelock_inspection_holder_ttl_ms
 #pragma weak fencelock_inspection_holders
+#pragma weak fencelock_inspection_name
 #pragma weak fencelock_inspection_waiters
 #pragma weak fencelock_leader_watch_begin_next
 #pragma weak fencelock_leader_watch_free
@@ -87,7 +88,10 @@
 #pragma weak fencelock_lease_waited_us
 #pragma weak fencelock_lease_watch
 #pragma weak fencelock_leave_or_begin
+#pragma weak fencelock_list
 #pragma weak fencelock_list_instruments
+#pragma weak fencelock_listing_free
+#pragma weak fencelock_listing_get
 #pragma weak fencelock_measure
 #pragma weak fencelock_options_add_lock
 #pragma weak fencelock_options_free
@@ -142,7 +146,7 @@ static inline int32_t fencelock_go_next_leader(fencelock_leader_watch *watch,
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_error_holder)
+  if (!fencelock_abi_version || !fencelock_list)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

@@ -106,6 +106,20 @@ func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, e
 	return readInspection(result.text)
 }
 
+func (c *client) List(ctx context.Context, pattern string, limit int32) ([]engine.Inspection, error) {
+	s, err := c.sessionFor(pattern)
+	if err != nil {
+		return nil, err
+	}
+	result, err := s.callOrGiveUp(ctx, func(call uint32, now float64) {
+		s.module.Xlist(int32(call), s.writeInput([]byte(pattern)), limit, now)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return readInspections(result.text)
+}
+
 func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
 	s, err := c.sessionFor(name)
 	if err != nil {

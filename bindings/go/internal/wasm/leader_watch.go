@@ -23,19 +23,15 @@ func (w *leaderWatch) Next(ctx context.Context) (engine.Inspection, error) {
 	if err != nil {
 		return engine.Inspection{}, err
 	}
-	number, knownLength := int32(0), int32(-1)
+	knownLength := int32(-1)
 	if w.hasKnown {
 		knownLength = int32(len(w.known))
 	}
-	result, err := s.call(ctx, func(call uint32, now float64) {
-		number = int32(call)
+	result, err := s.callOrGiveUp(ctx, func(call uint32, now float64) {
 		s.writeInput([]byte(w.name + w.known))
-		s.module.Xwatch(number, int32(len(w.name)), knownLength, now)
+		s.module.Xwatch(int32(call), int32(len(w.name)), knownLength, now)
 	})
 	if err != nil {
-		if ctx.Err() != nil {
-			s.run(func(now float64) { s.module.Xgive_up(number, now) })
-		}
 		return engine.Inspection{}, err
 	}
 	seen, err := readInspection(result.text)

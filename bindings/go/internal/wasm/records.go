@@ -286,17 +286,32 @@ func readHolder(text []byte) *engine.Holder {
 
 func readInspection(text []byte) (engine.Inspection, error) {
 	var seen struct {
+		Name    string       `json:"name"`
 		Holders []holderJSON `json:"holders"`
 		Waiters int          `json:"waiters"`
 	}
 	if err := json.Unmarshal(text, &seen); err != nil {
 		return engine.Inspection{}, internalError("what the module tells of a lock can't be read: " + err.Error())
 	}
-	inspection := engine.Inspection{Waiters: seen.Waiters}
+	inspection := engine.Inspection{Name: seen.Name, Waiters: seen.Waiters}
 	for _, h := range seen.Holders {
 		inspection.Holders = append(inspection.Holders, h.toHolder())
 	}
 	return inspection, nil
+}
+
+func readInspections(text []byte) (locks []engine.Inspection, err error) {
+	var each []json.RawMessage
+	if err := json.Unmarshal(text, &each); err != nil {
+		return nil, internalError("the module's list of locks can't be read: " + err.Error())
+	}
+	locks = make([]engine.Inspection, len(each))
+	for i := range each {
+		if locks[i], err = readInspection(each[i]); err != nil {
+			return nil, err
+		}
+	}
+	return locks, nil
 }
 
 func writeLog(line record) {

@@ -228,6 +228,19 @@ func (s *session) call(ctx context.Context, begin func(call uint32, now float64)
 	}
 }
 
+// callOrGiveUp is like call, but also cancels the call in the module if ctx ends first.
+func (s *session) callOrGiveUp(ctx context.Context, begin func(call uint32, now float64)) (record, error) {
+	var number int32
+	result, err := s.call(ctx, func(call uint32, now float64) {
+		number = int32(call)
+		begin(call, now)
+	})
+	if err != nil && ctx.Err() != nil {
+		s.run(func(now float64) { s.module.Xgive_up(number, now) })
+	}
+	return result, err
+}
+
 // begin allocates a call number, and passes it to a function that starts the call in the module.
 func (s *session) begin(begin func(call uint32, now float64)) pendingCall {
 	call := pendingCall{done: make(chan record, 1)}

@@ -49,7 +49,10 @@ module Fencelock
   end
 
   # The {Holder}s of a lock, none if it was free, and the number of waiters in the queue.
-  Inspection = Struct.new(:holders, :waiters, keyword_init: true)
+  Inspection = Struct.new(:holders, :waiters, keyword_init: true) do
+    # The lock's name, without the client's prefix. It is no member, so `==` and `to_h` cover only the lock's state.
+    attr_accessor :name
+  end
 
   # A connection to a lock server, or to a group of servers. {Fencelock.connect} creates it.
   #
@@ -189,6 +192,17 @@ module Fencelock
     # diagnostics only, as the result may be out of date when it arrives.
     def inspect_lock(name) = inspection(Fencelock.call_uniffi { FencelockCalls.inspect(handle, name) })
 
+    # Returns an {Inspection} of each lock that any client holds or waits for: the first `limit`, sorted by name.
+    #
+    # The pattern is compared with names without the client's prefix. `*` stands for any text, `?` for one character,
+    # and nothing else is special.
+    #
+    # On Redis it scans all keys in small steps, whatever the pattern, and raises if the server refuses `SCAN`. It omits
+    # locks that only other libraries use, and markers of finished jobs unless the pattern ends with `:done`.
+    def list(pattern = "*", limit: 1000)
+      Fencelock.call_uniffi { FencelockCalls.list_locks(handle, pattern, limit) }.map { |seen| inspection(seen) }
+    end
+
     # Waits until the id of the lock's first holder differs from `known`, and returns an {Inspection}. An empty `known`
     # stands for a free lock, and nil waits for no change.
     # @api private
@@ -239,7 +253,7 @@ module Fencelock
 
     def inspection(seen)
       holders = seen.holders.map { |holder| Holder.of(holder) }
-      Inspection.new(holders:, waiters: seen.waiters)
+      Inspection.new(holders:, waiters: seen.waiters).tap { |lock| lock.name = seen.name }
     end
   end
 end

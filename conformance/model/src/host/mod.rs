@@ -231,7 +231,7 @@ impl World {
                 self.end_call(c, call);
             }
             Event::Lost { .. } => ctx.observe(Seen::Expiry),
-            Event::Told { .. } => {}
+            Event::Told { .. } | Event::Listed { .. } => {}
         }
         true
     }

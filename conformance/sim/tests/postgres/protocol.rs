@@ -130,6 +130,7 @@ impl Rig {
                 | Event::Done { call, .. }
                 | Event::Busy { call }
                 | Event::Failed { call, .. }
+                | Event::Listed { call, .. }
                 | Event::Told { call, .. }),
             ) => _ = self.results.insert(call, result),
             Some(_) => {}

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::{Election, Every, Lease, Lock, Locks, Once};
 use crate::api::client::into_inspection;
-use crate::api::listing::LocksAndJobs;
+use crate::api::listing::{LocksAndJobs, into_inspections};
 use crate::base::detached::detached_name;
 use crate::base::error::Result;
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::url::resolve_url;
 use crate::client::Command;
+use crate::decisions::listing::Selection;
 use crate::native::{Caller, Outcome};
 use crate::process::engine;
 use crate::process::interrupt::Interrupt;
@@ -154,8 +155,23 @@ impl Client {
     ///
     /// As [`crate::Client::list`].
     pub fn list(&self, pattern: &str, limit: usize) -> Result<Vec<Inspection>> {
-        let (client, pattern) = (self.0.clone(), pattern.to_owned());
-        engine::block_on(async move { client.list(&pattern, limit).await })?
+        self.list_with(pattern, limit, None)
+    }
+
+    /// As [`list`](Self::list), for callers that can be interrupted.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Client::list`], and `Cancelled` if `interrupt` returned true.
+    #[doc(hidden)]
+    pub fn list_with(
+        &self,
+        pattern: &str,
+        limit: usize,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<Vec<Inspection>> {
+        let command = Command::List(Selection::Pattern(pattern.into()), limit);
+        into_inspections(self.0.shared.start(command, Caller::Background)?.block(interrupt))
     }
 
     /// Lists all locks, and the last success of each periodic job by its name, for the exporter.

@@ -121,8 +121,12 @@ impl Client {
     }
 
     fn priority_of(&mut self, id: RequestId, request: &Request) -> Priority {
-        let reply_to = self.requests.reply_to(id);
-        reply_to.map_or(Priority::Attempt, |reply_to| Priority::of(reply_to, request))
+        match self.requests.get_mut(id).map(|entry| &entry.receiver) {
+            Some(Receiver::Machine(reply_to, _)) => Priority::of(reply_to, request),
+            // As an attempt, each step of a listing would wait for the whole backlog again.
+            Some(Receiver::Query(_, query)) if query.is_for_listing => Priority::Poll,
+            _ => Priority::Attempt,
+        }
     }
 
     /// How much of a window a request takes.

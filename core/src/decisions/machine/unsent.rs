@@ -17,7 +17,7 @@ pub(crate) enum Priority {
     Holding,
     Release,
     Cancel,
-    /// A request that keeps a waiter's place, or a watch, up to date.
+    /// A request that keeps a waiter's place, or a watch, up to date. Also a step of a listing.
     Poll,
     /// The first request of a call.
     Attempt,

@@ -467,7 +467,6 @@ fn missing_rules(detail: &str) -> Option<String> {
 const WRONG_TYPE_MESSAGE: &str = "its key is not a lock (WRONGTYPE), so the key was not changed";
 
 /// Whether the server has refused a request because the lock's key holds other data.
-#[cfg(not(target_family = "wasm"))]
 pub(crate) fn is_wrong_type_error(error: &Error) -> bool {
     error.kind() == ErrorKind::Backend && error.to_string().contains(WRONG_TYPE_MESSAGE)
 }

@@ -82,6 +82,7 @@ impl Host {
                 | Event::Done { call, .. }
                 | Event::Busy { call }
                 | Event::Failed { call, .. }
+                | Event::Listed { call, .. }
                 | Event::Told { call, .. } => drop(calls.remove(&call).unwrap().send(event)),
                 Event::Lost { .. } => {}
                 Event::StartTls { .. } => panic!("this host has no TLS"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
@@ -16,6 +17,7 @@ from fencelock._arguments._options import (
     Duration,
     Pem,
     check_bool,
+    check_count,
     check_name,
     check_str,
     lock_options,
@@ -449,6 +451,24 @@ class Client(ClientBase):
         return to_inspection(
             name, await run_operation(self._native.begin_inspect, check_str(name, "the name"))
         )
+
+    async def list(self, pattern: str = "*", *, limit: int = 1000) -> builtins.list[Inspection]:
+        """Returns the locks that any client holds or waits for, sorted by name.
+
+        On Redis it scans all keys in small steps, whatever the pattern. It omits locks that only
+        other libraries use, and markers of finished jobs unless the pattern ends with `:done`.
+
+        Args:
+            pattern: Is compared with names without the client's prefix. `*` stands for any text,
+                `?` for one character, and nothing else is special.
+            limit: How many locks to return at most.
+
+        Raises:
+            FencelockError: The same errors as `inspect`, also if Redis refuses `SCAN`.
+        """
+        pattern, limit = check_str(pattern, "the pattern"), check_count(limit, "limit")
+        locks = await run_operation(self._native.begin_list_locks, pattern, limit)
+        return [to_inspection(*lock) for lock in locks]
 
     async def force_release(self, name: str) -> bool:
         """Takes a lock away from its holder, and hands it to the first waiter.

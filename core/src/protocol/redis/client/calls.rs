@@ -37,7 +37,7 @@ pub(super) fn script_call(
                 commands.release(claim)
             }
         }
-        Request::Waiters { name } if super::HAS_LISTINGS => commands.waiters(name),
+        Request::Waiters { name } if super::HAS_REPORTS => commands.waiters(name),
         Request::Extend { claims } => renewal_call(commands, claims, is_split),
         Request::FenceRefresh { claim } => commands.refresh_fence(claim),
         Request::Inspect { name } | Request::Follow { name } => commands.inspect(name),
@@ -68,7 +68,7 @@ pub(super) fn read_response(
         Request::Inspect { name } | Request::Follow { name } => {
             Response::Inspection(read_inspect(name, reply)?)
         }
-        Request::Waiters { .. } if super::HAS_LISTINGS => Response::Waiters(read_waiters(reply)?),
+        Request::Waiters { .. } if super::HAS_REPORTS => Response::Waiters(read_waiters(reply)?),
         Request::ForceRelease { .. } | Request::ReleaseHolder { .. } => {
             Response::Released(read_release(reply)?)
         }

@@ -5,7 +5,7 @@
 
 use super::route::Topology;
 use super::servers::Server;
-use super::{Operation, RedisProtocol, ReplyTo};
+use super::{HAS_REPORTS, Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::ServerId;
@@ -19,7 +19,7 @@ use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::watermark::WatermarkScope;
 use crate::protocol::{Address, RequestId, Response, unparsable_reply};
 
-/// How many keys one `SCAN` examines. That takes the server about 0.2 ms.
+/// How many keys one `SCAN` examines. That takes the server up to about 1 ms.
 const SCAN_COUNT: u64 = 1000;
 /// How many locks one `EXISTS` checks. If any of them exists, each is checked separately.
 const EXISTS_BATCH: usize = 100;
@@ -56,6 +56,9 @@ impl RedisProtocol {
     pub(super) fn list(&mut self, id: RequestId, found: Response, times: Times) {
         let listing =
             Listing { found, deadline: times.deadline, outstanding: 1, batch_size: EXISTS_BATCH };
+        if let Some(cluster) = self.topology.cluster_mut() {
+            cluster.prepare_listing(times.sent);
+        }
         self.listings.insert(id, listing);
         self.begin(Some(ReplyTo::Listing(id, Step::Connect)), Operation::Connect, times);
     }
@@ -115,9 +118,12 @@ impl RedisProtocol {
                         _ => (server, Step::Info, Command::new("INFO")),
                     });
                 }
+                if next.is_empty() && matches!(found, Response::Names(_)) {
+                    return Err(Error::unavailable("no server of the cluster has a slot"));
+                }
             }
             (Step::Scan, Response::Names(names)) => {
-                let reply = reply?;
+                let reply = reply.map_err(explain_scan_error)?;
                 let Some([Reply::Text(cursor), Reply::List(keys)]) = reply.list() else {
                     return Err(unparsable_reply("SCAN"));
                 };
@@ -129,6 +135,7 @@ impl RedisProtocol {
                         None => known.extend(lock_name_of_key(key)),
                     }
                 }
+                known.retain(|name| name.starts_with(&*self.servers.config.prefix));
                 next.extend(known.chunks(listing.batch_size).map(|locks| exists(server, locks)));
                 next.extend((cursor != b"0").then(|| (server, Step::Scan, scan(cursor))));
             }
@@ -147,28 +154,44 @@ impl RedisProtocol {
                     next.extend(locks.chunks(1).map(|lock| exists(server, lock)));
                 }
             },
-            (Step::Info, _) => next.push(step_after_info(&self.topology, server, reply)?),
+            (step, Response::Info(_)) if HAS_REPORTS => {
+                next.extend(self.next_step_of_report(id, server, step, reply)?);
+            }
+            _ => return Err(unparsable_reply("a listing")),
+        }
+        Ok(next)
+    }
+
+    /// Adds a reply to a server's report, and returns the next command unless that is complete.
+    fn next_step_of_report(
+        &mut self,
+        id: RequestId,
+        server: ServerId,
+        step: Step,
+        reply: Result<Reply>,
+    ) -> Result<Option<(ServerId, Step, Command)>> {
+        match (step, self.listings.get_mut(&id).map(|listing| &mut listing.found)) {
+            (Step::Info, _) => step_after_info(&self.topology, server, reply).map(Some),
             (Step::NodeTimeout(info), _) => {
                 let ms = reply.as_ref().ok().and_then(|reply| reply.list()?.get(1)?.text());
-                let report = info + &setting_line(NODE_TIMEOUT, ms);
-                next.push(check_config(server, report));
+                Ok(Some(check_config(server, info + &setting_line(NODE_TIMEOUT, ms))))
             }
             (Step::Config(info), _) => {
                 let mut eval = Command::new("EVAL");
                 let key = format!("{}{{fencelock-doctor}}", self.servers.config.prefix);
                 eval.arg(DIAGNOSE).arg("1").arg(key);
-                next.push((server, Step::Diagnose(info + &self.advice(server, &reply)), eval));
+                Ok(Some((server, Step::Diagnose(info + &self.advice(server, &reply)), eval)))
             }
-            (Step::Diagnose(report), Response::Info(reports)) => {
+            (Step::Diagnose(report), Some(Response::Info(reports))) => {
                 // In a cluster, only the node that has the key reports the refused commands.
                 let refused = reply.as_ref().ok().and_then(Reply::list).unwrap_or_default();
                 let refused: Vec<_> = refused.iter().filter_map(Reply::text).collect();
                 let name = display_url(&self.servers, &self.topology, server);
                 reports.push((name, format!("{report}refused_commands:{}\r\n", refused.join(" "))));
+                Ok(None)
             }
-            _ => return Err(unparsable_reply("a listing")),
+            _ => Err(unparsable_reply("a listing")),
         }
-        Ok(next)
     }
 
     /// What `doctor` has to know besides `INFO`, in the same form: how to reach the server, and
@@ -245,6 +268,18 @@ fn display_url(servers: &super::Servers, topology: &Topology, server: ServerId) 
             RedisUrl { address, ..config.url.clone() }.to_string()
         }
         _ => config.url.to_string(),
+    }
+}
+
+/// Names `SCAN` in its error, as a proxy may refuse it in any words, or just hang up.
+fn explain_scan_error(error: Error) -> Error {
+    let what = format!("the listing's SCAN failed: {}", error.what());
+    match error.kind() {
+        ErrorKind::Backend => error.with_message(what).advise(
+            "allow SCAN on the server; behind a proxy that lacks it, connect to each server",
+        ),
+        ErrorKind::Unavailable => error.with_message(what),
+        _ => error,
     }
 }
 

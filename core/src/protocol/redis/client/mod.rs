@@ -55,9 +55,9 @@ use crate::protocol::{
     Answer, Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, Signal,
 };
 
-/// Only the native client has listings. The constant keeps their code out of the WebAssembly
-/// module.
-const HAS_LISTINGS: bool = cfg!(not(target_family = "wasm"));
+/// Only the native client reports on servers and waiters. The constant keeps that code out of the
+/// WebAssembly module.
+const HAS_REPORTS: bool = cfg!(not(target_family = "wasm"));
 
 /// A unit of work for one server.
 #[derive(Clone, Debug)]
@@ -220,8 +220,8 @@ impl RedisProtocol {
                 }
                 return;
             }
-            Request::Names if HAS_LISTINGS => return self.list(id, Response::Names(vec![]), times),
-            Request::Info if HAS_LISTINGS => return self.list(id, Response::Info(vec![]), times),
+            Request::Names => return self.list(id, Response::Names(vec![]), times),
+            Request::Info if HAS_REPORTS => return self.list(id, Response::Info(vec![]), times),
             // Nothing to do: a lease outlives its process anyway, and each cancel has its own
             // response.
             Request::LetLapse { .. } | Request::Drain => {
@@ -424,7 +424,7 @@ impl RedisProtocol {
         }
         let Some(mut pending) = self.pending.remove(&number) else { return };
         match pending.reply_to.take() {
-            Some(ReplyTo::Listing(id, step)) if HAS_LISTINGS => {
+            Some(ReplyTo::Listing(id, step)) => {
                 self.handle_listing_reply(
                     id,
                     pending.route.server.unwrap_or(ServerId::ONLY),
@@ -448,7 +448,7 @@ impl RedisProtocol {
                 }
             }
             Some(ReplyTo::StaleLeases(claims)) => self.release_if_stale(&claims, reply, now),
-            Some(ReplyTo::Listing(..)) | None => {}
+            None => {}
         }
     }
 

@@ -24,7 +24,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The refreshes for a silent node stop when their pause has grown to this, after about 8 s.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// A `MOVED` triggers a refresh if the map is older than this, as other slots may have moved too.
+/// A `MOVED` or a listing triggers a refresh if the map is older than this, as slots may have moved.
 const MAX_MAP_AGE: Duration = Duration::from_secs(1);
 
 /// What a client knows of a cluster. Its servers have numbers from 1 on.
@@ -45,6 +45,8 @@ pub(super) struct Cluster {
     /// The unresponsive nodes, whose slots need a refresh before they are used again. Requests to
     /// other nodes don't wait for the refresh, which may take a second.
     suspect_servers: Vec<ServerId>,
+    /// Whether nodes may have joined, so that requests about no lock wait for a refresh.
+    may_lack_nodes: bool,
     /// The refresh that is scheduled or in progress.
     pending_refresh: Option<Refresh>,
     /// The unresponsive nodes, which may soon fail over: the time of the next refresh, and the
@@ -112,6 +114,7 @@ impl Cluster {
             refreshes: 0,
             suspect_slots: BTreeSet::new(),
             suspect_servers: Vec::new(),
+            may_lack_nodes: false,
             pending_refresh: None,
             silent: Numbered::default(),
         }
@@ -144,6 +147,7 @@ impl Cluster {
         self.refreshed_at.is_some()
             && (self.suspect_slots.is_empty() || !lock.is_some_and(is_its_slot))
             && !self.suspect_servers.iter().any(is_its_server)
+            && (lock.is_some() || !self.may_lack_nodes)
     }
 
     /// Returns any node, preferably a responsive one.
@@ -154,6 +158,11 @@ impl Cluster {
 
     pub(super) fn servers(&self) -> impl Iterator<Item = ServerId> {
         self.servers.keys().copied()
+    }
+
+    /// Makes a listing wait for a refresh if the map is old. No redirect leads a `SCAN` to a new node.
+    pub(super) fn prepare_listing(&mut self, now: Moment) {
+        self.may_lack_nodes |= self.refreshed_at.is_some_and(|at| now.since(at) > MAX_MAP_AGE);
     }
 
     /// Makes the requests to this node wait for a refresh.
@@ -329,6 +338,7 @@ impl Cluster {
             // work.
             self.suspect_slots.clear();
             self.suspect_servers.clear();
+            self.may_lack_nodes = false;
             return RefreshOutcome::Map(Changes::default());
         }
         RefreshOutcome::Failed(failure)
@@ -371,6 +381,7 @@ impl Cluster {
         self.refreshed_at = Some(now);
         self.suspect_slots.clear();
         self.suspect_servers.clear();
+        self.may_lack_nodes = false;
         for (before, &after) in before.iter().zip(&self.owners) {
             if *before != after && left.contains_key(before) && !changes.successors.contains(&after)
             {

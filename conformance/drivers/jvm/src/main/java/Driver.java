@@ -299,6 +299,8 @@ final class Driver {
         return "at=" + at;
       case "inspect":
         return inspect(client().inspect(args.get("name")));
+      case "list":
+        return list();
       case "force_release":
         return "was_held=" + digit(client().forceRelease(args.get("name")));
       case "measure":
@@ -363,6 +365,16 @@ final class Driver {
       response += first.getFence().map(fence -> " fence=" + fence).orElse("");
     }
     return response;
+  }
+
+  private String list() throws InterruptedException {
+    String pattern = args.get("pattern");
+    var locks = pattern == null ? client().list() : client().list(pattern, Integer.parseInt(args.get("limit")));
+    StringBuilder text = new StringBuilder();
+    for (Inspection lock : locks) {
+      text.append(lock.getName() + "," + lock.getWaiters() + "," + lock.getHolders().get(0).getLabel() + ";");
+    }
+    return "locks=" + encode(text.toString());
   }
 
   private String sections() throws InterruptedException {

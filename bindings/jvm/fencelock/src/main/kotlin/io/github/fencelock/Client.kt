@@ -2,7 +2,9 @@ package io.github.fencelock
 
 import io.github.fencelock.clients.senderOf
 import io.github.fencelock.generated.HolderDetails
+import io.github.fencelock.generated.Inspected
 import io.github.fencelock.generated.detachedName
+import io.github.fencelock.generated.listLocks
 import kotlinx.coroutines.runBlocking
 import java.lang.ref.Cleaner
 import java.time.Duration
@@ -260,15 +262,32 @@ public open class Client internal constructor(internal val handle: Long, interna
      * as the result may be out of date when it arrives.
      */
     @JvmSynthetic
-    public suspend fun inspect(name: String): Inspection {
-        val details = callUniffi { inspectLock(handle, name) }
-        return Inspection(details.holders.map(::Holder), details.waiters)
-    }
+    public suspend fun inspect(name: String): Inspection = callUniffi { inspectLock(handle, name) }.toInspection()
 
     /** Inspects as [inspect], and blocks the thread. */
     @JvmName("inspect")
     @Throws(InterruptedException::class)
     public fun inspectBlocking(name: String): Inspection = runBlocking { inspect(name) }
+
+    /**
+     * Returns the locks that any client holds or waits for: the first [limit], by default 1,000, sorted by name.
+     *
+     * The [pattern] is compared with names without the client's prefix. `*` stands for any text, `?` for one character,
+     * and nothing else is special.
+     *
+     * On Redis it scans all keys in small steps, whatever the pattern, and fails if the server refuses `SCAN`. It omits
+     * locks that only other libraries use, and markers of finished jobs unless the pattern ends with `:done`.
+     */
+    @JvmSynthetic
+    public suspend fun list(pattern: String = "*", limit: Int = 1000): List<Inspection> =
+        callUniffi { listLocks(handle, pattern, limit.toLong()) }.map { it.toInspection() }
+
+    /** Lists as [list], and blocks the thread. */
+    @JvmName("list")
+    @JvmOverloads
+    @Throws(InterruptedException::class)
+    public fun listBlocking(pattern: String = "*", limit: Int = 1000): List<Inspection> =
+        runBlocking { list(pattern, limit) }
 
     /**
      * Takes a lock away from its holder, and hands it to the first waiter. Returns whether the lock was held. The
@@ -310,7 +329,11 @@ public class Inspection internal constructor(
     public val holders: List<Holder>,
     /** The number of waiters in the queue. */
     public val waiters: Long,
+    /** The lock's name, without the client's prefix. */
+    public val name: String,
 )
+
+private fun Inspected.toInspection() = Inspection(holders.map(::Holder), waiters, name)
 
 /** A client that holds a lock. */
 public class Holder internal constructor(private val details: HolderDetails) {

@@ -1,0 +1,64 @@
+//! Sends the requests of listings, a few at a time.
+//!
+//! A listing asks for more only when it gets a response. So however many locks it has, it builds no
+//! backlog in which its own requests or those of other calls could time out.
+
+use super::requests::Query;
+use super::{Client, Outcome};
+use crate::base::error::Result;
+use crate::base::ids::CallId;
+use crate::decisions::listing::Listing;
+use crate::protocol::{Request, Response};
+
+/// How many response timeouts the search for names may last, as it takes many round trips.
+const NAMES_TIMEOUTS: u32 = 10;
+/// How many unanswered inspections all listings share. Each listing may have at least one.
+const MAX_INSPECTIONS: usize = 64;
+/// The same while the client has a backlog. This is half of the smallest window.
+const MAX_INSPECTIONS_WITH_BACKLOG: usize = 8;
+
+impl Client {
+    pub(super) fn begin_listing(&mut self, call: CallId, listing: Listing) -> Result<()> {
+        let timeout = self.settings.0.response_timeout.saturating_mul(NAMES_TIMEOUTS);
+        self.query(call, Query::for_listing(Request::Names, timeout))?;
+        self.listings.0.insert(call, listing);
+        Ok(())
+    }
+
+    /// Handles a response for a listing, which may have failed or been cancelled meanwhile.
+    pub(super) fn continue_listing(&mut self, call: CallId, response: Result<Response>) {
+        let Some(listing) = self.listings.0.get_mut(&call) else { return };
+        let handled = listing.handle_response(response, &self.settings.0.prefix);
+        let outcome = match handled.map(|()| listing.take_result()) {
+            Ok(Some(locks)) => Ok(Outcome::Inspections(locks.into())),
+            Ok(None) => match self.send_inspections(call) {
+                Ok(()) => return,
+                Err(error) => Err(error),
+            },
+            Err(error) => Err(error),
+        };
+        self.listings.0.remove(&call);
+        self.end_call(call, outcome);
+    }
+
+    fn send_inspections(&mut self, call: CallId) -> Result<()> {
+        while let Some(request) = self.next_request_of_listing(call) {
+            self.query(call, Query::for_listing(request, self.settings.0.response_timeout))?;
+        }
+        Ok(())
+    }
+
+    fn next_request_of_listing(&mut self, call: CallId) -> Option<Request> {
+        let count = self.listings.0.len();
+        let listing = self.listings.0.get_mut(&call)?;
+        if self.settings.0.backend.inspects_in_bulk {
+            return listing.next_batch();
+        }
+        let shared =
+            if self.flow.0.has_backlog() { MAX_INSPECTIONS_WITH_BACKLOG } else { MAX_INSPECTIONS };
+        listing.next_inspection((shared / count).max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests;
