@@ -228,20 +228,36 @@ impl PostgresService {
     /// Releases a lock. `sent` is true for a retry, where "not held" means that an earlier try
     /// succeeded.
     pub(super) async fn release(
-        &self,
-        claim: &Claim,
+        self: &Arc<Self>,
+        claim: &Arc<Claim>,
         sent: bool,
         deadline: Moment,
     ) -> Result<Released> {
+        let was_reclaimed = self.context.grants.was_reclaimed(&claim.token);
         let fence = self.context.grants.take(&claim.token).map_or(0, |grant| grant.fence);
         let mut tries = Tries::new(sent);
         loop {
             let result =
                 self.call_with_retry(|| self.commands.release(claim, fence), deadline).await;
             if now() >= deadline || !tries.again(&result) {
+                if was_reclaimed {
+                    self.undo_late_reclaims(claim);
+                }
                 return tries.read(result.and_then(|reply| read_release(&reply)));
             }
         }
+    }
+
+    /// Cancels a released lease later. A copy of its reclaim may still be on the spare link or on a
+    /// broken one, and the server has no record of the release that would refuse it.
+    fn undo_late_reclaims(self: &Arc<Self>, claim: &Arc<Claim>) {
+        let (service, claim) = (self.clone(), claim.clone());
+        spawn(async move {
+            let cancel = |deadline| Box::pin(service.cancel(&claim, deadline)) as _;
+            // A closing client does not wait for this precaution.
+            let unawaited = InFlight::default().guard();
+            withdraw(&claim, Withdrawal::late(claim.ttl(), now()), unawaited, cancel).await;
+        });
     }
 
     pub(super) async fn cancel(&self, claim: &Claim, deadline: Moment) -> Result<()> {

@@ -120,6 +120,7 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<bool> {
         let Some(grant) = self.context.grants.get(&claim.token) else { return Ok(false) };
+        self.context.grants.note_reclaim(&claim.token);
         let reclaim = || self.commands.reclaim(claim, grant);
         let outcome = self.lease_call(link, reclaim, claim.ttl_ms, deadline).await;
         outcome.map(|reply| reply.text() == "1").map_err(Failure::into_error)

@@ -153,6 +153,25 @@ fn owners_claim_lost_slots_back() {
     assert_eq!(third.try_acquire().unwrap().unwrap().slot(), second.slot());
 }
 
+#[test]
+fn a_reclaim_that_arrives_after_the_release_is_undone() {
+    let site = CrashServer::new();
+    let owner = site.gated_client();
+    site.lose_later_commits(TTL);
+    let lease = lock(&owner).slots(2).acquire().unwrap();
+    site.crash();
+    assert_reclaimed(&site, &[&lease]);
+    let mut late = site.sql();
+    let (token, fence) = (late.text("SELECT token FROM fencelock.sharer"), lease.fence());
+    lease.release().unwrap();
+    // The restored slot must not end by itself while the test waits.
+    late.run(&format!(
+        "SELECT fencelock.reclaim('a', '{token}', {fence}, 25000, '', 0);
+        UPDATE fencelock.sharer SET until = until + 600000000, ttl = 625000"
+    ));
+    eventually("the slot is free", || site.fences("a").is_empty());
+}
+
 /// Crashes the server so that the first lease survives, but its release and the grant to the second
 /// client are lost. Returns the first fence and the second lease.
 fn lose_a_hand_off(site: &CrashServer, [first, second]: [Lock; 2]) -> (u64, Lease) {
