@@ -542,8 +542,11 @@ impl<T> ConnectionState<T> {
                 self.send_as(id, &call.command.clone(), times, Kind::Script(call, reply_receiver));
             }
             Reply::Error(error) if error.is_unknown_script() => {
+                if !self.is_source_on_its_way(&call) {
+                    call.command = call.with_source();
+                }
                 self.send_asking(&call, times);
-                self.send_as(id, &call.with_source(), times, Kind::Script(call, reply_receiver));
+                self.send_as(id, &call.command.clone(), times, Kind::Script(call, reply_receiver));
             }
             // A user's ACL may lack the watermark, and a hosted server may get more shards.
             Reply::Error(error)
@@ -568,6 +571,17 @@ impl<T> ConnectionState<T> {
             }
         }
         None
+    }
+
+    /// Whether an outstanding request gives the server this call's script. A source is as long as
+    /// fifty calls, so a whole window of them would hold up the renewals. Behind a proxy, that
+    /// request may go to another server.
+    fn is_source_on_its_way(&self, call: &Call) -> bool {
+        let has_source = |request: &Request<T>| {
+            matches!(&request.kind, Kind::Script(other, _)
+                if other.script_id() == call.script_id() && other.command.args().next() == Some(b"EVAL"))
+        };
+        !matches!(self.peer(), Peer::Unknown) && self.outstanding.iter().rev().any(has_source)
     }
 
     /// Returns the result of a script. `own` is `None` if the reply belongs to another request.

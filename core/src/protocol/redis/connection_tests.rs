@@ -195,6 +195,20 @@ fn a_late_request_costs_its_connection_only_if_the_replies_have_stopped() {
 }
 
 #[test]
+fn a_forgotten_script_is_sent_once_for_all_calls_in_flight() {
+    let mut state = new_connection();
+    state.expect_standalone();
+    for number in 0..10 {
+        state.call(calls().into_iter().next().unwrap(), times(5), number);
+    }
+    written(&mut state);
+    feed(&mut state, &"-NOSCRIPT No matching script\r\n".repeat(10));
+    let again = written(&mut state);
+    assert_eq!(["\nEVAL\r", "\nEVALSHA\r"].map(|name| again.matches(name).count()), [1, 9]);
+    assert_eq!(feed(&mut state, &marked("1").repeat(10)).len(), 10);
+}
+
+#[test]
 fn requests_behind_a_failed_login_fail() {
     let mut state = ConnectionState::new(&[Command::new("AUTH")], ROUND_TRIP, times(5));
     state.call(calls().into_iter().next().unwrap(), times(5), 1);
