@@ -52,9 +52,6 @@ fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
         return crate::pile_up::run(plan, crowd, has_timeline);
     }
     let mut outcome = World::new(plan, has_timeline).run();
-    if std::env::var("ALL_RULES").is_ok() {
-        return outcome;
-    }
     // What is left at the very end is no matter of timing.
     let is_late = |found: &mut Violation| !found.rule.is_about_safety() && found.at < CLEAN_UP_TIME;
     if plan.has(Feature::SmallWindow) && outcome.violation.take_if(is_late).is_some() {

@@ -275,7 +275,7 @@ impl Error {
             format!(
                 "the request could not be sent in time, as this client has a backlog of {count} for the server"
             ),
-            "try again later; if this lasts, make fewer calls at once, or use a faster server",
+            "try again later; if this lasts, make fewer calls at once, or give them more time",
         );
         error.0.is_backlog = true;
         error

@@ -173,10 +173,11 @@ impl Client {
     }
 
     /// Cancels an acquire, a watch or a listing: it has no further output, and a lock that it gets
-    /// is released. Any other call continues.
+    /// is released. An inspection that waits in a backlog fails. Any other call continues.
     pub(crate) fn cancel(&mut self, call: CallId, route: Route, now: Moment) {
         self.now = now;
         self.listings.0.remove(&call);
+        self.drop_inspection(call);
         self.machine.give_up(call, now);
         self.dispatch(route, None);
     }

@@ -67,7 +67,7 @@ pub(crate) enum ConnectionEvent {
     Close(ConnectionId),
     Reset(ConnectionId),
     /// Have the end of the process reset this connection, if the host can. A `Reset` follows.
-    #[cfg_attr(target_family = "wasm", allow(dead_code, reason = "only a native host can"))]
+    #[cfg_attr(target_family = "wasm", expect(dead_code, reason = "only a native host can"))]
     ResetOnClose(ConnectionId),
 }
 

@@ -160,6 +160,12 @@ impl Requests {
         }
     }
 
+    /// The call of this request, if that call only inspects one lock.
+    pub(super) fn inspecting_call(&self, id: RequestId) -> Option<CallId> {
+        let Receiver::Query(call, query) = &self.in_flight.get(&id)?.receiver else { return None };
+        (matches!(query.request, Request::Inspect { .. }) && !query.is_for_listing).then_some(*call)
+    }
+
     /// Removes an unsent request without a response.
     pub(super) fn forget(&mut self, id: RequestId) {
         self.in_flight.remove(&id);
@@ -299,10 +305,11 @@ impl Client {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.receiver = Receiver::Machine(reply_to, None);
         let sender = std::mem::replace(&mut request.sender, Sender::Background);
-        match request.lane {
+        let lane = request.lane;
+        match lane {
             Some(on_lane) if HAS_LANES => self.cancel_on_lane(id, on_lane, sender),
             _ if self.settings.0.is_file => {}
-            _ if self.flow.0.discard(id) => self.respond(id, Ok(Response::Done)),
+            _ if self.drop_unsent(id) => self.respond(id, Ok(Response::Done)),
             _ => self.queue(Submission::Cancel(id)),
         }
     }

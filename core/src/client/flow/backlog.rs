@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{CLAIMS_PER_REQUEST, Flow, Server};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::base::ids::CallId;
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{PlantedBug, is_active};
 use crate::client::lanes::HAS_LANES;
@@ -20,6 +21,8 @@ const MAX_BATCH: usize = 200;
 const ENOUGH_TIME: Duration = Duration::from_secs(1);
 /// A server that is quiet for a shorter time is busy, and not gone.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
+/// A call that is cancelled after this long in a backlog is a sign of overload.
+const LONG_WAIT: Duration = Duration::from_millis(250);
 /// An overload ends when the backlog is empty, and no request was late for this long.
 const CALM_TIME: Duration = Duration::from_secs(1);
 
@@ -39,6 +42,8 @@ pub(super) struct Unsent {
     /// When the request's caller stops waiting.
     send_by: Moment,
     check_at: Moment,
+    /// Set if the request is all of a call that only inspects a lock.
+    inspection: Option<CallId>,
 }
 
 impl Unsent {
@@ -65,6 +70,9 @@ impl Flow {
     /// Keeps a request until its next check, whether or not it is in a queue.
     fn keep(&mut self, id: RequestId, unsent: Unsent) {
         self.checks.insert((unsent.check_at, id));
+        if let Some(call) = unsent.inspection {
+            self.inspections.insert(call, id);
+        }
         self.unsent.insert(id, unsent);
     }
 
@@ -72,12 +80,10 @@ impl Flow {
         let unsent = self.unsent.remove(&id)?;
         self.servers[unsent.server].queues[unsent.priority as usize].remove(&(unsent.expiry, id));
         self.checks.remove(&(unsent.check_at, id));
+        if let Some(call) = unsent.inspection {
+            self.inspections.remove(&call);
+        }
         Some(unsent)
-    }
-
-    /// Drops a request if it is still unsent, and returns whether it was.
-    pub(in crate::client) fn discard(&mut self, id: RequestId) -> bool {
-        !is_active(PlantedBug::CancelOvertakesBacklog) && self.remove(id).is_some()
     }
 
     /// The renewal whose lease expires first: its id, its claim and that expiry.
@@ -128,9 +134,18 @@ impl Client {
     ) {
         let server = self.server_of(&request).unwrap_or_default();
         let (timeout, check_at) = (deadline.since(self.now), deadline.min(send_by));
-        let expiry = Moment::NEVER;
-        let mut unsent =
-            Unsent { request, server, priority, expiry, timeout, deadline, send_by, check_at };
+        let (expiry, inspection) = (Moment::NEVER, self.requests.inspecting_call(id));
+        let mut unsent = Unsent {
+            request,
+            server,
+            priority,
+            expiry,
+            timeout,
+            deadline,
+            send_by,
+            check_at,
+            inspection,
+        };
         if let Some(claim) = unsent.renewed().filter(|_| !is_active(PlantedBug::RenewalsUnsorted)) {
             unsent.expiry = self.machine.expiry_of(claim);
         }
@@ -235,20 +250,47 @@ impl Client {
         unsent.check_at = silent_at.min(unsent.send_by);
         let (check_at, priority) = (unsent.check_at, unsent.priority);
         // The cancel at a timeout gets little time, and goes on in the background.
-        if outage.is_none()
-            && priority != Priority::Cancel
-            && flow.overload_check.replace(now + CALM_TIME).is_none()
-        {
-            self.warn(&format!(
-                "is overloaded: calls wait or fail behind a backlog of {count} requests from this \
-                 client, whose renewals go first"
-            ));
+        if outage.is_none() && priority != Priority::Cancel {
+            self.note_overload(count);
         }
         if now < check_at && !is_active(PlantedBug::BacklogTimesOut) {
             self.flow.0.checks.insert((check_at, id));
         } else if let Some(unsent) = self.flow.0.remove(id) {
             let error = outage.map_or_else(|| Error::backlog(count), |of| of.behind_backlog(count));
             self.fail_unsent(id, &unsent.request, error);
+        }
+    }
+
+    /// Drops a request whose caller has given up if it is still unsent, and returns whether it was.
+    pub(in crate::client) fn drop_unsent(&mut self, id: RequestId) -> bool {
+        if is_active(PlantedBug::CancelOvertakesBacklog) {
+            return false;
+        }
+        let Some(unsent) = self.flow.0.remove(id) else { return false };
+        // A program that cancels its calls by a timer of its own sees no error that names the backlog.
+        let (server, since) =
+            (&self.flow.0.servers[unsent.server], unsent.deadline - unsent.timeout);
+        if server.quiet_since.since(since) >= LONG_WAIT && !self.is_closing() {
+            self.note_overload(server.backlog() + 1);
+        }
+        true
+    }
+
+    /// Fails a cancelled call if it is an inspection that is still unsent.
+    pub(in crate::client) fn drop_inspection(&mut self, call: CallId) {
+        if let Some(id) =
+            self.flow.0.inspections.get(&call).copied().filter(|&id| self.drop_unsent(id))
+        {
+            self.respond(id, Err(Error::backlog(self.flow.0.unsent.len())));
+        }
+    }
+
+    fn note_overload(&mut self, count: usize) {
+        if self.flow.0.overload_check.replace(self.now + CALM_TIME).is_none() {
+            self.warn(&format!(
+                "is overloaded: calls wait or fail behind a backlog of {count} requests from this \
+                 client, whose renewals go first"
+            ));
         }
     }
 

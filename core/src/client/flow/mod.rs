@@ -23,7 +23,8 @@ use super::Client;
 use super::requests::Receiver;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
-use crate::base::ids::ServerId;
+use crate::base::ids::{CallId, ServerId};
+use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{PlantedBug, is_active};
 use crate::decisions::machine::{Priority, ReplyTo};
 use crate::protocol::{Claim, Protocol, Request, RequestId, Response};
@@ -31,7 +32,8 @@ use crate::protocol::{Claim, Protocol, Request, RequestId, Response};
 /// How many leases or waiters in one batch cost a server about as much as a request.
 const CLAIMS_PER_REQUEST: usize = 8;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
+#[cfg_attr(feature = "model", derive(Clone))]
 pub(super) struct Flow {
     pub(super) sizes: Sizes,
     servers: Vec<Server>,
@@ -42,6 +44,8 @@ pub(super) struct Flow {
     /// For each lock, the last waiter's attempt that a backlog has kept from a lane, until its
     /// response. Later waiters follow it on the shared connection, to keep their order.
     diverted: FxHashMap<Arc<str>, RequestId>,
+    /// The inspections in the backlogs, by their calls, which may be cancelled.
+    inspections: Numbered<CallId, RequestId>,
     /// Set while the log says that the client is overloaded: when to check whether that has ended.
     overload_check: Option<Moment>,
 }
@@ -122,7 +126,7 @@ impl Client {
 
     fn priority_of(&mut self, id: RequestId, request: &Request) -> Priority {
         match self.requests.get_mut(id).map(|entry| &entry.receiver) {
-            Some(Receiver::Machine(reply_to, _)) => Priority::of(reply_to, request),
+            Some(Receiver::Machine(reply_to, _)) => self.machine.priority(reply_to, request),
             // As an attempt, each step of a listing would wait for the whole backlog again.
             Some(Receiver::Query(_, query)) if query.is_for_listing => Priority::Poll,
             _ => Priority::Attempt,
@@ -166,7 +170,13 @@ impl Client {
         response: &Result<Response>,
     ) {
         let flow = &mut self.flow.0;
-        flow.servers[permit.server].finish(permit, response, self.now);
+        let server = &mut flow.servers[permit.server];
+        server.finish(permit, response, self.now);
+        // A close goes on while the server works off the requests ahead of its releases.
+        let is_working = permit.priority != Priority::Release && server.quiet_since == self.now;
+        if is_working && server.in_flight[Priority::Release as usize] > 0 {
+            self.machine.prolong_closing(self.now);
+        }
         self.needs_poll |= flow.has_backlog();
         if let Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. }, _) =
             receiver

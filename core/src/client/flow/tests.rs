@@ -77,3 +77,12 @@ fn an_outage_ends_all_waits_of_a_crowd_after_the_usual_time() {
         );
     }
 }
+
+#[test]
+fn a_cancelled_inspection_leaves_the_backlog() {
+    let mut client = crowd(100, None);
+    client.inspect(101, "a", START);
+    client.give_up(101, START);
+    let (at, error) = last_failure(&mut client, 1, false);
+    assert_eq!((at, error.lock()), (Duration::ZERO, Some("a")));
+}

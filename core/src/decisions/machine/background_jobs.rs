@@ -341,7 +341,7 @@ impl Machine {
                 }
                 // The other outcomes may need no server, as when a ZooKeeper session has expired.
                 if matches!(response, Ok(Released::Freed | Released::HandedOn)) {
-                    self.prolong_closing();
+                    self.prolong_closing(now);
                 }
                 self.end_release_wait(lease, response.map(drop));
                 self.end_release(id);

@@ -96,12 +96,12 @@ impl Machine {
         }
     }
 
-    /// Gives a server that has just confirmed a release the time for the next one.
-    pub(super) fn prolong_closing(&mut self) {
+    /// Gives a server that has just answered a release, or a request ahead of one, time for the next.
+    pub(crate) fn prolong_closing(&mut self, now: Moment) {
         if let Some(Closing { stage: CloseStage::Releasing { until, limit }, .. }) =
             &mut self.closing
         {
-            *until = (self.now + CLOSE_TIMEOUT).min(*limit);
+            *until = (now + CLOSE_TIMEOUT).min(*limit);
         }
     }
 

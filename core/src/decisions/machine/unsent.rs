@@ -27,7 +27,7 @@ impl Priority {
     pub(crate) const ALL: [Self; 6] =
         [Self::Renewal, Self::Holding, Self::Release, Self::Cancel, Self::Poll, Self::Attempt];
 
-    pub(crate) fn of(reply_to: &ReplyTo, request: &Request) -> Self {
+    fn of(reply_to: &ReplyTo, request: &Request) -> Self {
         use MarkerStage::{AfterBusy, BeforeAttempt};
         match (reply_to, request) {
             (_, Request::Release { .. }) if planted_bug::is_active(PlantedBug::ReleasesLast) => {
@@ -59,6 +59,18 @@ impl Priority {
 }
 
 impl Machine {
+    pub(crate) fn priority(&self, reply_to: &ReplyTo, request: &Request) -> Priority {
+        let has_leases =
+            |caller| self.pending_acquires.get(caller).is_some_and(|of| !of.taken.is_empty());
+        match (Priority::of(reply_to, request), reply_to) {
+            // An acquire of several locks would otherwise wait for the whole backlog at each of them.
+            (Priority::Attempt, ReplyTo::Attempt { caller, .. }) if has_leases(caller) => {
+                Priority::Poll
+            }
+            (priority, _) => priority,
+        }
+    }
+
     /// Until when a request with this deadline may wait in a backlog. One that would only be retried
     /// waits for as long as its caller does, so that it keeps its place.
     pub(crate) fn send_by(&self, reply_to: &ReplyTo, deadline: Moment) -> Moment {
