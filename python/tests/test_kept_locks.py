@@ -156,6 +156,26 @@ def test_a_shared_lease_may_outlast_the_transaction(client: fencelock.Client) ->
     assert not is_taken(client)
 
 
+@pytest.mark.parametrize("until_commit", [None, True])
+def test_a_thread_may_wait_for_a_shared_lease_that_another_can_release(
+    client: fencelock.Client, until_commit: bool | None
+) -> None:
+    def is_refused() -> bool:
+        with pytest.raises(fencelock.AcquireTimeoutError) as caught:
+            client.lock("a").acquire(0.05)
+        return isinstance(caught.value, fencelock.WouldDeadlockError)
+
+    with transaction.atomic():
+        keep(client, until_commit=until_commit)
+        with client.lock("a"):
+            assert is_refused()
+        assert client.locked("a")(is_refused)()
+        lease = client.lock("a").acquire()
+        assert is_refused() == bool(until_commit)
+    assert not is_refused()
+    lease.release()
+
+
 def test_a_shared_lease_reports_its_loss(client: fencelock.Client) -> None:
     lost = threading.Event()
     with pytest.raises(fencelock.LockLostError), transaction.atomic():

@@ -247,9 +247,11 @@ class Transaction:
                 stack.callback(journal.running.remove, hold)
             hold.call_count, hold.has_outlasted_calls = hold.call_count + 1, False
             try:
+                hold.update_scope()
                 yield hold
             finally:
                 hold.call_count -= 1
+                hold.update_scope()
 
     @contextmanager
     def scope(self, lease: Lease, until_commit: bool | None) -> Iterator[Lease]:

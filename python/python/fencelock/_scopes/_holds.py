@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
-from fencelock._scopes._tracking import CallerId, begin_scope
+from fencelock._scopes._tracking import CallerId, begin_scope, current_caller, end_scope
 from fencelock.errors import LockLostError, LossReason, NotHeldError
 from fencelock.lease import Lease, exit_scope
 
@@ -34,6 +34,8 @@ class Hold:
     """Whether the first call has ended, so that further calls may use the lease."""
     has_outlasted_calls: bool = False
     """Whether no call is running, and the lease was still held when the last one ended."""
+    has_scope: bool = True
+    """Whether the lease is in a scope, so that a wait of the transaction's thread is refused."""
     given_up_at: float | None = None
     """The monotonic time at which a stalled wait has released the lease."""
     loss: LockLostError | None = None
@@ -88,9 +90,20 @@ class Hold:
             with suppress(LockLostError):
                 self.lease.renew()
 
+    def update_scope(self) -> None:
+        """Ends or resumes the lease's scope. A loan needs none, as any thread may release it."""
+        needs_scope = bool(self.call_count or (self.is_pinned and self.open_count))
+        if needs_scope and not self.has_scope:
+            begin_scope(self.lease, current_caller())
+            self.has_scope = True
+        elif not needs_scope and self.has_scope and self.borrowers:
+            end_scope(self.lease)
+            self.has_scope = False
+
     def leave_transaction(self) -> None:
         """Releases the lease, unless another transaction, a call or a loan needs it."""
         self.open_count -= 1
+        self.update_scope()
         if not (self.open_count or self.call_count or self.borrowers):
             self._release()
 
@@ -135,6 +148,7 @@ class Loan(Lease):
         self._borrower = lock
         self._hold: Hold | None = hold
         hold.borrowers.append(lock)
+        hold.update_scope()
 
     def release(self) -> None:
         hold, self._hold = self._hold, None

@@ -49,7 +49,7 @@ _current_scope: ContextVar[Scope | None] = ContextVar("fencelock_inside", defaul
 
 Threads and tasks started inside a scope inherit it, but have another `CallerId`. Web frameworks
 enter generators on a worker thread in a separate context, so that thread's next job is not inside
-the scope. A scope ends with its lease.
+the scope. A scope ends with its lease, or by `end_scope`.
 """
 
 
@@ -64,6 +64,19 @@ def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
     while outer is not None and ((held := outer[1]()) is None or not held._native.is_held()):
         outer = outer[2]
     _current_scope.set((caller_id, ref(lease), outer))
+
+
+def end_scope(lease: LeaseBase) -> None:
+    """Ends the innermost scope of a lease that stays held, if the current context has one."""
+    inner, scope = [], _current_scope.get()
+    while scope is not None and scope[1]() is not lease:
+        inner.append(scope)
+        scope = scope[2]
+    if scope is not None:
+        outer = scope[2]
+        for caller_id, weak, _ in reversed(inner):
+            outer = caller_id, weak, outer
+        _current_scope.set(outer)
 
 
 def enclosing_leases(key: LockKey | None = None) -> Iterator[LeaseBase]:
