@@ -176,6 +176,17 @@ def test_a_thread_may_wait_for_a_shared_lease_that_another_can_release(
     lease.release()
 
 
+def test_a_shared_lease_with_until_commit_is_detached_only_after_the_commit(
+    client: fencelock.Client,
+) -> None:
+    with transaction.atomic():
+        keep(client, until_commit=True)
+        lease = client.lock("a").acquire()
+        with pytest.raises(fencelock.UnsupportedError, match="on_commit"):
+            lease.detach()
+    client.adopt(lease.detach()).release()
+
+
 def test_a_shared_lease_reports_its_loss(client: fencelock.Client) -> None:
     lost = threading.Event()
     with pytest.raises(fencelock.LockLostError), transaction.atomic():

@@ -115,7 +115,8 @@ class Lease(LeaseBase):
             NotHeldError: The lease was released or detached.
             InvalidArgumentError: `keep` can't be used. The lease is still held.
             UnsupportedError: The store is ZooKeeper, or the lock has `shared`, `slots` or `linger`,
-                or is that of `once`. The lease is still held.
+                or is that of `once`. Or the lease is shared with a transaction that keeps it by
+                `until_commit=True`. The lease is still held.
             UnavailableError: The server did not respond. The lock is released in the background.
         """
         seconds = optional_seconds(keep, "keep")

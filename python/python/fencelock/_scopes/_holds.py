@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller, end_scope
-from fencelock.errors import LockLostError, LossReason, NotHeldError
+from fencelock.errors import LockLostError, LossReason, NotHeldError, UnsupportedError
 from fencelock.lease import Lease, exit_scope
 
 if TYPE_CHECKING:
@@ -170,9 +170,16 @@ class Loan(Lease):
         self.release()
 
     def detach(self, keep: Duration | None = None) -> str:
+        hold = self._hold
+        if hold is not None and hold.open_count and hold.is_pinned and self.is_held():
+            raise UnsupportedError(
+                f"lock {self.name!r}: this transaction keeps it by until_commit=True, so it can't "
+                "be detached; acquire and detach it after the commit, as in transaction.on_commit",
+                lock=self.name,
+            )
         text = super().detach(keep)
-        if self._hold is not None and self._hold.open_count and not self._hold.is_pinned:
-            self._hold.warn("by detach", "acquire and detach it after the commit")
+        if hold is not None and hold.open_count:
+            hold.warn("by detach", "acquire and detach it after the commit")
         return text
 
 
