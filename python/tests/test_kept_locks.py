@@ -187,6 +187,30 @@ def test_a_shared_lease_with_until_commit_is_detached_only_after_the_commit(
     client.adopt(lease.detach()).release()
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "warns"),
+    [
+        ({}, {"max_hold": 100}, True),
+        ({"max_hold": 200}, {"max_hold": 100}, True),
+        ({"max_hold": 100}, {"max_hold": 100}, False),
+        ({"until_commit": True}, {"renew": False}, True),
+        ({}, {}, False),
+    ],
+)
+def test_a_shared_lease_warns_if_it_outlasts_the_transaction_without_its_limits(
+    client: fencelock.Client,
+    caplog: Log,
+    first: dict[str, Any],
+    second: dict[str, Any],
+    warns: bool,
+) -> None:
+    with transaction.atomic():
+        keep(client, **first)
+        lease = client.lock("a", **second).acquire()
+    lease.release()
+    assert caplog.text.count("without its own max_hold") == warns
+
+
 def test_a_shared_lease_reports_its_loss(client: fencelock.Client) -> None:
     lost = threading.Event()
     with pytest.raises(fencelock.LockLostError), transaction.atomic():

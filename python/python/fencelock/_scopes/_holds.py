@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from fencelock._process._events import log_extra, logger
@@ -57,16 +58,22 @@ class Hold:
 
     def can_lend(self, lock: Lock) -> bool:
         """Whether a plain acquire of `lock` may use the lease."""
-        held = self.lease._lock
-        # A program may never release a lease without renewal, and rely on its TTL.
-        expires_alike = held.renew == lock.renew and (lock.renew or held.ttl == lock.ttl)
         return (
             lock._native.is_plain
-            and (expires_alike or self.is_pinned)
+            and (self._expires_like(lock) or self.is_pinned)
             and not self.call_count
             and self.can_serve(lock)
             and self.lease.is_held()
         )
+
+    def _expires_like(self, lock: Lock) -> bool:
+        # A program may never release a lease without renewal, and rely on its TTL.
+        held = self.lease._lock
+        return held.renew == lock.renew and (lock.renew or held.ttl == lock.ttl)
+
+    def _has_limits_of(self, lock: Lock) -> bool:
+        is_longer = (self.lease._lock.max_hold or inf) > (lock.max_hold or inf)
+        return self._expires_like(lock) and not is_longer
 
     def check(self) -> None:
         """Raises `LockLostError` if the lease has ended in a way that forbids the commit."""
@@ -104,8 +111,17 @@ class Hold:
         """Releases the lease, unless another transaction, a call or a loan needs it."""
         self.open_count -= 1
         self.update_scope()
-        if not (self.open_count or self.call_count or self.borrowers):
+        if self.open_count or self.call_count:
+            return
+        if not self.borrowers:
             self._release()
+        elif self.lease.is_held() and not all(map(self._has_limits_of, self.borrowers)):
+            logger.warning(
+                "lock %r: an acquire has shared the lease that its transaction kept, and now holds "
+                "it without its own max_hold, ttl or renew; acquire it after the commit",
+                self.lease.name,
+                extra=log_extra(self.lease.name, fence=self.lease.fence),
+            )
 
     def release_early(self) -> None:
         """Releases a kept lease before the commit, with a warning."""
