@@ -303,6 +303,7 @@ private_constant :UniffiHandleMap
   # The Record type Inspected.
 
   def self.check_lower_TypeInspected(v)
+
     RustBuffer.check_lower_SequenceTypeHolderDetails(v.holders)
 
   end
@@ -535,6 +536,27 @@ private_constant :UniffiHandleMap
     end
   end
 
+  # The Sequence<T> type for TypeInspected.
+
+  def self.check_lower_SequenceTypeInspected(v)
+    v.each do |item|
+      RustBuffer.check_lower_TypeInspected(item)
+    end
+  end
+
+  def self.alloc_from_SequenceTypeInspected(v)
+    RustBuffer.allocWithBuilder do |builder|
+      builder.write_SequenceTypeInspected(v)
+      return builder.finalize()
+    end
+  end
+
+  def consume_into_SequenceTypeInspected
+    consumeWithStream do |stream|
+      return stream.read_SequenceTypeInspected
+    end
+  end
+
   # The Sequence<T> type for TypeInstrumentDetails.
 
   def self.check_lower_SequenceTypeInstrumentDetails(v)
@@ -727,6 +749,7 @@ class RustBufferStream
 
   def read_TypeInspected
     Inspected.new(
+      name: read_string,
       holders: read_SequenceTypeHolderDetails,
       waiters: read_i64
     )
@@ -878,6 +901,22 @@ class RustBufferStream
 
     count.times do
       items.append read_TypeHolderDetails
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for TypeInspected.
+
+  def read_SequenceTypeInspected
+    count = unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append read_TypeInspected
     end
 
     items
@@ -1047,6 +1086,7 @@ class RustBufferBuilder
   # The Record type Inspected.
 
   def write_TypeInspected(v)
+    self.write_string(v.name)
     self.write_SequenceTypeHolderDetails(v.holders)
     self.write_i64(v.waiters)
   end
@@ -1157,6 +1197,16 @@ class RustBufferBuilder
 
     items.each do |item|
       self.write_TypeHolderDetails(item)
+    end
+  end
+
+  # The Sequence<T> type for TypeInspected.
+
+  def write_SequenceTypeInspected(items)
+    pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      self.write_TypeInspected(item)
     end
   end
 
@@ -1533,6 +1583,10 @@ module UniFFILib
     [:int64, RustBuffer.by_value, ],
     :uint64
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_list_locks,
+    [:int64, RustBuffer.by_value, :int64, ],
+    :uint64
+
   attach_function :uniffi_fencelock_uniffi_fn_func_keep_measurements,
     [:int8, RustCallStatus.by_ref],
     :void
@@ -1805,6 +1859,10 @@ module UniFFILib
     [],
     :uint16
 
+  attach_function :uniffi_fencelock_uniffi_checksum_func_list_locks,
+    [],
+    :uint16
+
   attach_function :uniffi_fencelock_uniffi_checksum_func_keep_measurements,
     [],
     :uint16
@@ -2017,14 +2075,18 @@ end
 
   # Record type Inspected
 class Inspected
-  attr_reader :holders, :waiters
+  attr_reader :name, :holders, :waiters
 
-  def initialize(holders:, waiters:)
+  def initialize(name:, holders:, waiters:)
+    @name = name
     @holders = holders
     @waiters = waiters
   end
 
   def ==(other)
+    if @name != other.name
+      return false
+    end
     if @holders != other.holders
       return false
     end
@@ -2397,6 +2459,29 @@ def self.inspect(client, name)
       :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
       Proc.new { |v| v.consume_into_TypeInspected },
+    CallFailed
+    )
+end
+
+
+
+def self.list_locks(client, pattern, limit)
+    client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
+
+
+    pattern = ::FencelockCalls::uniffi_utf8(pattern)
+
+
+    limit = ::FencelockCalls::uniffi_in_range(limit, "i64", -2**63, 2**63)
+
+
+  ::FencelockCalls.uniffi_rust_call_async(
+      UniFFILib.uniffi_fencelock_uniffi_fn_func_list_locks(client,RustBuffer.alloc_from_string(pattern),limit),
+      :ffi_fencelock_uniffi_rust_future_poll_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_cancel_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
+      :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
+      Proc.new { |v| v.consume_into_SequenceTypeInspected },
     CallFailed
     )
 end

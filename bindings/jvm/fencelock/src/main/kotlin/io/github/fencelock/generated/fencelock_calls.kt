@@ -703,6 +703,8 @@ internal object IntegrityCheckingUniffiLib {
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_inspect(
     ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_list_locks(
+    ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_keep_measurements(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_library_version(
@@ -749,6 +751,8 @@ internal object UniffiLib {
     external fun uniffi_fencelock_uniffi_fn_func_await_change(`client`: Long,`name`: RustBuffer.ByValue,`known`: RustBuffer.ByValue,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_inspect(`client`: Long,`name`: RustBuffer.ByValue,
+    ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_list_locks(`client`: Long,`pattern`: RustBuffer.ByValue,`limit`: Long,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_keep_measurements(`isOn`: Byte,uniffi_out_err: UniffiRustCallStatus,
     ): Unit
@@ -910,6 +914,9 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 26005) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_list_locks() and 0xFFFF) != 36121) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_measurements() and 0xFFFF) != 9250) {
@@ -1541,6 +1548,11 @@ public object FfiConverterTypeHolderDetails: FfiConverterRustBuffer<HolderDetail
  */
 data class Inspected (
     /**
+     * The lock's name.
+     */
+    val `name`: kotlin.String
+    ,
+    /**
      * The holders; empty if the lock was free.
      */
     val `holders`: List<HolderDetails>
@@ -1565,17 +1577,20 @@ data class Inspected (
 public object FfiConverterTypeInspected: FfiConverterRustBuffer<Inspected> {
     override fun read(buf: ByteBuffer): Inspected {
         return Inspected(
+            FfiConverterString.read(buf),
             FfiConverterSequenceTypeHolderDetails.read(buf),
             FfiConverterLong.read(buf),
         )
     }
 
     override fun allocationSize(value: Inspected) = (
+            FfiConverterString.allocationSize(value.`name`) +
             FfiConverterSequenceTypeHolderDetails.allocationSize(value.`holders`) +
             FfiConverterLong.allocationSize(value.`waiters`)
     )
 
     override fun write(value: Inspected, buf: ByteBuffer) {
+            FfiConverterString.write(value.`name`, buf)
             FfiConverterSequenceTypeHolderDetails.write(value.`holders`, buf)
             FfiConverterLong.write(value.`waiters`, buf)
     }
@@ -2087,6 +2102,34 @@ public object FfiConverterSequenceTypeHolderDetails: FfiConverterRustBuffer<List
 /**
  * @suppress
  */
+public object FfiConverterSequenceTypeInspected: FfiConverterRustBuffer<List<Inspected>> {
+    override fun read(buf: ByteBuffer): List<Inspected> {
+        val len = buf.getInt()
+        return List<Inspected>(len) {
+            FfiConverterTypeInspected.read(buf)
+        }
+    }
+
+    override fun allocationSize(value: List<Inspected>): ULong {
+        val sizeForLength = 4UL
+        val sizeForItems = value.map { FfiConverterTypeInspected.allocationSize(it) }.sum()
+        return sizeForLength + sizeForItems
+    }
+
+    override fun write(value: List<Inspected>, buf: ByteBuffer) {
+        buf.putInt(value.size)
+        value.iterator().forEach {
+            FfiConverterTypeInspected.write(it, buf)
+        }
+    }
+}
+
+
+
+
+/**
+ * @suppress
+ */
 public object FfiConverterSequenceTypeInstrumentDetails: FfiConverterRustBuffer<List<InstrumentDetails>> {
     override fun read(buf: ByteBuffer): List<InstrumentDetails> {
         val len = buf.getInt()
@@ -2369,6 +2412,27 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
         { future -> UniffiLib.ffi_fencelock_uniffi_rust_future_free_rust_buffer(future) },
         // lift function
         { FfiConverterTypeInspected.lift(it) },
+        // Error FFI converter
+        CallFailed.ErrorHandler,
+    )
+    }
+
+        /**
+         * Returns the first `limit` locks in use whose names match a pattern with `*` and `?`.
+         */
+    @Throws(CallFailed::class)
+    @Suppress("ASSIGNED_BUT_NEVER_ACCESSED_VARIABLE")
+     suspend fun `listLocks`(`client`: kotlin.Long, `pattern`: kotlin.String, `limit`: kotlin.Long) : List<Inspected> {
+        return uniffiRustCallAsync(
+        UniffiLib.uniffi_fencelock_uniffi_fn_func_list_locks(
+        FfiConverterLong.lower(`client`),
+        FfiConverterString.lower(`pattern`),
+        FfiConverterLong.lower(`limit`),),
+        { future, callback, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_poll_rust_buffer(future, callback, continuation) },
+        { future, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_complete_rust_buffer(future, continuation) },
+        { future -> UniffiLib.ffi_fencelock_uniffi_rust_future_free_rust_buffer(future) },
+        // lift function
+        { FfiConverterSequenceTypeInspected.lift(it) },
         // Error FFI converter
         CallFailed.ErrorHandler,
     )
