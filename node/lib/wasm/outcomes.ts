@@ -11,6 +11,8 @@ const NUMBERS_PER_OUTCOME = 5;
 
 export class Outcomes {
     #events: [Session, ModuleEvent[]][] = [];
+    /** The grants among those events that are still to be handled, by their operations. */
+    readonly #grants = new Map<number, ModuleEvent>();
     /** Five numbers per outcome: the operation, 1 if a lease was granted, the lease, its fencing token, and the ms that it waited. */
     #numbers: number[] = [];
     #nonNumericOutcomes: [number: number, failed: boolean, outcome: unknown][] = [];
@@ -33,7 +35,21 @@ export class Outcomes {
 
     addEvents(session: Session, events: ModuleEvent[]): void {
         this.#events.push([session, events]);
+        for (const event of events) {
+            if (event.kind === Kind.ACQUIRED) {
+                this.#grants.set(event.of, event);
+            }
+        }
         this.#scheduleDelivery();
+    }
+
+    /** Handles the grant of this operation now, if one is queued. */
+    handleGrant(session: Session, number: number): void {
+        const grant = this.#grants.get(number);
+        if (grant !== undefined) {
+            this.#grants.delete(number);
+            this.handleEvent(session, grant);
+        }
     }
 
     addGrant(number: number, lease: number, fence: number, waited: number): void {
@@ -59,6 +75,8 @@ export class Outcomes {
                 if (event.kind === Kind.LOG) {
                     const record = { ...(event.payload as Native.RecordParts), level: LEVELS[event.detail] };
                     this.#nonNumericOutcomes.push([0, false, record]);
+                } else if (event.kind === Kind.ACQUIRED) {
+                    this.handleGrant(session, event.of);
                 } else {
                     this.handleEvent(session, event);
                 }

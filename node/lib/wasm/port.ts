@@ -189,7 +189,11 @@ export class Port implements Native.Port, SessionListener {
     cancel(number: number): void {
         const operation = this.#takePending(number);
         operation?.cancel?.();
-        operation?.session?.begin((wasm, now) => wasm.give_up(number, now), true);
+        if (operation?.session !== undefined) {
+            operation.session.begin((wasm, now) => wasm.give_up(number, now), true);
+            // A grant that is on its way must be released before the caller can try the lock again.
+            this.#outcomes.handleGrant(operation.session, number);
+        }
     }
 
     /** Removes a pending operation and returns it; `undefined` if it has ended or was cancelled. */
