@@ -175,7 +175,14 @@ impl Script {
             }
             Crowd::Holders => {
                 let is_shared = !servers.profile().unsupported.contains(&Feature::Readers);
-                self.acquire(ms(500), locks, 120_000, Wish::Hold { is_shared });
+                // A session may last only 10 s, and the servers can't renew all leases that often.
+                let part = if servers.profile().handover == Handover::Session { 4 } else { 1 };
+                self.acquire(
+                    ms(500),
+                    &locks[..locks.len() / part],
+                    120_000,
+                    Wish::Hold { is_shared },
+                );
                 self.steps.push((SLOW_AT, Step::BreakConnections));
             }
         }

@@ -37,7 +37,8 @@ pub(super) struct Unsent {
     expiry: Moment,
     /// The time for the response, which counts from when the request is sent.
     timeout: Duration,
-    /// The deadline that the request would have had without the backlog.
+    /// The deadline that the request would have had without the backlog. For a renewal, when half of its
+    /// lease is over.
     deadline: Moment,
     /// When the request's caller stops waiting.
     send_by: Moment,
@@ -86,15 +87,14 @@ impl Flow {
         Some(unsent)
     }
 
-    /// The renewal whose lease expires first: its id, its claim and that expiry.
+    /// The renewal whose lease expires first: its id, its claim and its deadline.
     fn first_renewal(&self, server: usize) -> Option<(RequestId, &Arc<Claim>, Moment)> {
         let id = self.servers[server].first(Priority::Renewal)?;
-        self.unsent.get(&id).and_then(|of| Some((id, of.renewed()?, of.expiry)))
+        self.unsent.get(&id).and_then(|of| Some((id, of.renewed()?, of.deadline)))
     }
 
     fn next(&self, server: usize, now: Moment) -> Option<RequestId> {
-        let first = self.first_renewal(server);
-        let is_late = first.is_some_and(|(_, claim, expiry)| expiry.since(now) < claim.ttl() / 2);
+        let is_late = self.first_renewal(server).is_some_and(|(.., deadline)| deadline < now);
         self.servers[server].next(is_late, now)
     }
 }
@@ -147,7 +147,8 @@ impl Client {
             inspection,
         };
         if let Some(claim) = unsent.renewed().filter(|_| !is_active(PlantedBug::RenewalsUnsorted)) {
-            unsent.expiry = self.machine.expiry_of(claim);
+            let (expiry, lasts) = self.machine.expiry_of(claim);
+            (unsent.expiry, unsent.deadline) = (expiry, expiry - lasts / 2);
         }
         self.flow.0.insert(id, unsent, self.now);
     }

@@ -12,6 +12,7 @@ mod window;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 
@@ -148,8 +149,9 @@ impl Client {
     fn take_permit(&mut self, id: RequestId, request: &Request, at: usize, priority: Priority) {
         let (cost, sent) = (self.cost_of(request), self.now);
         let Some(entry) = self.requests.get_mut(id) else { return };
-        let Server { in_flight, served, .. } = &mut self.flow.0.servers[at];
+        let Server { in_flight, served, window, quiet_since, .. } = &mut self.flow.0.servers[at];
         let (ahead, served) = (in_flight.iter().sum(), *served);
+        let earlier_latency = if *quiet_since == sent { window.latency } else { Duration::ZERO };
         in_flight[priority as usize] += cost;
         entry.permit.0 = Some(Permit {
             server: at,
@@ -158,6 +160,7 @@ impl Client {
             ahead,
             served,
             sent,
+            earlier_latency,
             is_join_on_lane: false,
         });
     }

@@ -1,8 +1,9 @@
 //! Decides which request goes to a server next.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::window::{Sizes, Window};
+use super::window::{Sizes, Window, scale};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::ServerId;
@@ -28,6 +29,9 @@ pub(in crate::client) struct Permit {
     /// The value of [`Server::served`] at that moment.
     pub(super) served: usize,
     pub(super) sent: Moment,
+    /// How long the response took that made room for this request. Others may have come with it, which
+    /// the server did not serve after `sent`.
+    pub(super) earlier_latency: Duration,
     /// Whether the request is a waiter's first attempt, on the lane of an event loop.
     pub(super) is_join_on_lane: bool,
 }
@@ -129,6 +133,7 @@ impl Server {
             None => {
                 (self.quiet_since, self.failure) = (now, None);
                 self.served = self.served.wrapping_add(permit.cost);
+                let served = scale(served, time.max(permit.earlier_latency), time);
                 self.window.measure(permit.ahead, served + permit.cost, time, now);
             }
         }

@@ -61,15 +61,13 @@ impl Window {
     pub(super) fn measure(&mut self, ahead: usize, served: usize, latency: Duration, now: Moment) {
         // The round trip must be able to rise: a smaller window does not help against distance, or
         // against the load of other clients.
-        if ahead < self.sizes.min || latency < self.round_trip {
+        let size = self.size(now);
+        let is_unhindered = ahead == 0 || size == self.sizes.min && ahead < size;
+        if is_unhindered || latency < self.round_trip {
             self.round_trip = latency;
         }
         self.latency = latency;
-        let size = self.size(now);
-        let served_in = |time: Duration| {
-            let count = served as u128 * time.as_nanos() / latency.as_nanos().max(1);
-            usize::try_from(count).unwrap_or(usize::MAX)
-        };
+        let served_in = |time| scale(served, latency, time);
         let high = self.round_trip * 2 + HIGH_DELAY;
         let size = if latency > high {
             size.min(served_in(high))
@@ -93,6 +91,12 @@ impl Window {
         self.size = size.clamp(self.sizes.min, self.sizes.max);
         self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
     }
+}
+
+/// How many requests a server answers in `time`, if it has answered `count` in `measured`.
+pub(super) fn scale(count: usize, measured: Duration, time: Duration) -> usize {
+    let scaled = count as u128 * time.as_nanos() / measured.as_nanos().max(1);
+    usize::try_from(scaled).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

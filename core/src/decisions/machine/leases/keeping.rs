@@ -170,10 +170,10 @@ impl Machine {
         self.deadline_for(renewal_timeout(claims.iter().map(|claim| &**claim)))
     }
 
-    /// When the lease with this claim expires without a renewal.
-    pub(crate) fn expiry_of(&self, claim: &Claim) -> Moment {
+    /// When the lease with this claim expires, and how long it lasts after a renewal.
+    pub(crate) fn expiry_of(&self, claim: &Claim) -> (Moment, std::time::Duration) {
         let lease = self.leases.schedule.get(&claim.token).and_then(|id| self.leases.all.get(id));
-        lease.map_or(self.now, |lease| lease.state.until)
+        lease.map_or((self.now, claim.ttl()), |lease| (lease.state.until, lease.lasts))
     }
 
     /// Brings renewals up to date as they leave a backlog, and drops those whose leases have ended.
