@@ -150,14 +150,14 @@ impl Client {
         let (cost, sent) = (self.cost_of(request), self.now);
         let Some(entry) = self.requests.get_mut(id) else { return };
         let Server { in_flight, served, window, quiet_since, .. } = &mut self.flow.0.servers[at];
-        let (ahead, served) = (in_flight.iter().sum(), *served);
+        let (is_unhindered, served) = (window.is_unhindered(in_flight.iter().sum(), sent), *served);
         let earlier_latency = if *quiet_since == sent { window.latency } else { Duration::ZERO };
         in_flight[priority as usize] += cost;
         entry.permit.0 = Some(Permit {
             server: at,
             priority,
             cost,
-            ahead,
+            is_unhindered,
             served,
             sent,
             earlier_latency,

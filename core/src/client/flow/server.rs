@@ -24,9 +24,9 @@ pub(in crate::client) struct Permit {
     pub(super) server: usize,
     pub(super) priority: Priority,
     pub(super) cost: usize,
-    /// The cost of the requests that were in flight when this one was sent.
-    pub(super) ahead: usize,
-    /// The value of [`Server::served`] at that moment.
+    /// See [`Window::is_unhindered`].
+    pub(super) is_unhindered: bool,
+    /// The value of [`Server::served`] when the request was sent.
     pub(super) served: usize,
     pub(super) sent: Moment,
     /// How long the response took that made room for this request. Others may have come with it, which
@@ -134,7 +134,7 @@ impl Server {
                 (self.quiet_since, self.failure) = (now, None);
                 self.served = self.served.wrapping_add(permit.cost);
                 let served = scale(served, time.max(permit.earlier_latency), time);
-                self.window.measure(permit.ahead, served + permit.cost, time, now);
+                self.window.measure(permit.is_unhindered, served + permit.cost, time, now);
             }
         }
     }

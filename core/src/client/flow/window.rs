@@ -56,13 +56,22 @@ impl Window {
         self.size = self.size.min(self.sizes.initial);
     }
 
-    /// Learns from the response to a request that was sent with `ahead` others in flight. Meanwhile the
-    /// server has `served` this many, which is fewer if the request has overtaken some.
-    pub(super) fn measure(&mut self, ahead: usize, served: usize, latency: Duration, now: Moment) {
-        // The round trip must be able to rise: a smaller window does not help against distance, or
-        // against the load of other clients.
+    /// Whether the response to a request that is sent now, behind `ahead` others, shows the round trip.
+    /// That must be able to rise: a small window does not help against distance, or against the load
+    /// of other clients.
+    pub(super) fn is_unhindered(&self, ahead: usize, now: Moment) -> bool {
+        ahead == 0 || ahead < self.sizes.min && self.size(now) == self.sizes.min
+    }
+
+    /// Learns from a response. Since its request was sent, the server has `served` this many.
+    pub(super) fn measure(
+        &mut self,
+        is_unhindered: bool,
+        served: usize,
+        latency: Duration,
+        now: Moment,
+    ) {
         let size = self.size(now);
-        let is_unhindered = ahead == 0 || size == self.sizes.min && ahead < size;
         if is_unhindered || latency < self.round_trip {
             self.round_trip = latency;
         }
@@ -111,7 +120,7 @@ mod tests {
         for _ in 0..rounds {
             for ahead in 0..window.size(START) {
                 let micros = round_trip_ms * 1000 + (ahead as u64 + 1) * 1_000_000 / rate;
-                window.measure(ahead, ahead + 1, Duration::from_micros(micros), START);
+                window.measure(ahead == 0, ahead + 1, Duration::from_micros(micros), START);
             }
         }
         window.size(START)
@@ -148,7 +157,7 @@ mod tests {
         let mut window = Window::new(Sizes::default());
         size_after(&mut window, 9, 1, 100_000);
         let at = |tenths: u64| START + Duration::from_millis(100 * tenths);
-        (0..10).for_each(|time| window.measure(0, 1, Duration::from_millis(1), at(time)));
+        (0..10).for_each(|time| window.measure(true, 1, Duration::from_millis(1), at(time)));
         assert_eq!(window.size(at(10)), 64);
     }
 }
