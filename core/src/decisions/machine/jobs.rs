@@ -19,6 +19,8 @@ use crate::protocol::Holder;
 
 /// The shortest wait for the end of a recovery pause, as a server rounds the time that is left.
 const MIN_PAUSE_WAIT: Duration = Duration::from_millis(10);
+/// The longest such wait, as an administrator or a step of the clock can end a pause early.
+const MAX_PAUSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The purpose of an acquire's request about a done marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -115,7 +117,10 @@ impl Machine {
         else {
             return false;
         };
-        let at = self.now + left.max(MIN_PAUSE_WAIT);
+        if within < (self.now + left).since(acquire.since) {
+            return false;
+        }
+        let at = self.now + left.clamp(MIN_PAUSE_WAIT, MAX_PAUSE_WAIT);
         let Some(within) = within.checked_sub(at.since(acquire.since)) else { return false };
         let timer = self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
         acquire.wait_limit = WaitLimit::Once(within);

@@ -170,6 +170,11 @@ fn a_due_job_makes_its_attempt_at_the_end_of_a_pause() {
     let mut stage = Stage::periodic();
     stage.pause_ends = stage.now + TTL;
     assert!(stage.serve().is_none());
+    // The pause ends earlier than the server has announced.
+    stage.pause_ends = stage.now + Duration::from_millis(1500);
+    stage.now = stage.machine.poll_timeout();
+    stage.machine.handle_timeout(stage.now);
+    assert!(stage.serve().is_none());
     assert_eq!(stage.machine.poll_timeout(), stage.pause_ends);
     stage.now = stage.pause_ends;
     stage.machine.handle_timeout(stage.now);
