@@ -79,7 +79,7 @@ const REGRESSIONS: [(&str, &str, &str); 8] = [
         "late renewals",
         "acquire:A1 execute:A.4 receive:A.4 advance slow-requests:A.2 advance execute:A.6 \
          release:A1 stall:A advance advance execute:A.2 acquire:B1 execute:B.4 resume:A \
-         receive:A.2 execute:A.8 receive:A.8 receive:B.4 advance",
+         execute:A.8 receive:A.8 receive:B.4 advance",
     ),
     (
         "a resumed attempt overtakes the release of its own lease",

@@ -84,6 +84,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 552, "a renewal restored a lease after its release"),
     ("redis", 601, "a server whose address moved during a reconnect passed for a proxy"),
     ("sentinel", 10_365, "a cancelled attempt kept a silent connection open for a late acquire"),
+    ("pooler", 831_000_341, "a due job missed the early end of a recovery pause"),
+    ("kubernetes", 830_000_723, "the checks missed that a slow etcd delays a join past its grant"),
 ];
 
 #[test]

@@ -51,7 +51,7 @@ fn finds_a_history_that_misses_a_fail_over_there_and_back() {
 fn finds_a_restored_slot_that_is_given_out_again() {
     let plans =
         plans("redis", &[RecoveryPause, Slots], &[("restart-empty", 0), ("flush-scripts", 10)]);
-    let bug = Bug::Script("reclaim", "for gap = 0, top do", "for gap = 0, -1 do");
+    let bug = Bug::Script("reclaim", "for gap = count, slot - 1 do", "for gap = 0, -1 do");
     assert_finds(bug, Rule::Exclusion, plans);
 }
 

@@ -97,7 +97,7 @@ impl Kubernetes {
             }
             "slow-etcd" => {
                 extend(&mut troubles.slow_until, until);
-                lasting
+                Disturbance { delays_requests: true, ..lasting }
             }
             "lagging-watches" => {
                 extend(&mut troubles.lagging_until, until);
