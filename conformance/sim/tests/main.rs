@@ -86,6 +86,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("sentinel", 10_365, "a cancelled attempt kept a silent connection open for a late acquire"),
     ("pooler", 831_000_341, "a due job missed the early end of a recovery pause"),
     ("kubernetes", 830_000_723, "the checks missed that a slow etcd delays a join past its grant"),
+    ("proxy", 840_001_105, "the cancel of a first attempt was given up in a proxy's outage"),
 ];
 
 #[test]

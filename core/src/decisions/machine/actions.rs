@@ -41,7 +41,7 @@ pub(crate) enum ReplyTo {
     /// A caller's attempt at a lock.
     Attempt { caller: Caller, claim: Arc<Claim> },
     /// The cancel of an attempt whose caller gave up.
-    Cancel { claim: Arc<Claim>, request_id: u64 },
+    Cancel { claim: Arc<Claim>, request_id: u64, may_be_queued: bool },
     /// A wait loop's request to join a lock's queue, or to poll its waiters.
     Wait { name: Arc<str>, task: WaitTask },
     /// The replication of a new lease.

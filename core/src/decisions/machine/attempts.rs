@@ -268,13 +268,15 @@ impl Machine {
         &mut self,
         claim: Arc<Claim>,
         request_id: u64,
+        may_be_queued: bool,
         response: &Result<Response>,
     ) {
         let undo = Undo::Cancel(request_id);
         if matches!(response, Ok(Response::Done | Response::Attempt(Answer::Busy { .. }))) {
             return self.handle_undone(undo, &claim.name);
         }
-        let withdrawal = Withdrawal::new(claim.ttl(), true, self.now);
+        let begin = if may_be_queued { Withdrawal::of_waiter } else { Withdrawal::new };
+        let withdrawal = begin(claim.ttl(), true, self.now);
         self.continue_withdrawal(claim, withdrawal, undo);
     }
 
@@ -287,7 +289,11 @@ impl Machine {
             self.withdraw(claim, false, self.now);
         } else if let Some(request_id) = request_id {
             self.unconfirmed.add(&claim.name, Undo::Cancel(request_id));
-            let reply_to = ReplyTo::Cancel { claim: claim.clone(), request_id };
+            let reply_to = ReplyTo::Cancel {
+                claim: claim.clone(),
+                request_id,
+                may_be_queued: waiter.is_some(),
+            };
             self.actions.push_back(Action::Cancel { request_id, reply_to });
             if is_retry {
                 // The first request may reach the server after the cancel.

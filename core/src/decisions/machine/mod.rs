@@ -281,8 +281,8 @@ impl Machine {
             ReplyTo::Attempt { caller, claim } => {
                 self.handle_attempt_response(caller, &claim, response);
             }
-            ReplyTo::Cancel { claim, request_id } => {
-                self.handle_attempt_cancelled(claim, request_id, &response);
+            ReplyTo::Cancel { claim, request_id, may_be_queued } => {
+                self.handle_attempt_cancelled(claim, request_id, may_be_queued, &response);
             }
             ReplyTo::Wait { name, task } => self.handle_wait_response(&name, task, response),
             ReplyTo::Replicate { caller, lease } => {

@@ -144,7 +144,11 @@ impl Machine {
                     if planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased)
                         && let Some(request_id) = attempt.request_id
                     {
-                        let reply_to = ReplyTo::Cancel { claim: claim.clone(), request_id };
+                        let reply_to = ReplyTo::Cancel {
+                            claim: claim.clone(),
+                            request_id,
+                            may_be_queued: true,
+                        };
                         self.actions.push_back(super::Action::Cancel { request_id, reply_to });
                     }
                     let lease = self.create_lease(
