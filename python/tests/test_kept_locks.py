@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -209,6 +210,29 @@ def test_a_shared_lease_warns_if_it_outlasts_the_transaction_without_its_limits(
         lease = client.lock("a", **second).acquire()
     lease.release()
     assert caplog.text.count("without its own max_hold") == warns
+
+
+def test_a_shared_lease_warns_if_another_call_has_lifted_its_limit(
+    client: fencelock.Client, caplog: Log
+) -> None:
+    with transaction.atomic():
+        keep(client, max_hold=100)
+        keep(client)
+        lease = client.lock("a", max_hold=100).acquire()
+    lease.release()
+    assert "without its own max_hold" in caplog.text
+
+
+def test_a_lease_that_was_shared_in_another_context_is_in_no_scope_after_the_commit(
+    client: fencelock.Client,
+) -> None:
+    with transaction.atomic():
+        keep(client)
+        lease = contextvars.copy_context().run(client.lock("a").acquire)
+    with pytest.raises(fencelock.AcquireTimeoutError) as raised:
+        client.locked("a", timeout=0.01)(lambda: None)()
+    assert not isinstance(raised.value, fencelock.WouldDeadlockError)
+    lease.release()
 
 
 def test_a_shared_lease_reports_its_loss(client: fencelock.Client) -> None:

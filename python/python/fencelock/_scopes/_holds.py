@@ -37,6 +37,8 @@ class Hold:
     """Whether no call is running, and the lease was still held when the last one ended."""
     has_scope: bool = True
     """Whether the lease is in a scope, so that a wait of the transaction's thread is refused."""
+    longest_limit: float = 0.0
+    """The longest `max_hold` of the further uses, in seconds; infinite if one has lifted it."""
     given_up_at: float | None = None
     """The monotonic time at which a stalled wait has released the lease."""
     loss: LockLostError | None = None
@@ -72,8 +74,8 @@ class Hold:
         return held.renew == lock.renew and (lock.renew or held.ttl == lock.ttl)
 
     def _has_limits_of(self, lock: Lock) -> bool:
-        is_longer = (self.lease._lock.max_hold or inf) > (lock.max_hold or inf)
-        return self._expires_like(lock) and not is_longer
+        limit = max(self.lease._lock.max_hold or inf, self.longest_limit)
+        return self._expires_like(lock) and limit <= (lock.max_hold or inf)
 
     def check(self) -> None:
         """Raises `LockLostError` if the lease has ended in a way that forbids the commit."""
@@ -93,6 +95,7 @@ class Hold:
     def restart_limits(self, lock: LockBase[Any]) -> None:
         """Gives a further use by `lock` the full `max_hold` and TTL."""
         self.lease._native.restart_limits(lock.max_hold)
+        self.longest_limit = max(self.longest_limit, lock.max_hold or inf)
         if not self.lease._lock.renew:
             with suppress(LockLostError):
                 self.lease.renew()
@@ -103,7 +106,8 @@ class Hold:
         if needs_scope and not self.has_scope:
             begin_scope(self.lease, current_caller())
             self.has_scope = True
-        elif not needs_scope and self.has_scope and self.borrowers:
+        elif not needs_scope and self.borrowers:
+            # An earlier call may have ended the scope only in a copy of this context.
             end_scope(self.lease)
             self.has_scope = False
 
