@@ -109,6 +109,10 @@ var contextCalls = map[string]func(p pausable) contextCall{
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(p.Inspect(ctx, "a")) }
 	},
+	"Client.List": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.List(ctx, "*", 0)) }
+	},
 	"Client.ForceRelease": func(p pausable) contextCall {
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(p.ForceRelease(ctx, "a")) }
