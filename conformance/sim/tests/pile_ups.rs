@@ -22,6 +22,12 @@ fn no_crowd_costs_a_lease() {
 }
 
 #[test]
+fn resent_and_batched_requests_do_not_pass_for_a_distant_server() {
+    let plans = [39, 810_000_021, 8_521_000_026].map(|seed| Plan::new(seed, None));
+    assert_no_rule_is_broken(plans.into_iter().map(|plan| plan.under(Load::PileUp)));
+}
+
+#[test]
 fn faults_break_no_rule_of_safety_if_most_requests_wait_in_a_backlog() {
     let plans = (seed()..).map(|seed| Plan::new(seed, None).under(Load::SmallWindow));
     assert_no_rule_is_broken(plans.take(30));

@@ -133,8 +133,10 @@ impl Server {
             None => {
                 (self.quiet_since, self.failure) = (now, None);
                 self.served = self.served.wrapping_add(permit.cost);
+                // A request that was sent again, as for a missing script, has waited behind others.
+                let is_unhindered = permit.is_unhindered && served < self.window.sizes.min;
                 let served = scale(served, time.max(permit.earlier_latency), time);
-                self.window.measure(permit.is_unhindered, served + permit.cost, time, now);
+                self.window.measure(is_unhindered, served + permit.cost, time, now);
             }
         }
     }

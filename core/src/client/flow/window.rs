@@ -32,7 +32,7 @@ impl Default for Sizes {
 
 #[derive(Clone, Debug)]
 pub(super) struct Window {
-    sizes: Sizes,
+    pub(super) sizes: Sizes,
     size: usize,
     size_expires: Moment,
     /// How long a response takes with few requests ahead of it.
