@@ -46,6 +46,9 @@ impl Statement {
         if sql.starts_with("SELECT coalesce((SELECT fencelock.adopt($1, $2, $3, $4, k.token, ") {
             return Self::Function("supersede".into());
         }
+        if sql.starts_with("SELECT CASE WHEN fencelock.reclaim(") {
+            return Self::Function("release_before_reclaim".into());
+        }
         let call = sql.strip_prefix("SELECT fencelock.");
         let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));
         if let Some((function, _)) = call.and_then(|call| call.split_once('(')) {

@@ -233,37 +233,24 @@ impl PostgresService {
         sent: bool,
         deadline: Moment,
     ) -> Result<Released> {
-        let was_reclaimed = self.context.grants.was_reclaimed(&claim.token);
-        let fence = self.context.grants.take(&claim.token).map_or(0, |grant| grant.fence);
+        let grant = self.context.grants.end(&claim.token);
+        let release = || match grant {
+            Some((grant, true)) => self.commands.release_before_reclaim(claim, grant),
+            _ => self.commands.release(claim, grant.map_or(0, |(grant, _)| grant.fence)),
+        };
         let mut tries = Tries::new(sent);
         loop {
-            let result =
-                self.call_with_retry(|| self.commands.release(claim, fence), deadline).await;
+            let result = self.call_with_retry(release, deadline).await;
             if now() >= deadline || !tries.again(&result) {
-                if was_reclaimed {
-                    self.undo_late_reclaims(claim);
-                }
                 return tries.read(result.and_then(|reply| read_release(&reply)));
             }
         }
     }
 
-    /// Cancels a released lease later. A copy of its reclaim may still be on the spare link or on a
-    /// broken one, and the server has no record of the release that would refuse it.
-    fn undo_late_reclaims(self: &Arc<Self>, claim: &Arc<Claim>) {
-        let (service, claim) = (self.clone(), claim.clone());
-        spawn(async move {
-            let cancel = |deadline| Box::pin(service.cancel(&claim, deadline)) as _;
-            // A closing client does not wait for this precaution.
-            let unawaited = InFlight::default().guard();
-            withdraw(&claim, Withdrawal::late(claim.ttl(), now()), unawaited, cancel).await;
-        });
-    }
-
     pub(super) async fn cancel(&self, claim: &Claim, deadline: Moment) -> Result<()> {
         let reply = self.call_with_retry(|| self.commands.cancel(claim), deadline).await;
         // A grant notification may have arrived just before the reply.
-        self.context.grants.take(&claim.token);
+        self.context.grants.end(&claim.token);
         reply.map(drop)
     }
 }
@@ -314,7 +301,7 @@ impl Drop for CancelOnDrop<'_> {
             let straggles =
                 acquire.outcome().await.is_err_and(|failure| failure.error.is_ambiguous());
             let is_cancelled = cancel.outcome().await.is_ok();
-            service.context.grants.take(&claim.token);
+            service.context.grants.end(&claim.token);
             if straggles || !is_cancelled {
                 let withdrawal = Withdrawal::new(claim.ttl(), straggles, now());
                 let cancel = |deadline| Box::pin(service.cancel(&claim, deadline)) as _;

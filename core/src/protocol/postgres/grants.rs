@@ -15,11 +15,18 @@ use crate::protocol::tasks::now;
 #[derive(Debug, Default)]
 pub(super) struct Grants(Mutex<GrantMap>);
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Entry {
     grant: Granted,
     over: Moment,
-    was_reclaimed: bool,
+    is_reclaiming: bool,
+    is_released: bool,
+}
+
+impl Entry {
+    fn may_be_held(&self, now: Moment) -> bool {
+        self.over > now && !self.is_released
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,7 +44,8 @@ impl Grants {
             known.grants.retain(|_, entry| entry.over > now);
             known.tidy_at = 2 * known.grants.len() + 16;
         }
-        known.grants.insert(token, Entry { grant, over: now + ttl, was_reclaimed: false });
+        let entry = Entry { grant, over: now + ttl, is_reclaiming: false, is_released: false };
+        known.grants.insert(token, entry);
     }
 
     /// Records a renewal that happened no later than now.
@@ -50,28 +58,30 @@ impl Grants {
     /// Returns a token's grant, unless its lease has certainly ended.
     pub(super) fn get(&self, token: &Token) -> Option<Granted> {
         let known = self.0.lock();
-        known.grants.get(token).filter(|entry| entry.over > now()).map(|entry| entry.grant)
+        known.grants.get(token).filter(|entry| entry.may_be_held(now())).map(|entry| entry.grant)
     }
 
-    /// Records that a request may restore this lease on the server.
-    pub(super) fn note_reclaim(&self, token: &Token) {
+    /// Records whether a reclaim of this lease lacks its response.
+    pub(super) fn set_reclaiming(&self, token: &Token, is_reclaiming: bool) {
         if let Some(entry) = self.0.lock().grants.get_mut(token) {
-            entry.was_reclaimed = true;
+            entry.is_reclaiming = is_reclaiming;
         }
     }
 
-    pub(super) fn was_reclaimed(&self, token: &Token) -> bool {
-        self.0.lock().grants.get(token).is_some_and(|entry| entry.was_reclaimed)
-    }
-
-    /// Removes a grant, so that it is never reclaimed.
-    pub(super) fn take(&self, token: &Token) -> Option<Granted> {
-        self.0.lock().grants.remove(token).map(|entry| entry.grant)
+    /// Ends a grant, so that no further reclaim is sent. Returns it, and whether an earlier reclaim
+    /// may still reach the server. In that case, a retry of the release gets the same result.
+    pub(super) fn end(&self, token: &Token) -> Option<(Granted, bool)> {
+        let grants = &mut self.0.lock().grants;
+        let entry @ Entry { grant, is_reclaiming, .. } = grants.remove(token)?;
+        if is_reclaiming {
+            grants.insert(*token, Entry { is_released: true, ..entry });
+        }
+        Some((grant, is_reclaiming))
     }
 
     /// Whether any lease may still be held.
     pub(super) fn any(&self) -> bool {
         let now = now();
-        self.0.lock().grants.values().any(|entry| entry.over > now)
+        self.0.lock().grants.values().any(|entry| entry.may_be_held(now))
     }
 }

@@ -330,7 +330,7 @@ impl Task {
         let Some((message, ttl)) = read_message(text, &self.context.prefix) else { return };
         match &message {
             Signal::Granted { token, grant, .. } => self.context.grants.note(*token, *grant, ttl),
-            Signal::Ended { token, .. } => drop(self.context.grants.take(token)),
+            Signal::Ended { token, .. } => drop(self.context.grants.end(token)),
             _ => {}
         }
         signal(message);

@@ -139,7 +139,7 @@ impl PostgresService {
                 Response::Extended(claims.into_iter().zip(renewed).collect())
             }
             Request::LetLapse { claim } => {
-                self.context.grants.take(&claim.token);
+                self.context.grants.end(&claim.token);
                 Response::Done
             }
             Request::ForceRelease { name } => {

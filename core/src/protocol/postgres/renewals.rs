@@ -88,7 +88,7 @@ impl PostgresService {
             };
             match is_held {
                 Ok(true) => grants.prolong(&claim.token, claim.ttl()),
-                Ok(false) => drop(grants.take(&claim.token)),
+                Ok(false) => drop(grants.end(&claim.token)),
                 Err(_) => {}
             }
             renewed.push(is_held.map(|is_held| is_held.then(|| valid_until(sent, claim.ttl()))));
@@ -120,9 +120,11 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<bool> {
         let Some(grant) = self.context.grants.get(&claim.token) else { return Ok(false) };
-        self.context.grants.note_reclaim(&claim.token);
+        self.context.grants.set_reclaiming(&claim.token, true);
         let reclaim = || self.commands.reclaim(claim, grant);
         let outcome = self.lease_call(link, reclaim, claim.ttl_ms, deadline).await;
-        outcome.map(|reply| reply.text() == "1").map_err(Failure::into_error)
+        let reply = outcome.map_err(Failure::into_error)?;
+        self.context.grants.set_reclaiming(&claim.token, false);
+        Ok(reply.text() == "1")
     }
 }

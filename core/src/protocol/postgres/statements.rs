@@ -202,11 +202,23 @@ impl CommandBuilder {
     }
 
     pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
+        let sql = "SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)";
+        Call::unprepared(sql, self.lease_values(claim, grant)).urgent()
+    }
+
+    /// Releases a lease whose reclaim may arrive later. The server records the release only of a
+    /// lease that it knows, so this restores the lease first, in the same transaction.
+    pub(super) fn release_before_reclaim(&self, claim: &Claim, grant: Granted) -> Call {
+        let sql = "SELECT CASE WHEN fencelock.reclaim($1, $2, $3, $4, $5, $6) IS NOT NULL \
+            THEN fencelock.release($1, $2, $3) END";
+        Call::unprepared(sql, self.lease_values(claim, grant)).allow_late_arrival()
+    }
+
+    fn lease_values(&self, claim: &Claim, grant: Granted) -> [String; 6] {
         let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
         let (fence, ttl, slot) =
             (grant.fence.to_string(), claim.ttl_ms.to_string(), grant.slot.to_string());
-        let values = [name, text(&claim.token), fence, ttl, label, slot];
-        Call::unprepared("SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)", values).urgent()
+        [name, text(&claim.token), fence, ttl, label, slot]
     }
 
     pub(super) fn force_release(&self, name: &str) -> Call {

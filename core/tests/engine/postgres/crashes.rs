@@ -154,22 +154,38 @@ fn owners_claim_lost_slots_back() {
 }
 
 #[test]
-fn a_reclaim_that_arrives_after_the_release_is_undone() {
-    let site = CrashServer::new();
-    let owner = site.gated_client();
-    site.lose_later_commits(TTL);
-    let lease = lock(&owner).slots(2).acquire().unwrap();
-    site.crash();
-    assert_reclaimed(&site, &[&lease]);
-    let mut late = site.sql();
-    let (token, fence) = (late.text("SELECT token FROM fencelock.sharer"), lease.fence());
-    lease.release().unwrap();
-    // The restored slot must not end by itself while the test waits.
-    late.run(&format!(
-        "SELECT fencelock.reclaim('a', '{token}', {fence}, 25000, '', 0);
-        UPDATE fencelock.sharer SET until = until + 600000000, ttl = 625000"
-    ));
-    eventually("the slot is free", || site.fences("a").is_empty());
+fn a_reclaim_that_arrives_after_the_release_is_refused() {
+    let kinds: [fn(Lock) -> Lock; 3] =
+        [|lock| lock, |lock| lock.slots(2), |lock| lock.shared(true)];
+    for kind in kinds {
+        let site = CrashServer::new();
+        let owner = site.gated_client();
+        site.lose_later_commits(TTL);
+        let lease = kind(lock(&owner)).acquire().unwrap();
+        let token = site.sql().text(
+            "SELECT token FROM fencelock.sharer UNION SELECT token FROM fencelock.lock WHERE token > ''",
+        );
+        site.crash();
+        // The client's own reclaims have no effect, as if they were still on their way.
+        let mut late = site.sql();
+        late.run(
+            "CREATE SEQUENCE public.reclaims;
+            CREATE FUNCTION public.hold_up() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+            BEGIN PERFORM nextval('public.reclaims'); RAISE query_canceled; END $$;
+            CREATE TRIGGER hold_up BEFORE UPDATE ON fencelock.lock FOR EACH ROW
+            WHEN (current_query() LIKE 'SELECT fencelock.reclaim($1%') EXECUTE FUNCTION public.hold_up()",
+        );
+        site.open_gate();
+        eventually("a reclaim is sent", || {
+            late.text("SELECT is_called FROM public.reclaims") == "t"
+        });
+        lease.release().unwrap();
+
+        let (fence, ttl) = (lease.fence(), TTL.as_millis());
+        let reclaim = format!("SELECT fencelock.reclaim('a', '{token}', {fence}, {ttl}, '', 0)");
+        assert_eq!(late.text(&reclaim), "0");
+        assert!(is_paused(&lock(&site.direct_client())));
+    }
 }
 
 /// Crashes the server so that the first lease survives, but its release and the grant to the second

@@ -83,6 +83,9 @@ impl<'a> Transaction<'a> {
                 self.extend(&names, &tokens, &integers(2), &integers(3), truth(4))?
             }
             "reclaim" => self.reclaim(text(0), &claim(3, 4), integer(2), integer(5))?.to_owned(),
+            "release_before_reclaim" => {
+                return self.run("reclaim", values).and_then(|_| self.run("release", values));
+            }
             "force_release" => boolean(self.force_release(text(0))?),
             // The client has this as a statement of its own, around `force_release`.
             "release_holder" => {
