@@ -24,6 +24,8 @@ pub struct Call {
     /// Whether the call may reach the server after its connection was given up: it can't take a lock,
     /// not even from its holder by force, and can't prolong one.
     pub(super) may_arrive_late: bool,
+    /// Whether the call renews leases, so that its timeout restarts with each reply ahead of it.
+    pub(super) is_renewal: bool,
     /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
     pub(crate) asking: bool,
     pub(super) watermark: WatermarkKey,
@@ -46,6 +48,7 @@ impl Call {
             correlation_id: CorrelationId::Number(None),
             once: false,
             may_arrive_late: false,
+            is_renewal: false,
             asking: false,
             watermark: WatermarkKey::Absent,
         }

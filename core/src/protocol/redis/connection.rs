@@ -720,13 +720,16 @@ impl<T> ConnectionState<T> {
         if std::mem::take(&mut self.has_received) {
             self.alive_at = now;
         }
+        // A server that works off earlier requests is not silent, however late a request is.
+        let counts_replies = !planted_bug::is_active(PlantedBug::BusyServerSilent);
+        self.replied_at = if counts_replies { self.replied_at.min(now) } else { Moment::PAST };
         let is_dead = self.silence_limit() <= now;
         let mut late = Vec::new();
         let mut not_open = false;
         for request in &mut self.outstanding {
             let is_over = match &request.kind {
                 Kind::Script(call, _) if is_dead => !call.once || request.times.deadline <= now,
-                kind => kind.is_awaited() && request.times.deadline <= now,
+                kind => kind.is_awaited() && request.deadline(self.replied_at) <= now,
             };
             if !is_over {
                 continue;
@@ -737,9 +740,6 @@ impl<T> ConnectionState<T> {
             }
         }
         let oldest = self.outstanding.front().map(|request| request.times.sent);
-        // A server that works off earlier requests is not silent, however late this one is.
-        let counts_replies = !planted_bug::is_active(PlantedBug::BusyServerSilent);
-        self.replied_at = if counts_replies { self.replied_at.min(now) } else { Moment::PAST };
         let silent =
             oldest.is_some_and(|sent| now.since(sent.max(self.replied_at)) >= self.silence_limit);
         if not_open {
@@ -768,7 +768,8 @@ impl<T> ConnectionState<T> {
     /// Returns when to call [`expire`](Self::expire) next.
     pub fn next_deadline(&self) -> Moment {
         let awaited = self.outstanding.iter().filter(|request| request.kind.is_awaited());
-        awaited.map(|request| request.times.deadline).fold(self.silence_limit(), Moment::min)
+        let deadlines = awaited.map(|request| request.deadline(self.replied_at));
+        deadlines.fold(self.silence_limit(), Moment::min)
     }
 
     /// Whether a request that must not arrive late has no reply, even if the connection has ended

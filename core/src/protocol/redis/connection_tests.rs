@@ -195,6 +195,18 @@ fn a_late_request_costs_its_connection_only_if_the_replies_have_stopped() {
 }
 
 #[test]
+fn a_renewals_timeout_counts_from_the_last_reply_ahead_of_it() {
+    let (mut state, at) = (new_connection(), |ms| START + Duration::from_millis(ms));
+    let [ahead, last] = calls();
+    state.call(ahead, times(5), 1);
+    state.call(Call { is_renewal: true, ..last }, Times { sent: START, deadline: at(500) }, 2);
+    feed(&mut state, &marked("1"));
+    state.measure_round_trip(at(400));
+    assert_eq!((state.expire(at(500)), state.next_deadline()), (vec![], at(900)));
+    assert_eq!(state.expire(at(900)), [2]);
+}
+
+#[test]
 fn a_forgotten_script_is_sent_once_for_all_calls_in_flight() {
     let mut state = new_connection();
     state.expect_standalone();

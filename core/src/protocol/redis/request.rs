@@ -45,6 +45,16 @@ impl<T> Request<T> {
         let may_arrive_late = !matches!(&kind, Kind::Script(call, _) if !call.may_arrive_late);
         Self { id, times, kind, may_arrive_late }
     }
+
+    /// When the request times out, if the last reply on its connection came at `replied_at`. A renewal
+    /// waits while the server works off earlier requests, as its retry would only queue behind more.
+    pub(super) fn deadline(&self, replied_at: Moment) -> Moment {
+        let Times { sent, deadline } = self.times;
+        match &self.kind {
+            Kind::Script(call, _) if call.is_renewal => deadline + replied_at.since(sent),
+            _ => deadline,
+        }
+    }
 }
 
 /// One call that carries the requests behind it (`connection/bundles.rs`).

@@ -38,7 +38,9 @@ pub(super) fn script_call(
             }
         }
         Request::Waiters { name } if super::HAS_REPORTS => commands.waiters(name),
-        Request::Extend { claims } => renewal_call(commands, claims, is_split),
+        Request::Extend { claims } => {
+            Call { is_renewal: true, ..renewal_call(commands, claims, is_split) }
+        }
         Request::FenceRefresh { claim } => commands.refresh_fence(claim),
         Request::Inspect { name } | Request::Follow { name } => commands.inspect(name),
         Request::ForceRelease { name } => commands.force_release(name, None),
