@@ -178,6 +178,8 @@ pub use base::log_forwarder;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};
 #[doc(hidden)]
 pub use base::options::{LockSettings, OptionValue};
+#[doc(hidden)]
+pub use base::time_text::parse_time;
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]

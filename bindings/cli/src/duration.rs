@@ -2,18 +2,10 @@
 
 use std::time::Duration;
 
-const UNITS: [(&str, f64); 5] =
-    [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86_400.0)];
-
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong =
-        || format!("{text:?} is not a time; write 30s, 5m, 2h, 500ms, or a number of seconds");
-    let end = text.find(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let unit = if unit.is_empty() { "s" } else { unit };
-    let (_, seconds) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| wrong())
+    fencelock::parse_time(text).ok_or_else(|| {
+        format!("{text:?} is not a time; write 30s, 5m, 2h, 500ms, or a number of seconds")
+    })
 }
 
 /// Formats a duration for people, rounded down to a suitable unit.

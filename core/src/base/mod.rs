@@ -23,6 +23,7 @@ pub(crate) mod platform;
 pub(crate) mod sync;
 #[cfg(test)]
 pub(crate) mod test_cost;
+pub(crate) mod time_text;
 pub(crate) mod tls;
 pub(crate) mod token;
 pub(crate) mod unhashed;

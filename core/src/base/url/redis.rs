@@ -11,6 +11,7 @@ use super::{
     set_tls, write_hosts,
 };
 use crate::base::error::{Error, Result};
+use crate::base::time_text::parse_time;
 use crate::base::tls::TlsOptions;
 
 /// The most addresses in `announced`. No cluster has more servers.
@@ -369,19 +370,16 @@ const DAY_SECONDS: u64 = 86_400;
 /// Reads a time within these bounds, and returns it in ms. It needs a unit, as other clients' times
 /// are in s or in ms.
 fn parse_time_ms(text: &str, min_seconds: u64, max_seconds: u64) -> Option<u64> {
-    let in_unit = |(unit, seconds): (char, u64)| {
-        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
-    };
-    let seconds =
-        [('s', 1), ('m', 60), ('h', 3_600), ('d', DAY_SECONDS)].into_iter().find_map(in_unit)?;
-    (min_seconds..=max_seconds).contains(&seconds).then(|| seconds * 1000)
+    let time = parse_time(text).filter(|_| text.ends_with(char::is_alphabetic))?;
+    let ms = u64::try_from((time.as_micros() + 500) / 1000).ok()?;
+    (min_seconds * 1000..=max_seconds * 1000).contains(&ms).then_some(ms)
 }
 
 fn parse_pause_ms(text: &str) -> Result<u64> {
     parse_time_ms(text, 1, 3_600).ok_or_else(|| {
         Error::invalid(
             "the URL's recovery_pause is not a time from 1 second to 1 hour",
-            "write your longest TTL as a whole number with the unit s, m or h, such as 10s",
+            "write your longest TTL as a number with the unit ms, s, m or h, such as 10s",
         )
     })
 }
@@ -390,7 +388,7 @@ fn parse_retention_ms(text: &str) -> Result<u64> {
     parse_time_ms(text, 120, 366 * DAY_SECONDS).ok_or_else(|| {
         Error::invalid(
             "the URL's fence_retention is not a time from 2 minutes to 366 days",
-            "write a whole number and one of the units s, m, h and d, such as 10m or 7d",
+            "write a number and one of the units ms, s, m, h and d, such as 10m or 7d",
         )
     })
 }

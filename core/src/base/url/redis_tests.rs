@@ -267,12 +267,23 @@ fn user_and_password_are_never_shown() {
 }
 
 #[test]
+fn a_time_has_the_commands_spellings_except_a_bare_number() {
+    let pause = |text: &str| parse(&format!("redis://host?recovery_pause={text}"));
+    for (text, ms) in [("1001ms", 1001), ("1.5s", 1500), ("4.1m", 246_000), ("0.5h", 1_800_000)] {
+        assert_eq!(pause(text).unwrap().recovery_pause_ms, Some(ms), "{text}");
+    }
+    for text in ["30", "1.5", "999ms", "1e3s", "infs", "1,5s"] {
+        assert!(pause(text).unwrap_err().to_string().contains("with the unit"), "{text}");
+    }
+}
+
+#[test]
 fn the_fence_retention_needs_a_unit_and_a_sensible_length() {
     let retention = |text: &str| parse(&format!("redis://host?fence_retention={text}"));
     for (text, seconds) in [("120s", 120), ("10m", 600), ("2h", 7_200), ("366d", 366 * 86_400)] {
         assert_eq!(retention(text).unwrap().fence_retention_ms, Some(seconds * 1000));
     }
-    for text in ["600", "119s", "367d", "1.5h", "-1d", "d", "7days", "500ms", "99999999999999999d"]
+    for text in ["600", "119s", "367d", "1h30m", "-1d", "d", "7days", "500ms", "99999999999999999d"]
     {
         let error = retention(text).unwrap_err().to_string();
         assert!(error.contains("fence_retention") && error.contains("7d"), "{text}: {error}");
