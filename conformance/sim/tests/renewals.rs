@@ -18,6 +18,13 @@ fn leases_survive_a_reset_of_a_slow_link() {
 }
 
 #[test]
+fn a_renewal_does_not_wait_for_a_slot_map_while_its_connection_is_open() {
+    let round = &[("close-idle-lanes", 2), ("no-new-connections", 5)];
+    let plans = plans("cluster", &[Feature::Lanes, Feature::LongHolds], round);
+    assert_no_rule_is_broken(plans.take(12));
+}
+
+#[test]
 fn a_lease_whose_slot_has_moved_depends_on_its_new_shard() {
     let round = &[("move-slot", 0), ("flush-scripts", 1), ("restart-empty", 1)];
     let plans = plans("cluster", &[Feature::Election, Feature::LongHolds], round);

@@ -16,7 +16,7 @@ use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::errors::{self, no_server, taken_over};
 use crate::protocol::redis::server_info::Kind;
-use crate::protocol::{Address, Event, Scope, Signal};
+use crate::protocol::{Address, Event, Request, Scope, Signal};
 
 /// The first pause before a retry for a lock that is migrating. It doubles up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -169,8 +169,18 @@ impl RedisProtocol {
             }
             (Topology::Cluster(cluster), _, lock) if !cluster.is_known(lock) => {
                 cluster.refresh(deadline, now);
-                self.set_server(request, None);
-                return Ok(None);
+                // A refresh needs new connections, which may fail while the open one works. So a
+                // renewal tries that one first, and a node that has lost the slot redirects it.
+                let is_new_renewal = pending.route.server.is_none()
+                    && matches!(
+                        pending.operation,
+                        Operation::Request(Request::Extend { .. } | Request::Replicate { .. })
+                    );
+                let server = lock.and_then(|lock| cluster.known_server(lock));
+                let server =
+                    server.filter(|&server| is_new_renewal && self.servers.is_open(server));
+                self.set_server(request, server);
+                return Ok(server);
             }
             (Topology::Cluster(cluster), _, Some(lock)) => {
                 cluster.known_server(lock).ok_or_else(no_server)?
