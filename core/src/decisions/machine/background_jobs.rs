@@ -215,13 +215,14 @@ impl Machine {
         if let Some((claim, until)) = self.leases.claim_and_expiry(lease) {
             claim.note_released();
             let backoff = Backoff::default();
-            // A renewal without a response may have extended the lease until a TTL from now.
-            let renews =
-                self.leases.renews(lease) && !planted_bug::is_active(PlantedBug::ReleaseGivenUp);
+            // A renewal without a response, also a manual one, may have extended the lease until a TTL
+            // from now.
+            let may_be_longer = (claim.fixed.is_none() || self.leases.renews(lease))
+                && !planted_bug::is_active(PlantedBug::ReleaseGivenUp);
             let retry_until = match self.recovery_pause {
                 // Such a renewal restores even an expired lease, for as long as the pause lasts.
                 Some(pause) if claim.fixed.is_none() => until.max(self.now + pause + claim.ttl()),
-                _ if renews => until.max(self.now + claim.ttl()),
+                _ if may_be_longer => until.max(self.now + claim.ttl()),
                 _ => until,
             };
             let job = BackgroundJob::Release {
