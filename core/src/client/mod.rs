@@ -180,8 +180,10 @@ impl Client {
     /// Handles what has happened on a shared connection.
     pub(crate) fn handle(&mut self, input: Input<'_>, now: Moment) {
         (self.now, self.needs_poll) = (now, true);
-        if let Input::Broken(id, _) = &input {
-            self.postponed_resets.remove(id);
+        match &input {
+            Input::Broken(id, _) => _ = self.postponed_resets.remove(id),
+            Input::Received(..) => self.flow.0.heard_at = Some(now),
+            _ => {}
         }
         self.protocol.handle(input, now);
     }

@@ -344,6 +344,9 @@ impl Client {
             return;
         };
         if let Some(permit) = permit.0 {
+            if lane.is_some() && response.is_ok() {
+                self.flow.0.heard_at = Some(self.now);
+            }
             self.return_permit((id, permit), &receiver, &response);
         }
         self.continuing.extend(sender.call().filter(|_| is_brief));

@@ -49,6 +49,9 @@ pub(super) struct Flow {
     inspections: Numbered<CallId, RequestId>,
     /// Set while the log says that the client is overloaded: when to check whether that has ended.
     overload_check: Option<Moment>,
+    /// When a server last sent anything. A protocol also responds without its server, as for a session
+    /// that has expired.
+    pub(super) heard_at: Option<Moment>,
 }
 
 impl Flow {
@@ -178,7 +181,7 @@ impl Client {
         // A close goes on while the server works off the requests ahead of its releases.
         let is_working = permit.priority != Priority::Release && server.quiet_since == self.now;
         if is_working && server.in_flight[Priority::Release as usize] > 0 {
-            self.machine.prolong_closing(self.now);
+            self.machine.prolong_closing(flow.heard_at.unwrap_or(Moment::PAST));
         }
         self.needs_poll |= flow.has_backlog();
         if let Receiver::Machine(ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. }, _) =

@@ -96,12 +96,12 @@ impl Machine {
         }
     }
 
-    /// Gives a server that has just answered a release, or a request ahead of one, time for the next.
-    pub(crate) fn prolong_closing(&mut self, now: Moment) {
+    /// Gives a server that has answered a release, or a request ahead of one, time for the next.
+    pub(crate) fn prolong_closing(&mut self, answered_at: Moment) {
         if let Some(Closing { stage: CloseStage::Releasing { until, limit }, .. }) =
             &mut self.closing
         {
-            *until = (now + CLOSE_TIMEOUT).min(*limit);
+            *until = (answered_at + CLOSE_TIMEOUT).max(*until).min(*limit);
         }
     }
 
