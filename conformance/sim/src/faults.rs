@@ -159,7 +159,11 @@ impl World<'_> {
                     let is_noticed_late = self.profile.notices_silence_late;
                     Disturbance { outage: length + RECONNECT_TIME, is_noticed_late, ..hit }
                 }
-                Effect::Strand => Disturbance { outage: RECONNECT_TIME, ..hit },
+                Effect::Strand => {
+                    // The request also takes the network's usual time.
+                    let until = self.io.network.last_arrival(socket);
+                    Disturbance { outage: RECONNECT_TIME, until, ..hit }
+                }
                 Effect::Cut(_) => {
                     Disturbance { outage: length + ms(1_000), delays_requests: false, ..hit }
                 }

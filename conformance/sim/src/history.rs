@@ -365,7 +365,7 @@ impl History {
             };
             let placed = self.acquires.placed_at(**caller).unwrap_or(waiter.began + HEAD_START);
             // A waiter that was passed over is back in its place after its next heartbeat.
-            let granted = self.acquires.ungranted_at(new.caller);
+            let granted = self.acquires.ungranted_at(new.caller, &new.lock);
             let from = waiter.returns_by.map(|ttl| granted.saturating_sub(heartbeat(ttl)));
             let from = from.unwrap_or_default().max(waiter.began);
             let forgets = |one: &Disturbance| one.forgets_places || one.undoes_writes;

@@ -87,6 +87,13 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 831_000_341, "a due job missed the early end of a recovery pause"),
     ("kubernetes", 830_000_723, "the checks missed that a slow etcd delays a join past its grant"),
     ("proxy", 840_001_105, "the cancel of a first attempt was given up in a proxy's outage"),
+    ("redis", 7_100_000_646, "the checks dated the grant of one lock by the wait for another"),
+    ("cluster", 7_100_000_663, "a renewal waited for a slot map because an idle lane had broken"),
+    ("cluster", 7_200_000_484, "a renewal waited for a slot map although its connection worked"),
+    ("cluster", 7_200_000_181, "a release was given up within a lease that was renewed by hand"),
+    ("pooler", 7_200_000_622, "the checks left the network's latency out of a request's delay"),
+    ("zookeeper", 7_200_000_728, "a response that needed no server prolonged a close"),
+    ("postgres", 7_300_000_465, "a response that needed no server prolonged a close"),
 ];
 
 #[test]

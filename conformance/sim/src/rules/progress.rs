@@ -1,5 +1,6 @@
 //! Checks that a caller gets its lock in time once nobody is in its way, and records who was.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ pub(super) struct Progress {
     has_had_rival: bool,
     /// When the acquire was first seen in its queue.
     placed_at: Option<Duration>,
-    /// When the acquire was last seen without its lock.
-    ungranted_at: Duration,
+    /// When the acquire was last seen in the queue of each of its locks.
+    ungranted_at: BTreeMap<String, Duration>,
     /// Since when nobody has been in its way, for each lock that is free for it.
     free_since: Vec<(Rc<str>, Duration)>,
     /// When the last obstacles end without a message, unless they leave before.
@@ -69,9 +70,10 @@ impl Acquires {
         self.of(caller)?.progress.placed_at
     }
 
-    /// A moment before the servers granted a caller its lock.
-    pub(crate) fn ungranted_at(&self, caller: CallerId) -> Duration {
-        self.of(caller).map_or(Duration::ZERO, |own| own.began.max(own.progress.ungranted_at))
+    /// A moment before the servers granted a caller this lock.
+    pub(crate) fn ungranted_at(&self, caller: CallerId, lock: &str) -> Duration {
+        let of = |own: &Acquire| *own.progress.ungranted_at.get(lock).unwrap_or(&own.began);
+        self.of(caller).map_or(Duration::ZERO, of)
     }
 
     /// Checks that a lingering lease is not handed on while another client has waited for too long.
@@ -131,7 +133,7 @@ impl Acquires {
             progress.placed_at.get_or_insert(io.now);
         }
         if own.is_some_and(|own| !own.is_holder) {
-            progress.ungranted_at = io.now;
+            progress.ungranted_at.insert(lock.to_owned(), io.now);
         }
     }
 }
