@@ -51,7 +51,8 @@ class ThreadLeases:
         if len(self.by_lock) >= self._prune_at:
             self.by_lock = {key: refs for key, refs in self.by_lock.copy().items() if refs}
             self._prune_at = max(PRUNE_AT, 2 * len(self.by_lock))
-        refs = self.by_lock.setdefault(lease._lock._key, set())
+        if (refs := self.by_lock.get(lease._lock._key)) is None:
+            refs = self.by_lock.setdefault(lease._lock._key, set())
         # The callback is no Python function, as Python would drop a KeyboardInterrupt raised in it.
         refs.add(ref(lease, refs.discard))
 
