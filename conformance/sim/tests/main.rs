@@ -94,6 +94,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 7_200_000_622, "the checks left the network's latency out of a request's delay"),
     ("zookeeper", 7_200_000_728, "a response that needed no server prolonged a close"),
     ("postgres", 7_300_000_465, "a response that needed no server prolonged a close"),
+    ("pooler", 7_400_000_748, "the checks missed that a grace period can end in a freeze"),
 ];
 
 #[test]

@@ -58,6 +58,10 @@ impl Caller {
             ErrorKind::AcquireTimeout => {
                 is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id)
             }
+            // After a freeze, a caller's release can be the first to notice the grace period's end.
+            ErrorKind::Lost if error.loss() == Some(LossReason::Closed) => {
+                process.grace_end() <= cx.io.now
+            }
             ErrorKind::Lost => self.explains_loss(is_disturbed, cx),
             // An open transaction under the detached lease's fence keeps it from being adopted.
             ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
