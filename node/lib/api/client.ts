@@ -226,7 +226,7 @@ export class Client implements AsyncDisposable {
      * @param options The options of the new lease, as for {@link lock}.
      * @throws {LockLostError} The lease has ended, or was adopted before. The reason is `refused`.
      * @throws {InvalidArgumentError} The text is damaged or from a client with another prefix, or an option can't be used.
-     * @throws {UnsupportedError} The backend is ZooKeeper, or the options have `shared`, `slots` or `linger`.
+     * @throws {UnsupportedError} The store is ZooKeeper, or the options have `shared`, `slots` or `linger`.
      * @throws {UnavailableError} The server can't be reached. Call again with the same text.
      */
     async adopt(text: string, options: LockOptions = {}): Promise<Lease> {

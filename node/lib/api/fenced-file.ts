@@ -11,7 +11,7 @@ type Bytes = typeof globalThis extends { Buffer: { alloc(size: number): infer No
 
 /**
  * A file that a holder reads and replaces as a whole, and that no late holder can change. Once a holder has opened the file, the calls
- * of all holders with a smaller fencing token fail. The lock may be on any backend, but must be exclusive.
+ * of all holders with a smaller fencing token fail. The lock may be in any store, but must be exclusive.
  *
  * The calls run in Node's thread pool, and can't be cancelled. Await each before the next, or their order is unknown. There is nothing
  * to close. The folder `FILE.fence` keeps the greatest token: don't delete it.

@@ -15,7 +15,7 @@ let script: [sha1: string, source: string] | undefined;
 
 /**
  * Makes Redis run commands only for the holder of a lease. One script checks the fencing token and runs the commands, so a holder
- * that was paused beyond its lease changes nothing.
+ * that was frozen beyond its lease changes nothing.
  *
  * By default, the data must be on the lock's server and database, and in a cluster in the lock's slot. With a `mark`, it may be in
  * any Redis.

@@ -23,8 +23,8 @@ const collected = new FinalizationRegistry((number: number) => {
 /**
  * A held lock, from its grant until it is released or lost. {@link Lock.acquire} returns it.
  *
- * A lease is renewed in the background, even while JavaScript blocks the event loop. While {@link isHeld} is true and the backend's
- * assumptions hold, no other client holds the lock. But a process can be paused between that check and its write. Where correctness
+ * A lease is renewed in the background, even while JavaScript blocks the event loop. While {@link isHeld} is true and the store's
+ * assumptions hold, no other client holds the lock. But a process can be frozen between that check and its write. Where correctness
  * matters, pass {@link fence} to the protected resource, and have it reject smaller tokens.
  *
  * A lease can be lost, for example in a long outage of the server. Long work should pass on {@link signal}, or call {@link check}

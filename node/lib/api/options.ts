@@ -165,7 +165,7 @@ export interface DetachOptions {
 export interface FencedOptions {
     /**
      * A key beside the data that keeps the greatest fencing token, and never expires. The commands then run unless a greater token
-     * has used it, so the lock may be on any backend. Reads must be fenced, too. By default, Redis checks the lock itself.
+     * has used it, so the lock may be in any store. Reads must be fenced, too. By default, Redis checks the lock itself.
      */
     mark?: string | Uint8Array | undefined;
 }

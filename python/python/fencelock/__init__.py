@@ -8,7 +8,7 @@
     >>> client.close()
 
 A lock is held as a *lease*. While `lease.is_held()` is true and the store's stated assumptions
-hold, no other client holds the lock. A process can be paused between that check and its write,
+hold, no other client holds the lock. A process can be frozen between that check and its write,
 and no lock can prevent that. Where correctness matters, pass the fencing token `lease.fence` to
 the resource, and have the resource reject smaller ones.
 

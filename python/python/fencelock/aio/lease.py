@@ -38,7 +38,7 @@ class Lease(LeaseBase):
     `check`, `is_held` and `on_lost` report a loss without a round trip.
 
     While `is_held()` is true and the store's assumptions hold, no other client holds the lock.
-    But a process can be paused between that check and its write. Where correctness matters, pass
+    But a process can be frozen between that check and its write. Where correctness matters, pass
     `fence` to the resource, and have the resource reject tokens below the largest that it has seen.
 
     Any task may call the methods, in any event loop. An `async with` releases the lease at its end.

@@ -16,7 +16,7 @@ class Lock(SyncDropIn, _LibraryLock):
 
     A lock is not renewed, and outlasts its process. Without a `timeout`, it has no expiry. With the
     keyword `renew=True`, a lock without a timeout is renewed instead: it ends with its process, or
-    30 s after the start of a crash, a pause or an outage.
+    30 s after the start of a crash, a freeze or an outage.
 
     On fakeredis, redis-py's own lock takes the key, and `fence` still grows.
 
