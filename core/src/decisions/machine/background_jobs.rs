@@ -1,7 +1,7 @@
 //! Work that no caller drives: withdrawing abandoned claims, retrying releases until the server
 //! responds, and continuing calls after a delay.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::attempts::Caller;
@@ -65,7 +65,16 @@ pub(super) struct BackgroundJobs {
     due: BTreeSet<(Moment, u64)>,
     /// The tokens of the `Withdraw` jobs.
     withdrawn: BTreeSet<(Token, JobId)>,
+    /// The grants with a fixed expiry that a `Withdraw` job spares: their fences by owner token.
+    kept_fences: BTreeMap<Token, u64>,
     last_id: JobId,
+}
+
+/// The owner token and the fence of the grant that a claim's cancel spares. A token that the program
+/// chose is left out, as a later holder may have it, too.
+fn kept_grant(claim: &Claim) -> Option<(Token, u64)> {
+    let fixed = claim.fixed.as_ref().filter(|fixed| fixed.kept_fence > 0)?;
+    Some((Token::parse(fixed.value.as_bytes())?, fixed.kept_fence))
 }
 
 impl BackgroundJobs {
@@ -73,6 +82,7 @@ impl BackgroundJobs {
         self.last_id.advance();
         if let BackgroundJob::Withdraw { claim, .. } = &job {
             self.withdrawn.insert((claim.token, self.last_id));
+            self.kept_fences.extend(kept_grant(claim));
         }
         self.all.insert(self.last_id, job);
         self.schedule(self.last_id, at);
@@ -107,6 +117,9 @@ impl BackgroundJobs {
         let job = self.all.remove(&id)?;
         if let BackgroundJob::Withdraw { claim, .. } = &job {
             self.withdrawn.remove(&(claim.token, id));
+            if let Some((owner, _)) = kept_grant(claim) {
+                self.kept_fences.remove(&owner);
+            }
         }
         Some(job)
     }
@@ -165,6 +178,11 @@ impl BackgroundJobs {
     pub(super) fn withdraws(&self, claim: &Claim) -> bool {
         let next = self.withdrawn.range((claim.token, JobId(0))..).next();
         next.is_some_and(|(token, _)| *token == claim.token)
+    }
+
+    /// The fence of this owner token's grant, if a withdrawal would free any other grant to it.
+    pub(super) fn kept_fence(&self, owner: Token) -> Option<u64> {
+        self.kept_fences.get(&owner).copied()
     }
 
     /// Whether any job has a request that the server has not confirmed yet.

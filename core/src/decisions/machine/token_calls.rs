@@ -295,9 +295,14 @@ impl Machine {
             // The server keeps no receipt for the number 0.
             (TokenAction::Add(ms), _) => Change::Add { ms, number: self.last_request_id + 1 },
         };
-        // Unlike a lease's token, a chosen one can be the next holder's, too.
-        let needs_limit = lease.is_none() && change != Change::Check;
-        let limit = if needs_limit { Limit::Read { age_ms: 0 } } else { Limit::None };
+        let limit = match lease.map(|token| self.background_jobs.kept_fence(token)) {
+            // Unlike a lease's token, a chosen one can be the next holder's, too.
+            None if change != Change::Check => Limit::Read { age_ms: 0 },
+            // After the expiry, a late copy of the acquire can take the lock again. The holder must
+            // not rely on that grant, which this client will cancel.
+            Some(Some(fence)) => Limit::Fence(fence + 1),
+            _ => Limit::None,
+        };
         let request = ExpiryRequest { name: name.clone(), value: token.into(), change, limit };
         Ok(Some(Request::Expire(Arc::new(request))))
     }

@@ -277,7 +277,7 @@ impl CommandBuilder {
         };
         call.command.arg(request.value.as_bytes()).arg(action).arg(itoa::Buffer::new().format(ms));
         call.command.arg(&self.client).number(number);
-        if request.change.sets_expiry()
+        if request.change != Change::Release
             && let Limit::Fence(fence @ 1..) = request.limit
         {
             call.command.number(fence);

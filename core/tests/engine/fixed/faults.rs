@@ -140,6 +140,38 @@ fn late_copies_of_requests_change_nothing(kind: Kind) {
     }
 }
 
+on_both_clients!(a_late_copy_of_the_acquire_does_not_revive_an_expired_lock);
+fn a_late_copy_of_the_acquire_does_not_revive_an_expired_lock(kind: Kind) {
+    let stage = Stage::new();
+    let delayed = Arc::new(Mutex::new(Vec::new()));
+    let first = delayed.clone();
+    let port = proxy::start(vec![stage.server.port()], move |words| {
+        let mut first = first.lock().unwrap();
+        if first.is_empty() && words.iter().any(|word| word.starts_with(b"-- acquire_fixed")) {
+            first.clone_from(words);
+            return Action::Refuse("upstream failure");
+        }
+        // Here only a cancel has this key. It would free the second grant before the test sees it.
+        let is_cancel = words.contains(&b"{a}:fl:i".to_vec());
+        if is_cancel {
+            Action::Refuse("BUSY Redis is busy running a script")
+        } else {
+            Action::Pass(0)
+        }
+    });
+    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    let token = take(&client, "a", &fixed(HOUR));
+    for action in [Check, set(HOUR)] {
+        assert!(client.act("a", &token, action).unwrap().is_some());
+    }
+    assert!(stage.query::<bool>("DEL a"));
+    redis::Cmd::new().arg(&*delayed.lock().unwrap()).exec(&mut stage.server.connection()).unwrap();
+    assert_eq!(stage.query::<String>("GET a"), token);
+    for action in [Check, set(HOUR)] {
+        assert!(client.act("a", &token, action).unwrap().is_none(), "[broken promise] it is back");
+    }
+}
+
 #[test]
 fn a_cancelled_attempt_leaves_no_lock_without_an_expiry() {
     let stage = Stage::new();

@@ -22,6 +22,9 @@ end
 
 local last = F and last_grant()
 local is_lease = last and last.token == value
+-- Every later grant has at least this fence. Its holder may choose the same value, and a late request must spare it.
+local limit = F and (last and last.fence or 0) + 1 or 0
+if tonumber(ARGV[6]) and limit > tonumber(ARGV[6]) then return {-2} end
 if action == 'check' then
   -- cap_and_read_ttl() may cut a lease to its recorded TTL.
   return {is_lease and (remaining == -1 or remaining > last.ttl) and last.ttl or remaining}
@@ -34,14 +37,11 @@ if action == 'replace' then
   if remaining == -1 then return {-1} end
   action = 'set'
 end
--- Every later grant has at least this fence. Its holder may choose the same value, and a late request must spare it.
-local limit = F and (last and last.fence or 0) + 1 or 0
 if action == 'limit' then
   -- The call began `ms` ago. A fence is at least the time of its grant, so a greater one may be a later holder's.
   if ms > 0 and last and tonumber(last.fence) > now_us - ms * 1000 then return {-2} end
   return {limit}
 end
-if tonumber(ARGV[6]) and limit > tonumber(ARGV[6]) then return {-2} end
 if action == 'release' then
   if ms > 0 and limit > ms then return {-2} end
   call('DEL', L)
