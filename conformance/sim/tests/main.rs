@@ -95,6 +95,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 7_200_000_728, "a response that needed no server prolonged a close"),
     ("postgres", 7_300_000_465, "a response that needed no server prolonged a close"),
     ("pooler", 7_400_000_748, "the checks missed that a grace period can end in a freeze"),
+    ("proxy", 7_500_000_099, "a holder relied on the grant to a late copy of its acquire"),
+    ("redis", 7_500_000_879, "the checks missed a rival whose timeout was not reported yet"),
 ];
 
 #[test]

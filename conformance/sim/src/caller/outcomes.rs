@@ -56,7 +56,7 @@ impl Caller {
                 return cx.io.fail(Rule::Recovery, Some(&lock), message);
             }
             ErrorKind::AcquireTimeout => {
-                is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id)
+                is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id, cx.io.now)
             }
             // After a freeze, a caller's release can be the first to notice the grace period's end.
             ErrorKind::Lost if error.loss() == Some(LossReason::Closed) => {
@@ -201,7 +201,9 @@ impl Caller {
             // `rules/periodic.rs` checks a skip.
             (Event::Busy { .. }, ..) if self.period().is_some() => return,
             (Event::Busy { .. }, ..)
-                if !(cx.history.acquires.had_rival(self.id) || has_old_primary || may_be_spent) =>
+                if !(cx.history.acquires.had_rival(self.id, cx.io.now)
+                    || has_old_primary
+                    || may_be_spent) =>
             {
                 (Rule::ErrorHasCause, "found a free lock taken")
             }

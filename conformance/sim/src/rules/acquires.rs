@@ -44,6 +44,8 @@ pub(crate) struct Acquire {
     pub(super) access: Access,
     pub(super) ttl: Duration,
     pub(super) began: Duration,
+    /// When the acquire's timeout can pass by its client's clock, which may be 2 % fast.
+    pub(super) gives_up_at: Duration,
     pub(super) is_burst: bool,
     pub(super) is_try: bool,
     pub(super) is_fixed: bool,
@@ -119,6 +121,10 @@ impl Acquires {
             access: task.access(0),
             ttl: task.ttl,
             began: now,
+            gives_up_at: match task.wait {
+                Wait::For(time) => now + time * 98 / 100,
+                _ => Duration::MAX,
+            },
             is_burst,
             is_try: task.wait == Wait::Try,
             is_fixed: task.settings.expiry.is_some(),

@@ -46,12 +46,14 @@ impl Progress {
 
 impl Acquires {
     /// Whether anything explains that a caller has found its lock taken.
-    pub(crate) fn had_rival(&self, caller: CallerId) -> bool {
+    pub(crate) fn had_rival(&self, caller: CallerId, now: Duration) -> bool {
         let Some(own) = self.of(caller) else { return true };
-        // A claim and its cancel can reach a server together, so that no look sees it.
+        // A claim and its cancel can reach a server together, so that no look sees it. Its caller may
+        // get the error only after this one's result.
         let has_failed_beside = |other: &Acquire| {
             other.caller != caller
-                && matches!(other.end, Some((at, End::NotAcquired)) if own.began <= at)
+                && (matches!(other.end, Some((at, End::NotAcquired)) if own.began <= at)
+                    || other.ended_at().is_none() && other.gives_up_at <= now)
         };
         // The callers of a lingering lock are rivals inside their client.
         let is_local_rival = |other: &Acquire| {
