@@ -442,7 +442,10 @@ impl Caller {
         }
         while let Some(lease) = self.leases.pop() {
             self.check_is_held(&lease, process, cx);
-            let Lease { lock, handle, .. } = lease;
+            let Lease { lock, handle, is_lost, .. } = lease;
+            if is_lost {
+                cx.history.acquires.end_grace(self.id);
+            }
             cx.io.note(|| format!("{} releases {lock}", self.id));
             self.released = cx.history.ended(self.id, &lock);
             let has_left = matches!(handle, Handle::Lease(it) if process.client.leave(it, moment));

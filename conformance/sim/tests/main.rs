@@ -97,6 +97,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 7_400_000_748, "the checks missed that a grace period can end in a freeze"),
     ("proxy", 7_500_000_099, "a holder relied on the grant to a late copy of its acquire"),
     ("redis", 7_500_000_879, "the checks missed a rival whose timeout was not reported yet"),
+    ("zookeeper", 7_700_100_085, "the checks expected a grace period to wait for a lost lease"),
+    ("zookeeper", 7_700_700_147, "the checks took the node of a lost session for a waiter's place"),
 ];
 
 #[test]

@@ -174,6 +174,13 @@ impl Acquires {
         }
     }
 
+    /// Records that a caller releases a lost lease. A grace period that has begun does not wait for it.
+    pub(crate) fn end_grace(&mut self, caller: CallerId) {
+        if let Some(&number) = self.current.get(&caller) {
+            self.all[number].grace_end = Duration::ZERO;
+        }
+    }
+
     /// Records the end of a client's process.
     pub(crate) fn exit(&mut self, client: usize, is_closed: bool, now: Duration) {
         self.current.retain(|caller, _| caller.client != client);

@@ -205,13 +205,15 @@ fn way(number: usize, lock: &str, state: &LockState, cx: &Context<'_>) -> Way {
     let (now, acquires) = (cx.io.now, &cx.history.acquires);
     let own = &acquires.all[number];
     let is_own = |entry: &Entry| acquires.owner(lock, entry) == Some(number);
-    // A fail-over or a late request can bring an earlier place back, which then is in the way.
+    // A fail-over or a late request can bring an earlier place back, which then is in the way. So is
+    // the place of a session that its client has given up, and that a new leader keeps alive.
     let mut faults = cx.io.disturbances.affecting(own.subject(lock), own.began, now);
-    let place = if faults.any(|one| one.undoes_writes || one.delays_requests) {
-        state.entries.iter().rposition(is_own)
-    } else {
-        state.entries.iter().position(is_own)
-    };
+    let place =
+        if faults.any(|one| one.undoes_writes || one.delays_requests || one.restarts_sessions) {
+            state.entries.iter().rposition(is_own)
+        } else {
+            state.entries.iter().position(is_own)
+        };
     let ahead = &state.entries[..place.unwrap_or(state.entries.len())];
     let (mut is_blocked, mut holders, mut silent_end) = (false, 0, Duration::MAX);
     for entry in ahead {
