@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    fencelock::parse_time(text).ok_or_else(|| {
+    let time = fencelock::split_time_unit(text).and_then(|(number, unit_ms)| {
+        Duration::try_from_secs_f64(number.parse::<f64>().ok()? * (f64::from(unit_ms) / 1000.0))
+            .ok()
+    });
+    time.ok_or_else(|| {
         format!("{text:?} is not a time; write 30s, 5m, 2h, 500ms, or a number of seconds")
     })
 }

@@ -11,7 +11,7 @@ use super::{
     set_tls, write_hosts,
 };
 use crate::base::error::{Error, Result};
-use crate::base::time_text::parse_time;
+use crate::base::time_text::parse_time_with_unit;
 use crate::base::tls::TlsOptions;
 
 /// The most addresses in `announced`. No cluster has more servers.
@@ -370,8 +370,7 @@ const DAY_SECONDS: u64 = 86_400;
 /// Reads a time within these bounds, and returns it in ms. It needs a unit, as other clients' times
 /// are in s or in ms.
 fn parse_time_ms(text: &str, min_seconds: u64, max_seconds: u64) -> Option<u64> {
-    let time = parse_time(text).filter(|_| text.ends_with(char::is_alphabetic))?;
-    let ms = u64::try_from((time.as_micros() + 500) / 1000).ok()?;
+    let ms = u64::try_from(parse_time_with_unit(text)?.as_millis()).ok()?;
     (min_seconds * 1000..=max_seconds * 1000).contains(&ms).then_some(ms)
 }
 
