@@ -191,6 +191,7 @@ impl Protocol for FakeProtocol {
             lingers: true,
             expiries,
             inspects_in_bulk: false,
+            expires_leases: true,
             check_options,
         }
     }

@@ -70,6 +70,8 @@ pub(crate) struct Capabilities {
     pub(crate) expiries: ExpirySupport,
     /// Whether the backend serves [`Request::InspectAll`].
     pub(crate) inspects_in_bulk: bool,
+    /// Whether the server ends leases by itself. If not, it accepts a renewal however late that comes.
+    pub(crate) expires_leases: bool,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,
 }

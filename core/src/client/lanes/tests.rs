@@ -47,7 +47,14 @@ struct Backend(Arc<Mutex<Script>>);
 impl Protocol for Backend {
     fn capabilities(&self) -> Capabilities {
         let (expiries, check_options) = (ExpirySupport::Lease, |_: &_| Ok(()));
-        Capabilities { name: "", lingers: false, expiries, inspects_in_bulk: false, check_options }
+        Capabilities {
+            name: "",
+            lingers: false,
+            expiries,
+            inspects_in_bulk: false,
+            expires_leases: true,
+            check_options,
+        }
     }
 
     fn submit(&mut self, id: RequestId, request: Request, _: Moment, _: Moment) {

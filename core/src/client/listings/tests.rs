@@ -27,7 +27,14 @@ struct SlowServer(VecDeque<(Moment, RequestId, Request)>);
 impl Protocol for SlowServer {
     fn capabilities(&self) -> Capabilities {
         let (expiries, check_options) = (ExpirySupport::Lease, |_: &_| Ok(()));
-        Capabilities { name: "", lingers: false, expiries, inspects_in_bulk: false, check_options }
+        Capabilities {
+            name: "",
+            lingers: false,
+            expiries,
+            inspects_in_bulk: false,
+            expires_leases: true,
+            check_options,
+        }
     }
 
     fn submit(&mut self, id: RequestId, request: Request, _: Moment, now: Moment) {

@@ -280,7 +280,14 @@ impl Machine {
                     now + self.response_timeout.min(claim.ttl()),
                 )
             }
-            Some(BackgroundJob::Release { .. }) => return self.end_release(id),
+            Some(BackgroundJob::Release { claim, .. }) => {
+                // A stalled server may still run a renewal. A cancel is retried through that stall.
+                if !self.expires_leases && !planted_bug::is_active(PlantedBug::ReleaseGivenUp) {
+                    let (claim, ttl) = (claim.clone(), claim.ttl());
+                    self.schedule_withdrawal(claim, Withdrawal::late(ttl, now));
+                }
+                return self.end_release(id);
+            }
             Some(&mut BackgroundJob::ContinueAcquire(caller)) => {
                 self.background_jobs.remove(id);
                 return self.continue_acquire(caller);

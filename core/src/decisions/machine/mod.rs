@@ -130,6 +130,8 @@ pub(crate) struct Machine {
     /// The option `recovery_pause`. With it, each lease's claim records its grant, which costs an
     /// allocation.
     recovery_pause: Option<Duration>,
+    /// Whether the server ends leases by itself.
+    expires_leases: bool,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
@@ -170,6 +172,7 @@ impl Machine {
             prefix: Arc::default(),
             default_label: Arc::default(),
             recovery_pause: None,
+            expires_leases: true,
             tokens,
             now,
             pending_acquires: Numbered::default(),
@@ -200,6 +203,10 @@ impl Machine {
 
     pub(crate) fn set_recovery_pause(&mut self, pause: Option<Duration>) {
         self.recovery_pause = pause;
+    }
+
+    pub(crate) fn set_expires_leases(&mut self, expires_leases: bool) {
+        self.expires_leases = expires_leases;
     }
 
     pub(crate) fn set_default_label(&mut self, label: Arc<str>) {

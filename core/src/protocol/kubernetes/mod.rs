@@ -99,6 +99,7 @@ impl Service for Leases {
             lingers: false,
             expiries: ExpirySupport::Lease,
             inspects_in_bulk: false,
+            expires_leases: false,
             check_options,
         }
     }

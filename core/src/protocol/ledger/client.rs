@@ -52,6 +52,7 @@ pub(crate) fn capabilities(name: &'static str) -> Capabilities {
         lingers: true,
         expiries: ExpirySupport::Lease,
         inspects_in_bulk: false,
+        expires_leases: true,
         check_options: |_| Ok(()),
     }
 }

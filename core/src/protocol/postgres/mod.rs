@@ -51,6 +51,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     lingers: false,
     expiries: ExpirySupport::Lease,
     inspects_in_bulk: true,
+    expires_leases: true,
     check_options,
 };
 

@@ -26,6 +26,7 @@ impl Service for Scripted {
             lingers: false,
             expiries: ExpirySupport::Lease,
             inspects_in_bulk: false,
+            expires_leases: true,
             check_options: |_| Ok(()),
         }
     }

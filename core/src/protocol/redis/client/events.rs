@@ -23,6 +23,7 @@ impl Protocol for RedisProtocol {
             lingers: true,
             expiries: ExpirySupport::Stored,
             inspects_in_bulk: false,
+            expires_leases: true,
             check_options: |_| Ok(()),
         }
     }
