@@ -3,6 +3,7 @@
 use std::ffi::{c_int, c_void};
 
 use rusqlite::Connection;
+use rusqlite::config::DbConfig;
 use rustc_hash::FxHashSet;
 
 use super::boot_clock::BootClock;
@@ -25,6 +26,8 @@ fn counting_store() -> Connection {
     }
     let store = Connection::open_in_memory().unwrap();
     store.set_prepared_statement_cache_capacity(64);
+    // A store's own connections run no triggers.
+    store.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false).unwrap();
     schema::set_up(&store, "x", &BootClock::read()).unwrap();
     // SAFETY: the connection is open, and the handler uses neither it nor its argument.
     unsafe {
@@ -81,22 +84,17 @@ fn a_crowd_gets_the_lowest_free_slot_without_a_copy_of_its_leases() {
 }
 
 #[test]
-fn the_size_of_a_crowd_follows_the_writes_of_older_clients() {
+fn the_limit_of_readers_counts_only_those_that_are_left() {
     let store = counting_store();
-    for mode in [Mode::Shared, Mode::Exclusive] {
-        (0..200).for_each(|_| _ = acquire(&store, mode, true));
-    }
-    let number = |sql: &str| store.query_row(sql, [], |row| row.get::<_, u32>(0)).unwrap();
-    for (write, sharers, waiters) in [
-        ("INSERT OR REPLACE INTO sharer SELECT * FROM sharer", 200, 200),
-        ("INSERT OR REPLACE INTO sharer VALUES ('x', x'01', 0, 1, 9, 9, 'q', '')", 201, 200),
-        ("INSERT INTO waiter VALUES ('x', 1, x'01', 9, 'd', 'q', '')", 201, 201),
-        ("DELETE FROM sharer WHERE process = 'p'; DELETE FROM waiter WHERE process = 'p'", 1, 1),
-        ("DELETE FROM sharer; DELETE FROM waiter", 0, 0),
-    ] {
-        store.execute_batch(write).unwrap();
-        assert_eq!(SqlTables(&store).count_waiters("x").unwrap(), waiters, "{write}");
-        assert_eq!(SqlTables(&store).count_sharers("x").unwrap(), sharers, "{write}");
-    }
-    assert_eq!(number("SELECT count(*) FROM meta WHERE key LIKE '%:x'"), 0);
+    (0..40).for_each(|_| _ = acquire(&store, Mode::Shared, false));
+    let has_room = |most| SqlTables(&store).reserve_reader("x", most).unwrap();
+    assert_eq!([has_room(40), has_room(41), has_room(41)], [false, true, true]);
+    store
+        .execute_batch("DELETE FROM sharer WHERE token = (SELECT min(token) FROM sharer)")
+        .unwrap();
+    assert_eq!([has_room(39), has_room(40)], [false, true]);
+    super::tidying::tidy(&store, 1, std::time::Duration::from_secs(1_800_000_000)).unwrap();
+    assert!(
+        !store.prepare("SELECT 1 FROM meta WHERE key = 'readers:x'").unwrap().exists([]).unwrap()
+    );
 }

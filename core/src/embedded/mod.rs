@@ -13,7 +13,6 @@ mod boot_clock;
 mod closing_tests;
 mod connection;
 mod conversion;
-mod crowds;
 mod fault;
 #[cfg_attr(windows, path = "windows/file_locks.rs")]
 mod file_locks;

@@ -106,9 +106,6 @@ pub(super) fn set_up(connection: &Connection, store: &str, boot: &BootClock) -> 
         }
     }
     connection.execute_batch(FLOOR_TRIGGER)?;
-    for table in ["waiter", "sharer"] {
-        connection.execute_batch(&super::crowds::triggers(table))?;
-    }
     let known: Option<String> = connection
         .query_row("SELECT value FROM meta WHERE key = 'boot'", [], |row| row.get(0))
         .optional()?;

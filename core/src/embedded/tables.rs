@@ -150,12 +150,25 @@ impl Tables<Fault> for SqlTables<'_> {
     }
 
     fn count_sharers(&self, name: &str) -> Result<u64> {
-        let count = self.number(
-            "SELECT coalesce((SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'sharer:' || ?1),
-                (SELECT count(*) FROM sharer WHERE name = ?1))",
+        Ok(self.number("SELECT count(*) FROM sharer WHERE name = ?1", [name])?.map_or(0, unsigned))
+    }
+
+    /// Counting takes a scan. So `meta` has the last count plus the grants since, and the readers are
+    /// counted again only when that reaches the limit. It lacks the grants of older clients, which at
+    /// worst admits some readers too many.
+    fn reserve_reader(&mut self, name: &str, most: u64) -> Result<bool> {
+        let bound = self.number(
+            "UPDATE meta SET value = value + 1 WHERE key = 'readers:' || ?1
+             RETURNING CAST(value AS INTEGER)",
             [name],
         )?;
-        Ok(count.map_or(0, unsigned))
+        if bound.is_some_and(|bound| unsigned(bound) <= most) {
+            return Ok(true);
+        }
+        let count = self.count_sharers(name)? + 1;
+        let values = [name, &count.to_string()];
+        self.run("INSERT OR REPLACE INTO meta VALUES ('readers:' || ?1, ?2)", values)?;
+        Ok(count <= most)
     }
 
     fn visit_slots(&self, name: &str, visit: &mut dyn FnMut(u16)) -> Result<()> {
@@ -191,12 +204,8 @@ impl Tables<Fault> for SqlTables<'_> {
     }
 
     fn count_waiters(&self, name: &str) -> Result<u64> {
-        let count = self.number(
-            "SELECT coalesce((SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'waiter:' || ?1),
-                (SELECT count(*) FROM waiter WHERE name = ?1))",
-            [name],
-        )?;
-        Ok(count.map_or(0, unsigned))
+        let sum = "SELECT coalesce(sum(waiters), 0) FROM client WHERE name = ?1";
+        Ok(self.number(sum, [name])?.map_or(0, unsigned))
     }
 
     fn add_waiter(&mut self, name: &str, waiter: WaiterRow, heard: i64) -> Result<()> {

@@ -43,6 +43,8 @@ pub(super) fn tidy(connection: &Connection, now: u64, unix_time: Duration) -> Re
     if number("tidy_due")?.is_some_and(|due| present < due && due <= next_due) {
         return Ok(false);
     }
+    // These rows only save a count, and would outlast their locks.
+    connection.prepare_cached("DELETE FROM meta WHERE key GLOB 'readers:*'")?.execute([])?;
     let after = read(connection, "tidy_after")?.unwrap_or_default();
     let (count, last): (i64, Option<String>) = connection
         .prepare_cached(

@@ -62,7 +62,12 @@ impl<E: TransactionError> Ledger<'_, E> {
             return Ok(None);
         }
         // In a crowd, the holders that have ended are searched only when their room is needed.
-        if others.len() == usize::from(SAMPLE) && self.tables.count_sharers(name)? >= most.into() {
+        let may_be_full = match mode {
+            _ if others.len() < usize::from(SAMPLE) => false,
+            Mode::Shared => !self.tables.reserve_reader(name, most.into())?,
+            _ => self.tables.count_sharers(name)? >= most.into(),
+        };
+        if may_be_full {
             others = self.sharers(name, most)?;
         }
         if others.len() >= most.into() {

@@ -81,6 +81,10 @@ pub(crate) trait Tables<E> {
         visit: &mut dyn FnMut(&LeaseRow) -> ControlFlow<()>,
     ) -> Result<(), E>;
     fn count_sharers(&self, name: &str) -> Result<u64, E>;
+    /// Whether a lock has fewer than `most` readers. Call it before each grant to a reader in a crowd.
+    fn reserve_reader(&mut self, name: &str, most: u64) -> Result<bool, E> {
+        Ok(self.count_sharers(name)? < most)
+    }
     /// Visits the slot of each sharer, in any order.
     fn visit_slots(&self, name: &str, visit: &mut dyn FnMut(u16)) -> Result<(), E>;
     /// Summarizes the first `most` sharers of a visit; `None` if the lock has none.
