@@ -250,7 +250,10 @@ fn a_full_queue_takes_no_more() {
     assert_eq!(stage.queue().len(), 10_000);
     assert_eq!(stage.client("c"), None);
     // A waiter that is already queued keeps its place.
-    assert_eq!(stage.acquire(&polling("b")).place().0, 9999);
+    let (rank, ticket) = stage.acquire(&polling("b")).place();
+    assert_eq!(rank, 9999);
+    // So does one that returns with a new token, while its old one is still in the queue.
+    assert_eq!(stage.acquire(&Request { ticket, ..polling("d") }).place().1, ticket);
     // An acquire that doesn't wait gets "busy", and not "full".
     assert!(matches!(stage.acquire(&non_waiting("c")), AcquireReply::Busy { .. }));
 }

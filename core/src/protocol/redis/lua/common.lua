@@ -210,7 +210,8 @@ end
 local function join_queue(token, ttl, label, client, mode, window, ticket)
   first_live_waiter(8, {[token] = true}, {})
   local waiting = call('ZCARD', Q)
-  if waiting >= QUEUE_LIMIT and not call('ZSCORE', Q, token) then return nil end
+  -- A waiter that returns with its ticket cancels its old token only after it has joined.
+  if waiting >= QUEUE_LIMIT * (ticket == 0 and 1 or 2) and not call('ZSCORE', Q, token) then return nil end
   -- The ticket doubles as the time of joining. It has 16 digits, so never concatenate it.
   if ticket == 0 then ticket = math.max((call('ZRANGE', Q, -1, -1, 'WITHSCORES')[2] or 0) + 1, now_us) end
   if call('ZADD', Q, 'NX', ticket, token) == 0 then ticket = tonumber(call('ZSCORE', Q, token)) end
