@@ -14,8 +14,8 @@ pub fn split_time_unit(text: &str) -> Option<(&str, u32)> {
     UNITS.iter().find(|(name, _)| *name == unit).map(|(_, ms)| (number, *ms))
 }
 
-/// Reads a time that has a unit, and rounds it down to whole ms. The parser of `f64` would add 30 kB
-/// to the WebAssembly modules.
+/// Reads a time that has a unit, and rounds it down to whole ms. The parser of `f64` would add 20 kB
+/// to the smaller WebAssembly module.
 pub(crate) fn parse_time_with_unit(text: &str) -> Option<Duration> {
     let (number, unit_ms) = split_time_unit(text).filter(|(number, _)| *number != text)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));

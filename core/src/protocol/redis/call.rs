@@ -13,6 +13,7 @@ pub(super) const DIAGNOSE: &str = include_str!("lua/diagnose.lua");
 /// A command with the script that it calls.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Call {
     /// EVALSHA with the script's hash, keys and arguments.
     pub command: Command,
