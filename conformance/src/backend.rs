@@ -371,6 +371,10 @@ impl Stage {
              SELECT ?1, i, CAST(printf('fl1-w%021d', i) AS BLOB), 1, 'c', 'p', '' FROM n",
             params![lock, count],
         );
+        store.execute(
+            "INSERT INTO client (name, client, process, heard, waiters) VALUES (?1, 'c', 'p', 0, ?2)",
+            params![lock, count],
+        );
     }
 
     /// Counts the dead waiters left from [`add_dead_waiters`](Self::add_dead_waiters), and the
