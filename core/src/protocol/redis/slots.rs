@@ -19,14 +19,19 @@ pub(crate) fn slot_of(key: &str) -> usize {
 /// Returns the CRC-16/XMODEM checksum, from which a key's slot is derived.
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, &byte| {
-        (0..8).fold(crc ^ (u16::from(byte) << 8), |crc, _| {
-            (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 }
-        })
+        // This divides a whole byte by x^16 + x^12 + x^5 + 1, as a search for a tag hashes many keys.
+        let top = (crc >> 8) ^ u16::from(byte);
+        let quotient = top ^ (top >> 4);
+        (crc << 8) ^ (quotient << 12) ^ (quotient << 5) ^ quotient
     })
 }
 
 /// Returns a hash tag whose slot satisfies the predicate; `None` if no slot does.
 pub(crate) fn find_tag(is_one: impl Fn(usize) -> bool) -> Option<String> {
+    // A search in vain would hash every number below, and hold up the engine's thread meanwhile.
+    if !(0..SLOTS).any(&is_one) {
+        return None;
+    }
     // Each slot has a tag that is a number below this one (see the test).
     (0..200_000).map(|number: u32| number.to_string()).find(|tag| is_one(slot_of(tag)))
 }
@@ -123,9 +128,18 @@ mod tests {
         let mut without = vec![true; SLOTS];
         (0..200_000).for_each(|number: u32| without[slot_of(&number.to_string())] = false);
         assert!(!without.contains(&true));
-        assert_eq!(find_tag(|_| false), None);
         let tag = find_tag(|slot| slot == 7).unwrap();
         assert_eq!(slot_of(&format!("fl:c:abc{{{tag}}}.3")), 7);
+    }
+
+    #[test]
+    fn a_search_without_a_matching_slot_tries_each_slot_once() {
+        let tries = std::cell::Cell::new(0);
+        let matches = |_| {
+            tries.set(tries.get() + 1);
+            false
+        };
+        assert_eq!((find_tag(matches), tries.get()), (None, SLOTS));
     }
 
     #[test]
