@@ -17,7 +17,7 @@ use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
 use crate::protocol::redis::errors::{self, no_server, taken_over};
 use crate::protocol::redis::server_info::Kind;
-use crate::protocol::{Address, Event, Request, Scope, Signal};
+use crate::protocol::{Address, Event, Scope, Signal};
 
 /// The first pause before a retry for a lock that is migrating. It doubles up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -175,8 +175,8 @@ impl RedisProtocol {
                 let is_new_renewal = pending.route.server.is_none()
                     && !planted_bug::is_active(PlantedBug::SilentNodeBlocksAll)
                     && matches!(
-                        pending.operation,
-                        Operation::Request(Request::Extend { .. } | Request::Replicate { .. })
+                        &pending.operation,
+                        Operation::Request(request) if !request.renewed().is_empty()
                     );
                 let server = lock.and_then(|lock| cluster.known_server(lock));
                 let server =
