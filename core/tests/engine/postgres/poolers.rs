@@ -12,7 +12,7 @@ use fencelock::{ClientOptions, ErrorKind};
 use fencelock_testserver::{Session, TestBouncer};
 
 use super::{Stage, await_waiters, connect, eventually};
-use crate::common::{FAILING_WAIT, HANG_LIMIT};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL};
 
 /// The application's defaults. Each differs from what fencelock needs for its calls.
 const DEFAULTS: [&str; 3] =
@@ -273,7 +273,10 @@ fn a_call_in_a_full_pool_ends_by_its_deadline_and_the_next_one_works() {
     application.run("BEGIN");
     assert_eq!(client.lock("a").try_acquire().unwrap_err().kind(), ErrorKind::Unavailable);
     application.run("COMMIT");
-    client.lock("a").acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
+    // An awaited release could miss the short timeout, so the second acquire proves the release.
+    for _ in 0..2 {
+        drop(client.lock("a").ttl(LONG_TTL).acquire_timeout(HANG_LIMIT).unwrap());
+    }
 }
 
 #[test]
