@@ -119,12 +119,12 @@ COLUMNS = [
     ),
     Column(
         "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
-        "**Over a network** is the same pair through a proxy that adds 0.5 ms to a round trip. "
-        "A lock adds the pair's time to a critical section.",
+        "**Over a network** is the time to acquire and release through a proxy that adds 0.5 ms "
+        "to each round trip.",
     ),
     Column(
         "server, µs", "M1", ("server µs",), format_figure,
-        "**Server** is the processor time that Redis spends on a pair, if pairs come one by one.",
+        "**Server** is the processor time that Redis spends on one unbatched acquire and release.",
     ),
     Column(
         "hand-over, ms", "M2", ("p50 µs",), lambda us: format_figure(us / 1000),
@@ -132,17 +132,17 @@ COLUMNS = [
     ),
     Column(
         "longest wait, ms", "M3", ("longest wait ms",), format_figure,
-        "**Longest wait** is that of eight processes which each hold one lock for 1 ms, again and "
-        "again. A figure near 800 means that one of them never got the lock.",
+        "**Longest wait** is the slowest acquire while eight processes repeatedly hold the same "
+        "lock for 1 ms. A wait near 800 ms means that one process never got the lock.",
     ),
     Column(
         "locks per second", "M4", ("pairs per s",), format_figure,
-        "**Locks per second** is the rate of one process that uses 1,000 locks at once.",
+        "**Locks per second** is the throughput of one process that uses 1,000 locks at once.",
     ),
     Column(
         "connections", "M13", ("one caller", "100 waiters"), lambda count: f"{count:.0f}",
-        "**Connections** are those of one client: with one busy caller, and with 100 callers that "
-        "wait for a lock.",
+        "**Connections** shows how many connections a client opens: first with one busy caller, "
+        "then with 100 waiting callers.",
     ),
 ]  # fmt: skip
 
@@ -197,7 +197,7 @@ def _drop_in_table(page: str) -> list[str]:
     rows = read_rows(page, "Drop-ins")
     if not rows:
         return []
-    title = "A pair by [a drop-in](../migrate/index.md), and by the library that it replaces:"
+    title = "Time to acquire and release with each library and its [drop-in](../migrate/index.md):"
     lines = ["", title, ""]
     lines += ["| library | its own, µs | drop-in, µs | ratio |", "|---|---:|---:|---:|"]
     for row in rows:
@@ -213,8 +213,8 @@ def _describe_renewal(row: dict[str, str]) -> str:
         for side in ("client", "server")
     )
     return (
-        f"Renewing {leases:,} leases with a TTL of {row['TTL s']} s takes the blocking Python "
-        f"client {client:.0f} % of a core, and the server {server:.0f} %."
+        f"Renewing {leases:,} leases with a TTL of {row['TTL s']} s uses {client:.0f} % of a core "
+        f"in the blocking Python client, and {server:.0f} % on the server."
     )
 
 
