@@ -212,8 +212,8 @@ impl Machine {
         let Some(lock_id) = self.lingering.find(lock, &mut self.log_records) else { return false };
         if let Some(acquire) = self.pending_acquires.get_mut(&Caller::Call(call)) {
             // The client acquires a lingering lock on behalf of its callers, so this call needs no
-            // phases of its own.
-            acquire.phases = None;
+            // phases of its own, except to remember that it makes its last attempt.
+            acquire.phases.take_if(|phases| !phases.is_last);
         }
         let until = match wait_limit {
             WaitLimit::Once(within) => now + within.min(self.timeout_for(options.ttl)),

@@ -174,15 +174,17 @@ impl Machine {
             return self.report_outcome(caller, &acquire, Err(error.at(&acquire.lock.name)));
         }
         let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
-            .then(|| (acquire.lock.clone(), acquire.wait_limit));
+            .then(|| acquire.lock.clone());
+        // A resumed acquire has used a part of its time, as has one with locks of several clients.
+        let (wait_limit, since) = acquire.limit(self.now);
         let is_periodic = acquire.lock.options.every.is_some();
         self.pending_acquires.insert(caller, acquire);
         if is_periodic {
             return self.begin_marker_stage(caller, MarkerStage::BeforeAttempt);
         }
         match (caller, lingers) {
-            (Caller::Call(call), Some((lock, wait_limit)))
-                if self.acquire_lingering(call, &lock, wait_limit, self.now) => {}
+            (Caller::Call(call), Some(lock))
+                if self.acquire_lingering(call, &lock, wait_limit, since) => {}
             _ => self.acquire_next(caller),
         }
     }

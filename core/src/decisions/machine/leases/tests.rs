@@ -3,9 +3,9 @@
 use super::*;
 use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
-use crate::decisions::machine::{Action, Tokens};
-use crate::protocol::ServerStatus;
+use crate::decisions::machine::{AcquireParams, Action, Tokens, WaitLimit};
 use crate::protocol::redis::protocol::CommandBuilder;
+use crate::protocol::{Answer, ServerStatus};
 
 const START: Moment = Moment::from_nanos(1);
 const TTL: Duration = Duration::from_secs(3);
@@ -106,4 +106,54 @@ fn a_restart_gives_a_held_lease_its_full_time() {
 fn a_renewal_without_a_response_fails_in_time_for_a_retry() {
     let (.., deadline) = renewing(None);
     assert!(deadline <= START + TTL * 2 / 3, "{deadline:?}");
+}
+
+/// Runs the machine at `now`, and answers its requests with `respond`. Returns these requests.
+fn serve(
+    machine: &mut Machine,
+    now: Moment,
+    respond: impl Fn(&Request) -> Result<Response>,
+) -> Vec<Request> {
+    let mut requests = Vec::new();
+    machine.handle_timeout(now);
+    loop {
+        machine.run_due(false);
+        let Some(Action::Request { reply_to, request, .. }) = machine.poll_action() else {
+            return requests;
+        };
+        let servers = |_: &str| ServerStatus::default();
+        machine.handle_response(reply_to, respond(&request), &servers, now);
+        requests.push(request);
+    }
+}
+
+#[test]
+fn a_lingering_lock_gets_one_attempt_after_its_timeout() {
+    let mut machine = Machine::new(TTL, true, ExpirySupport::Stored, Tokens::draw(), START);
+    let options = LockOptions { ttl: TTL, linger: Some(TTL / 30), ..LockOptions::default() };
+    let lock = Arc::new(Lock::single("a".into(), options));
+    let (call, mut now) = (CallId(1), START);
+    machine.acquire(call, &lock, AcquireParams::new(WaitLimit::For(TTL), false, now), now);
+    for may_queue in [true, false] {
+        serve(&mut machine, now, |request| match request {
+            Request::Attempt { queue, .. } => {
+                assert_eq!(*queue, may_queue);
+                Ok(Response::Attempt(Answer::Granted {
+                    grant: Granted::alone(1),
+                    valid_until: now + TTL,
+                }))
+            }
+            Request::Release { .. } => Ok(Response::Released(Released::Freed)),
+            _ => Err(Error::unavailable("down")),
+        });
+        let Some(Event::Acquired { lease, .. }) = machine.events.pop_back() else {
+            panic!("no lease")
+        };
+        // The caller runs only after its lease and its timeout have ended.
+        now = now + 2 * TTL;
+        assert!(!machine.accept(lease, now));
+        machine.resume(lease, call, now);
+    }
+    let Some(Event::Failed { error, .. }) = machine.events.pop_back() else { panic!("no error") };
+    assert_eq!(error.kind(), ErrorKind::AcquireTimeout);
 }
