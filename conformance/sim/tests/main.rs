@@ -101,6 +101,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 7_700_700_147, "the checks took the node of a lost session for a waiter's place"),
     ("kubernetes", 7_701_100_074, "a stalled server renewed a lease whose release was given up"),
     ("sentinel", 8_200_100_183, "a resumed acquire of a lingering lock got its timeout again"),
+    ("redis", 8_200_100_171, "the release of a lost lease did not cancel its delayed acquire"),
 ];
 
 #[test]

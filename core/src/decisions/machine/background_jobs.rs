@@ -341,7 +341,7 @@ impl Machine {
                 }
             }
             Some(BackgroundJob::Release { lease, claim, backoff, until, .. }) => {
-                let (lease, response) = (*lease, release_outcome(response));
+                let (lease, claim, response) = (*lease, claim.clone(), release_outcome(response));
                 // "Not held" proves a loss only if no earlier try may have released the lock, and
                 // the lease has not expired meanwhile.
                 let is_valid = now < *until;
@@ -364,6 +364,11 @@ impl Machine {
                 }
                 if let Some(pause) = pause {
                     return self.background_jobs.schedule(id, now + pause);
+                }
+                // A lost lease's withdrawal waits for a TTL, as its holder may still be at work.
+                // After the release, a delayed acquire must not keep the lock for that long.
+                if self.background_jobs.withdraws(&claim) {
+                    self.withdraw(claim, true, now);
                 }
                 // The other outcomes may need no server, as when a ZooKeeper session has expired.
                 if matches!(response, Ok(Released::Freed | Released::HandedOn)) {

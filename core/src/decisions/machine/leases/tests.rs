@@ -157,3 +157,24 @@ fn a_lingering_lock_gets_one_attempt_after_its_timeout() {
     let Some(Event::Failed { error, .. }) = machine.events.pop_back() else { panic!("no error") };
     assert_eq!(error.kind(), ErrorKind::AcquireTimeout);
 }
+
+/// Returns a machine with a lease whose acquire may still be in flight.
+fn holding() -> (Machine, LeaseId) {
+    let mut machine = Machine::new(TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
+    let lock =
+        Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
+    let claim = Arc::new(lock.claim(Token::from_bits(1), &"".into()));
+    let lease = machine.create_lease(&lock, claim, Granted::alone(1), START + TTL, true);
+    (machine, lease)
+}
+
+#[test]
+fn the_release_of_a_lost_lease_cancels_its_delayed_acquire() {
+    let (mut machine, lease) = holding();
+    machine.mark_lost(lease, LossReason::Refused);
+    let respond = |_: &Request| Ok(Response::Released(Released::NotHeld));
+    assert!(serve(&mut machine, START, respond).is_empty());
+    machine.release(lease, CallId(1), None, START);
+    let sent = serve(&mut machine, START, respond);
+    assert!(matches!(sent[..], [Request::Release { .. }, Request::Withdraw { .. }]), "{sent:?}");
+}
