@@ -102,6 +102,11 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 7_701_100_074, "a stalled server renewed a lease whose release was given up"),
     ("sentinel", 8_200_100_183, "a resumed acquire of a lingering lock got its timeout again"),
     ("redis", 8_200_100_171, "the release of a lost lease did not cancel its delayed acquire"),
+    (
+        "zookeeper",
+        8_200_200_375,
+        "a close gave up the release of a lease that a handshake had prolonged",
+    ),
 ];
 
 #[test]

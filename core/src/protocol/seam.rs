@@ -70,7 +70,8 @@ pub(crate) struct Capabilities {
     pub(crate) expiries: ExpirySupport,
     /// Whether the backend serves [`Request::InspectAll`].
     pub(crate) inspects_in_bulk: bool,
-    /// Whether the server ends leases by itself. If not, it accepts a renewal however late that comes.
+    /// Whether a lease ends within a TTL of its last renewal, even in an outage. Kubernetes accepts a
+    /// renewal however late that comes. On `ZooKeeper`, a handshake or an election prolongs a session.
     pub(crate) expires_leases: bool,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,

@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The minimum time to wait for a cancel's response, as the TTL may be only a few ms.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a server may stall, and then still execute a request that it had received before.
-const MAX_STALL: Duration = Duration::from_secs(600);
+pub(crate) const MAX_STALL: Duration = Duration::from_secs(600);
 
 /// When to send the cancels of a withdrawal (protocol, "The client's part", 6).
 ///

@@ -9,14 +9,14 @@ use super::numbered::Numbered;
 use super::unconfirmed::Undo;
 use super::{Machine, ReplyTo, Request, Response, Servers, earliest, release_outcome};
 use crate::base::clock::Moment;
-use crate::base::error::{ErrorKind, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::{CallId, Id, JobId, LeaseId};
 use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::decisions::release::Backoff;
 use crate::decisions::waiter::Waiter;
-use crate::protocol::withdrawal::{Withdrawal, failure};
+use crate::protocol::withdrawal::{MAX_STALL, Withdrawal, failure};
 use crate::protocol::{Claim, Released};
 
 /// A task that the machine runs when its time comes.
@@ -280,14 +280,7 @@ impl Machine {
                     now + self.response_timeout.min(claim.ttl()),
                 )
             }
-            Some(BackgroundJob::Release { claim, .. }) => {
-                // A stalled server may still run a renewal. A cancel is retried through that stall.
-                if !self.expires_leases && !planted_bug::is_active(PlantedBug::ReleaseGivenUp) {
-                    let (claim, ttl) = (claim.clone(), claim.ttl());
-                    self.schedule_withdrawal(claim, Withdrawal::late(ttl, now));
-                }
-                return self.end_release(id);
-            }
+            Some(BackgroundJob::Release { .. }) => return self.end_release(id),
             Some(&mut BackgroundJob::ContinueAcquire(caller)) => {
                 self.background_jobs.remove(id);
                 return self.continue_acquire(caller);
@@ -340,8 +333,15 @@ impl Machine {
                     self.handle_undone(undo, &name);
                 }
             }
-            Some(BackgroundJob::Release { lease, claim, backoff, until, .. }) => {
+            Some(BackgroundJob::Release { lease, claim, backoff, until, retry_until, .. }) => {
                 let (lease, claim, response) = (*lease, claim.clone(), release_outcome(response));
+                // The lease may outlast the outage, so the retries have to.
+                if !self.expires_leases
+                    && response.as_ref().is_err_and(Error::is_retryable)
+                    && !planted_bug::is_active(PlantedBug::ReleaseGivenUp)
+                {
+                    *retry_until = (*until + MAX_STALL).max(*retry_until);
+                }
                 // "Not held" proves a loss only if no earlier try may have released the lock, and
                 // the lease has not expired meanwhile.
                 let is_valid = now < *until;

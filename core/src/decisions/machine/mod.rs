@@ -130,7 +130,7 @@ pub(crate) struct Machine {
     /// The option `recovery_pause`. With it, each lease's claim records its grant, which costs an
     /// allocation.
     recovery_pause: Option<Duration>,
-    /// Whether the server ends leases by itself.
+    /// Whether a lease ends within a TTL of its last renewal, even in an outage.
     expires_leases: bool,
     tokens: Tokens,
     /// The time that the host last reported.

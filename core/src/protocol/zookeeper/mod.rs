@@ -50,7 +50,7 @@ impl Service for EnsembleClient {
             lingers: false,
             expiries: ExpirySupport::Session,
             inspects_in_bulk: false,
-            expires_leases: true,
+            expires_leases: false,
             check_options,
         }
     }

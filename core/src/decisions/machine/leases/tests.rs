@@ -178,3 +178,17 @@ fn the_release_of_a_lost_lease_cancels_its_delayed_acquire() {
     let sent = serve(&mut machine, START, respond);
     assert!(matches!(sent[..], [Request::Release { .. }, Request::Withdraw { .. }]), "{sent:?}");
 }
+
+#[test]
+fn a_grace_period_retries_the_release_of_a_lease_that_may_outlast_its_ttl() {
+    for expires_leases in [true, false] {
+        let (mut machine, lease) = holding();
+        machine.set_expires_leases(expires_leases);
+        machine.drop_lease(lease, START);
+        machine.close(CallId(1), 10 * TTL, START);
+        for ttls in 0..5 {
+            serve(&mut machine, START + ttls * TTL, |_| Err(Error::unavailable("down")));
+        }
+        assert_eq!(machine.is_releasing_all(), expires_leases);
+    }
+}
