@@ -107,6 +107,11 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
         8_200_200_375,
         "a close gave up the release of a lease that a handshake had prolonged",
     ),
+    (
+        "pooler",
+        8_200_500_321,
+        "the checks expected a lease after a grace period had ended in a freeze",
+    ),
 ];
 
 #[test]

@@ -253,7 +253,8 @@ impl Caller {
         let is_wrong = if is_held {
             lease.is_lost || process.client.lease(*id).is_none_or(|held| held.until <= moment)
         } else {
-            until.is_some_and(|until| cx.io.now < until)
+            // After a freeze, the holder can ask before it is told that the grace period has ended.
+            until.is_some_and(|until| cx.io.now < until.min(process.grace_end()))
         };
         if is_wrong {
             let message = format!("is_held is {is_held} for the lease of {}", self.id);
