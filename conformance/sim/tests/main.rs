@@ -112,6 +112,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
         8_200_500_321,
         "the checks expected a lease after a grace period had ended in a freeze",
     ),
+    ("cluster", 8_300_200_330, "an idle client's try failed long after a fail-over"),
 ];
 
 #[test]

@@ -245,6 +245,21 @@ fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     assert!(take(&client, "a").fence() > lease.fence());
 }
 
+#[test]
+fn a_try_finds_a_primary_that_took_over_while_its_client_was_idle() {
+    let cluster = TestCluster::start(1, 1);
+    cluster.ignore_silence();
+    let [unused, used] = [(); 2].map(|()| connect(&cluster.whole_url()));
+    take(&used, "a").release().unwrap();
+    let slot = cluster.slot_of("a");
+    let old = cluster.owner_of(slot);
+    cluster.fail_over(slot);
+    old.kill();
+    for client in [unused, used] {
+        client.lock("a").ttl(LONG_TTL).try_acquire().unwrap().unwrap().release().unwrap();
+    }
+}
+
 /// The first acquire doesn't need the engine, so the engine is still connecting when the server
 /// closes all connections.
 #[test]

@@ -260,10 +260,28 @@ impl RedisProtocol {
         }
         match &mut self.topology {
             Topology::Sentinels(sentinels) => sentinels.mark_suspect(),
-            Topology::Cluster(cluster) if error.is_retryable() => cluster.note_silence(server, now),
+            Topology::Cluster(cluster) if error.is_retryable() => {
+                let was_silent = cluster.is_silent(server);
+                cluster.note_silence(server, now);
+                if !was_silent {
+                    return self.reroute_waiting(server, error, now);
+                }
+            }
             _ => {}
         }
         self.fail_waiting(Some(server), error, now);
+    }
+
+    /// Lets the operations that waited for a node wait for a new slot map. A replica may have taken
+    /// over long ago, while the client was idle.
+    fn reroute_waiting(&mut self, server: ServerId, error: &Error, now: Moment) {
+        for request in &self.waiting {
+            let route = self.pending.get_mut(request).map(|pending| &mut pending.route);
+            if let Some(route) = route.filter(|route| route.server == Some(server)) {
+                route.failure = Some(error.clone().not_done());
+            }
+        }
+        self.send_waiting(now);
     }
 
     fn note_sentinels(&mut self) {

@@ -175,9 +175,14 @@ impl Cluster {
     /// Records that a node does not respond, and schedules refreshes to notice its fail-over.
     pub(super) fn note_silence(&mut self, server: ServerId, now: Moment) {
         self.mark_suspect(server);
-        if !self.silent.contains_key(&server) {
+        if !self.is_silent(server) {
             self.silent.insert(server, (now + PAUSE, PAUSE));
         }
+    }
+
+    /// Whether the map is already being refreshed because this node does not respond.
+    pub(super) fn is_silent(&self, server: ServerId) -> bool {
+        self.silent.contains_key(&server)
     }
 
     /// Notes that a silent server has answered.
