@@ -113,6 +113,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
         "the checks expected a lease after a grace period had ended in a freeze",
     ),
     ("cluster", 8_300_200_330, "an idle client's try failed long after a fail-over"),
+    ("zookeeper", 8_500_100_171, "a release that a close cut short reported a lost lease"),
 ];
 
 #[test]

@@ -367,6 +367,10 @@ impl EnsembleClient {
                 Ok(was_there) => was_there,
                 // Retry on the next connection.
                 Err(Failure::Lost) => continue,
+                // The client has left the session itself, so the lease was not lost.
+                Err(Failure::Ended) if self.closed.load(Ordering::Acquire) => {
+                    return Err(Error::closed());
+                }
                 // The claim's nodes have ended with the session.
                 Err(Failure::Ended) => {
                     *node = Node::NotCreated;
