@@ -114,6 +114,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ),
     ("cluster", 8_300_200_330, "an idle client's try failed long after a fail-over"),
     ("zookeeper", 8_500_100_171, "a release that a close cut short reported a lost lease"),
+    ("sentinel", 8_300_400_568, "the checks missed that a try gives up after two ended leases"),
 ];
 
 #[test]

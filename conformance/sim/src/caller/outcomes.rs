@@ -195,6 +195,9 @@ impl Caller {
         let may_be_spent = cx.history.acquires.placed_at(self.id).is_some()
             && faults.clone().any(|one| one.breaks_exclusion && self.called <= one.until);
         drop(faults);
+        // If two leases of a try end before it returns, its second resume fails without a request.
+        let has_given_up =
+            self.called == now && self.task.as_ref().is_some_and(|(_, began)| *began < now);
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
         let (rule, problem) = match (result, self.released.as_ref(), extended) {
@@ -203,7 +206,8 @@ impl Caller {
             (Event::Busy { .. }, ..)
                 if !(cx.history.acquires.had_rival(self.id, cx.io.now)
                     || has_old_primary
-                    || may_be_spent) =>
+                    || may_be_spent
+                    || has_given_up) =>
             {
                 (Rule::ErrorHasCause, "found a free lock taken")
             }
