@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::thread;
 
 use fencelock::blocking::Client;
-use fencelock::postgres_schema;
+use fencelock::{ErrorKind, postgres_schema};
 
 use super::{Stage, await_waiters, eventually};
 use crate::common::HANG_LIMIT;
@@ -128,9 +128,9 @@ fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
                     let lease = lock.acquire_timeout(HANG_LIMIT).unwrap();
                     let others = inside.fetch_add(1, SeqCst);
                     assert!(others < slots, "[broken promise] too many holders");
-                    lease.renew().unwrap();
+                    eventually("a renewal", || is_served(lease.renew()));
                     inside.fetch_sub(1, SeqCst);
-                    lease.release().unwrap();
+                    is_served(lease.release());
                     rounds.fetch_add(1, SeqCst);
                 }
             });
@@ -141,14 +141,25 @@ fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
         }
         await_rounds();
         assert_eq!(version(&stage), released_version);
-        owner.run(&postgres_schema());
+        // The migration keeps its locks until the commit, and none of them may stop a client.
+        owner.run(&format!("BEGIN; {}", postgres_schema()));
+        await_rounds();
+        owner.run("COMMIT");
         await_rounds();
         is_over.store(true, SeqCst);
     });
     assert_eq!(version(&stage), 6);
     let twice = "SELECT count(*) - count(DISTINCT name) FROM fencelock.lock WHERE name ^@ 'new'";
     assert_eq!(owner.number(twice), 0, "[broken promise] a name has two rows");
-    assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
+    let log = stage.server.log();
+    let mut errors = log.lines().filter(|line| line.contains("ERROR"));
+    assert!(errors.all(|line| line.ends_with("due to lock timeout")), "{log}");
+}
+
+/// Whether a call has succeeded. It may only fail because a rival has kept the lock's row for longer
+/// than the schema waits for it, as on a busy machine.
+fn is_served(result: fencelock::Result<()>) -> bool {
+    result.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}")).is_ok()
 }
 
 /// Takes the names `new0`, `new1` and so on.
@@ -156,7 +167,7 @@ fn take_new_names(url: &str, rounds: &AtomicU32, is_over: &AtomicBool) {
     let (client, begun) = (Client::connect(url).unwrap(), std::time::Instant::now());
     while !is_over.load(SeqCst) && begun.elapsed() < 2 * HANG_LIMIT {
         let lock = client.lock(format!("new{}", rounds.fetch_add(1, SeqCst)));
-        lock.acquire_timeout(HANG_LIMIT).unwrap().release().unwrap();
+        is_served(lock.acquire_timeout(HANG_LIMIT).unwrap().release());
     }
 }
 
