@@ -243,7 +243,7 @@ impl Contender {
             }
         };
         let current_offset = match fences {
-            None if session.fence_offset() == known => Some(offset),
+            None if session.had_fence_offset(offset, stat.created) => Some(offset),
             // If the offset has changed before the node was made, the claim can keep its place.
             fences => {
                 let fences = fences.unwrap_or_else(|| session.send(read()));
@@ -386,11 +386,13 @@ impl Contender {
         for (path, sent) in sent {
             let Some(sent) = sent else { continue };
             match sent.reply().await {
-                Ok(_) => continue,
+                Ok(_) => {}
                 Err(Failure::Refused(Code::NO_NODE)) => all_are_there = false,
-                Err(failure) => failed = Some(failure),
+                Err(failure) => {
+                    self.session.forget_watch(&path);
+                    failed = Some(failure);
+                }
             }
-            self.session.forget_watch(&path);
         }
         failed.map_or(Ok(all_are_there), |failure| Err(self.error(failure)))
     }
@@ -432,13 +434,11 @@ impl Contender {
         }
     }
 
-    /// Watches the lease's own node, to notice its deletion. Returns false if it is already gone.
-    pub(super) async fn watch_own_node(&self) -> bool {
-        let Some(path) = self.path_of(&*self.node().await) else { return true };
-        let Some(sent) = self.session.watch(&path, WatchReason::Own(self.claim.token)) else {
-            return true;
-        };
-        !matches!(sent.reply().await, Err(Failure::Refused(Code::NO_NODE)))
+    /// Watches the lease's own node, to notice its deletion.
+    pub(super) async fn watch_own_node(&self) {
+        if let Some(path) = self.path_of(&*self.node().await) {
+            drop(self.session.watch(&path, WatchReason::Own(self.claim.token)));
+        }
     }
 
     /// Deletes the node; false if there was none.

@@ -78,6 +78,18 @@ fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
+/// Watches a lease's node for its deletion. The watch is set after a delay, as most leases have ended
+/// by then, and save that request.
+fn watch_own_node(contender: &Arc<Contender>) {
+    let contender = contender.clone();
+    tasks::spawn(async move {
+        tasks::sleep(WATCH_DELAY).await;
+        if contender.lease().is_some() {
+            contender.watch_own_node().await;
+        }
+    });
+}
+
 impl EnsembleClient {
     /// Makes the service of one client. Nothing is opened before the first request.
     pub(crate) fn new(ensemble: Arc<Ensemble>, options: &ClientOptions) -> Arc<Self> {
@@ -214,7 +226,7 @@ impl EnsembleClient {
             // Mark the error as ambiguous, so that a caller that gives up withdraws the claim.
             Err(error) if error.is_retryable() => return Err(error.maybe_done()),
             Err(_) => self.delete_in_background(&claim.token),
-            Ok(Answer::Granted { .. }) => self.watch_own_node(&contender, claim.token),
+            Ok(Answer::Granted { .. }) => watch_own_node(&contender),
             Ok(_) => {}
         }
         answer
@@ -262,30 +274,13 @@ impl EnsembleClient {
                 };
                 match (&answer, states) {
                     (Answer::Gone, _) => self.forget(&token),
-                    (Answer::Granted { .. }, Some((contender, _))) => {
-                        self.watch_own_node(&contender, token);
-                    }
+                    (Answer::Granted { .. }, Some((contender, _))) => watch_own_node(&contender),
                     _ => {}
                 }
                 Ok(answer)
             }
         };
         join_all(claims.iter().zip(states).map(look)).await.into_iter().collect()
-    }
-
-    /// Watches a lease's node for its deletion. The watch is set after a delay, as most leases have
-    /// ended by then, and save that request.
-    fn watch_own_node(&self, contender: &Arc<Contender>, token: Token) {
-        let (client, contender) = (self.weak_self.clone(), contender.clone());
-        tasks::spawn(async move {
-            tasks::sleep(WATCH_DELAY).await;
-            if contender.lease().is_some()
-                && !contender.watch_own_node().await
-                && let Some(client) = client.upgrade()
-            {
-                client.report_loss(&token);
-            }
-        });
     }
 
     /// Reports a lease as lost, because another client has deleted its node.
@@ -334,7 +329,7 @@ impl EnsembleClient {
                 Ok(None) => {
                     let until = contender.session.valid_until();
                     contender.set_lease(until);
-                    self.watch_own_node(&contender, claims[place].token);
+                    watch_own_node(&contender);
                     Ok(Some(until))
                 }
                 Ok(Some(_)) | Err(Failure::Ended) => {
@@ -423,7 +418,11 @@ impl EnsembleClient {
     /// Handles a session's event.
     fn handle_event(&self, session: &Arc<Session>, event: SessionEvent) {
         match event {
-            SessionEvent::Reconnected => signal(Signal::Reconnected),
+            SessionEvent::Reconnected => {
+                // A session has no ticks in an outage, which a new leader may have let it outlast.
+                self.delete_expired_leases();
+                signal(Signal::Reconnected);
+            }
             SessionEvent::ConnectionLost => signal(Signal::Suspect(Scope::All)),
             SessionEvent::Changed { reason: WatchReason::Ahead(lock), .. } => {
                 signal(Signal::Poll(Scope::Lock(lock.to_string())));
@@ -434,7 +433,11 @@ impl EnsembleClient {
                 }
             }
             SessionEvent::Tick => {
-                self.delete_expired_leases(session);
+                // One check covers all sessions, so skip it if another's tick has just run it.
+                let checked = Moment::from_nanos(self.last_expiry_check.load(Ordering::Relaxed));
+                if tasks::now().since(checked) >= session.lease_time() / 6 {
+                    self.delete_expired_leases();
+                }
                 self.close_if_unused(session);
             }
             SessionEvent::Ended => {
@@ -462,13 +465,8 @@ impl EnsembleClient {
 
     /// Deletes the nodes of leases that were not renewed in time. Their session lives on, and would
     /// keep them for ever.
-    fn delete_expired_leases(&self, session: &Session) {
+    fn delete_expired_leases(&self) {
         let now = tasks::now();
-        // One check covers all sessions, so skip it if another session's tick has just run it.
-        let last_expiry_check = Moment::from_nanos(self.last_expiry_check.load(Ordering::Relaxed));
-        if now.since(last_expiry_check) < session.lease_time() / 6 {
-            return;
-        }
         self.last_expiry_check.store(now.nanos(), Ordering::Relaxed);
         let lapsed: Vec<Token> = lock_mutex(&self.contenders)
             .iter()

@@ -9,7 +9,7 @@ use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::base::url::{self, Url};
 use crate::protocol::tasks::Tasks;
-use crate::protocol::{ConnectionId, Event, Failure, Input, Protocol, RequestId};
+use crate::protocol::{ConnectionId, Event, Failure, Input, Mode, Protocol, RequestId, Signal};
 
 /// The session timeout that the server grants.
 const TIMEOUT: Duration = Duration::from_secs(12);
@@ -40,6 +40,8 @@ struct Simulation {
     /// The queue as a follower shows it until it catches up with the leader.
     stale_queue: Option<Vec<String>>,
     deletions: usize,
+    /// The transaction that has last written the fence offset. All claims' nodes are of number 70.
+    offset_written: i64,
     events: Vec<Event>,
 }
 
@@ -62,6 +64,7 @@ impl Simulation {
             queue: Vec::new(),
             stale_queue: None,
             deletions: 0,
+            offset_written: 0,
             events: Vec::new(),
         }
     }
@@ -126,13 +129,17 @@ impl Simulation {
     /// Responds until the client has nothing more to send.
     fn serve(&mut self) {
         self.flush();
-        while let Some((length, _)) = self.unserved.split_first_chunk() {
-            let end = 4 + u32::from_be_bytes(*length) as usize;
-            let request: Vec<u8> = self.unserved.drain(..end).skip(4).collect();
-            let response = self.respond(Reader(&request)).finish();
+        while let Some(response) = self.next_response() {
             self.client.handle(Input::Received(self.connection, &response), self.now);
             self.flush();
         }
+    }
+
+    /// Carries out the oldest request.
+    fn next_response(&mut self) -> Option<Vec<u8>> {
+        let end = 4 + u32::from_be_bytes(*self.unserved.first_chunk()?) as usize;
+        let request: Vec<u8> = self.unserved.drain(..end).skip(4).collect();
+        Some(self.respond(Reader(&request)).finish())
     }
 
     fn respond(&mut self, mut request: Reader<'_>) -> Writer {
@@ -140,8 +147,12 @@ impl Simulation {
             let timeout_ms = i32::try_from(TIMEOUT.as_millis()).unwrap();
             return Writer::new().int(0).int(timeout_ms).long(9).bytes(&[1; 16]).flag(false);
         }
-        let header = Writer::new().int(request.int().unwrap()).long(70).int(0);
-        let stat = |response: Writer| (0..17).fold(response, |response, _| response.int(0));
+        let number = request.int().unwrap();
+        let header = Writer::new().int(number).long(70).int(0);
+        let written = self.offset_written;
+        let stat = |response: Writer| {
+            (0..13).fold(response.long(70).long(written), |response, _| response.int(0))
+        };
         let operation = request.int().unwrap();
         if [CREATE, DELETE, SYNC, CHECK].contains(&operation) {
             self.stale_queue = None;
@@ -164,7 +175,12 @@ impl Simulation {
                 queue.iter().fold(header, |response, node| response.text(node))
             }
             SYNC => header.text(&request.text().unwrap()),
-            READ => stat(header.text("1800000001000000")),
+            READ => match request.text().unwrap().strip_prefix("/x/") {
+                Some(node) if !self.queue.iter().any(|known| known == node) => {
+                    Writer::new().int(number).long(70).int(Code::NO_NODE.0)
+                }
+                _ => stat(header.text("1800000001000000")),
+            },
             EXISTS => stat(header),
             CHECK => header.int(-1).flag(true).int(-1),
             CLOSE => header,
@@ -215,11 +231,71 @@ fn a_waiter_keeps_its_node_if_the_fence_offset_was_raised_just_before() {
     simulation.attempt();
     simulation.flush();
     // A watch reports that the data has changed, ahead of the reply to the node's creation.
-    let raised = Writer::new().int(-1).long(-1).int(0).int(3).int(3).text("/fencelock%").finish();
+    let raised = offset_raised();
     simulation.client.handle(Input::Received(simulation.connection, &raised), simulation.now);
     simulation.serve();
     assert!(matches!(simulation.response(), Response::Attempt(Answer::Queued { .. })));
     assert_eq!(simulation.deletions, 0, "[broken promise]");
+}
+
+/// The event of a watch on the fence offset.
+fn offset_raised() -> Vec<u8> {
+    Writer::new().int(-1).long(-1).int(0).int(3).int(3).text("/fencelock%").finish()
+}
+
+#[test]
+fn a_waiter_keeps_its_node_if_the_fence_offset_is_raised_just_after() {
+    let mut simulation = Simulation::connected();
+    simulation.attempt();
+    simulation.serve();
+    simulation.attempt();
+    simulation.flush();
+    let bytes = [simulation.next_response().unwrap(), offset_raised()].concat();
+    simulation.offset_written = 71;
+    simulation.client.handle(Input::Received(simulation.connection, &bytes), simulation.now);
+    for _ in 0..10 {
+        simulation.flush();
+        let bytes = simulation.next_response().unwrap_or_default();
+        simulation.client.handle(Input::Received(simulation.connection, &bytes), simulation.now);
+    }
+    assert_eq!(simulation.deletions, 0, "[broken promise]");
+    assert!(matches!(simulation.response(), Response::Attempt(Answer::Queued { .. })));
+}
+
+#[test]
+fn readers_poll_again_if_the_writer_leaves_before_their_watch_is_set() {
+    let mut simulation = Simulation::connected();
+    simulation.queue.push("_c_other-lock-0000000000".to_owned());
+    let claims = [(); 2].map(|()| {
+        let token = Token::generate().unwrap().wanting(Mode::Shared);
+        let claim = Arc::new(Claim::new("x".into(), token, 10_000, "".into()));
+        simulation.submit(Request::Attempt { claim: claim.clone(), queue: true });
+        simulation.serve();
+        claim
+    });
+    // A new connection has no watches, and the first reader requests the one that both need.
+    simulation.break_connection();
+    simulation.serve();
+    simulation.events.clear();
+    simulation.submit(Request::Poll { claims: claims.into() });
+    simulation.flush();
+    let queue = simulation.next_response().unwrap();
+    simulation.queue.remove(0);
+    simulation.client.handle(Input::Received(simulation.connection, &queue), simulation.now);
+    simulation.serve();
+    let is_poll = |event: &Event| matches!(event, Event::Signal(Signal::Poll(_)));
+    assert!(simulation.events.iter().any(is_poll), "{:?}", simulation.events);
+}
+
+#[test]
+fn a_resumed_session_deletes_the_nodes_of_expired_leases_at_once() {
+    let mut simulation = Simulation::connected();
+    simulation.attempt();
+    simulation.serve();
+    simulation.break_connection();
+    simulation.pass(TIMEOUT * 3 / 4);
+    simulation.serve();
+    assert_eq!(simulation.queue, [""; 0]);
 }
 
 #[test]

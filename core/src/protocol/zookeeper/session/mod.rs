@@ -120,6 +120,8 @@ struct State {
     watches: FxHashMap<String, Vec<WatchReason>>,
     /// The fence offset, while a watch on the fence node guarantees that it is current.
     fence_offset: Option<i64>,
+    /// The fence offset before its last change, and the newest transaction that it was current for.
+    former_offset: Option<(i64, i64)>,
     /// How many rounds of connecting have failed. `last_failure` has the last error.
     failures: u64,
     last_failure: Option<Error>,
@@ -188,6 +190,7 @@ impl Session {
             valid_until: Moment::PAST,
             watches: FxHashMap::default(),
             fence_offset: None,
+            former_offset: None,
             failures: 0,
             last_failure: None,
             may_serve_soon: false,
@@ -238,6 +241,14 @@ impl Session {
     /// before it replies to later requests.
     pub(super) fn fence_offset(&self) -> Option<i64> {
         self.state().fence_offset
+    }
+
+    /// Whether a fence offset, which was current when a node was requested, still was when the
+    /// transaction `created` made that node.
+    pub(super) fn had_fence_offset(&self, offset: i64, created: i64) -> bool {
+        let state = self.state();
+        state.fence_offset == Some(offset)
+            || state.former_offset.is_some_and(|(former, last)| former == offset && created <= last)
     }
 
     /// Whether connecting is worth retrying soon, as during a leader election or a server's start.
@@ -345,7 +356,8 @@ impl Session {
         self.send(request).reply().await
     }
 
-    /// Sets a one-time watch on a node. Returns `None` if the same watch is already set.
+    /// Sets a one-time watch on a node. Returns `None` if the same watch is already set or requested.
+    /// If the node is already gone, the session reports that as a deletion.
     pub(super) fn watch(&self, path: &str, reason: WatchReason) -> Option<PendingReply> {
         let mut state = self.state();
         // Without a connection, nothing is sent, and so nothing is watched.
@@ -361,7 +373,7 @@ impl Session {
         Some(self.send(Request::Read { path: path.to_owned(), watch: true }))
     }
 
-    /// Forgets a watch on a node that is gone.
+    /// Forgets a watch that could not be set.
     pub(super) fn forget_watch(&self, path: &str) {
         self.state().watches.remove(path);
     }

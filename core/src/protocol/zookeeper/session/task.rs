@@ -197,6 +197,13 @@ impl Session {
                     {
                         state.fence_offset = fence::parse(data);
                     }
+                    // Several claims may rely on one watch, so all are told if it was not set.
+                    let deleted = match (&request, &answer) {
+                        (Request::Read { path, watch: true }, Err(Code::NO_NODE)) => {
+                            state.watches.remove(path).unwrap_or_default()
+                        }
+                        _ => Vec::new(),
+                    };
                     // A handshake that the client gave up has reached the leader late, which now
                     // refuses this connection's writes. Not every server closes it then.
                     let has_moved = answer == Err(Code::SESSION_MOVED);
@@ -204,13 +211,17 @@ impl Session {
                     drop(state);
                     // Sending fails if the caller has stopped waiting.
                     let _ = to.send(answer.map_err(Failure::Refused));
+                    for reason in deleted {
+                        notify(SessionEvent::Changed { reason, deleted: true });
+                    }
                     if is_over {
                         return false;
                     }
                 }
                 Some(Event::Changed { path, deleted }) => {
                     if path == self.fence_node {
-                        state.fence_offset = None;
+                        let newest = state.connection.as_ref().map(|connection| connection.newest);
+                        state.former_offset = state.fence_offset.take().zip(newest);
                     }
                     let watched = state.watches.remove(&path).unwrap_or_default();
                     drop(state);
