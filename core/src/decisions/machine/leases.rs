@@ -226,6 +226,15 @@ impl Leases {
         self.schedule.contains(token)
     }
 
+    /// Whether a lease accounts for this grant. After a fail-over, the token of a lease can be back
+    /// in the queue, and get the lock again right behind that lease's release.
+    pub(super) fn has_grant(&self, token: &Token, grant: Granted) -> bool {
+        let is_granted_again = |lease: &Lease| {
+            lease.state.phase == LeasePhase::Releasing && lease.grant.fence != grant.fence
+        };
+        self.schedule.get(token).is_some_and(|id| !self.all.get(id).is_some_and(is_granted_again))
+    }
+
     /// The names of the locks that this client holds.
     pub(super) fn held_names(&self) -> BTreeSet<Arc<str>> {
         let held = self.all.values().filter(|lease| lease.is_held());

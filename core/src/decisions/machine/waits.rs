@@ -107,7 +107,7 @@ impl Machine {
 
     /// Handles a message that reports a claim as granted.
     pub(super) fn handle_grant(&mut self, name: &str, token: Token, grant: Granted) {
-        let is_kept = self.leases.has_token(&token);
+        let is_kept = self.leases.has_grant(&token, grant);
         let effect = self.waits.table.handle_grant(name, token, grant, self.now, |_| is_kept);
         self.apply_wait_effects(effect);
     }

@@ -5,7 +5,7 @@ use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
 use crate::decisions::machine::{AcquireParams, Action, Tokens, WaitLimit};
 use crate::protocol::redis::protocol::CommandBuilder;
-use crate::protocol::{Answer, ServerStatus};
+use crate::protocol::{Answer, ServerStatus, Signal};
 
 const START: Moment = Moment::from_nanos(1);
 const TTL: Duration = Duration::from_secs(3);
@@ -190,5 +190,19 @@ fn a_grace_period_retries_the_release_of_a_lease_that_may_outlast_its_ttl() {
             serve(&mut machine, START + ttls * TTL, |_| Err(Error::unavailable("down")));
         }
         assert_eq!(machine.is_releasing_all(), expires_leases);
+    }
+}
+
+#[test]
+fn a_new_grant_to_the_token_of_a_lease_is_cancelled_during_its_release() {
+    for (fence, is_cancelled) in [(1, false), (2, true)] {
+        let (mut machine, lease) = holding();
+        machine.release(lease, CallId(1), None, START);
+        assert!(machine.poll_action().is_some());
+        let (token, grant) = (Token::from_bits(1), Granted::alone(fence));
+        let servers = |_: &str| ServerStatus::default();
+        machine.handle_signal(Signal::Granted { name: "a".into(), token, grant }, &servers, START);
+        let sent = serve(&mut machine, START, |_| Ok(Response::Done));
+        assert_eq!(matches!(sent[..], [Request::Withdraw { .. }]), is_cancelled, "{sent:?}");
     }
 }
