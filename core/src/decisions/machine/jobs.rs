@@ -288,6 +288,8 @@ impl Machine {
         error: Error,
     ) {
         let now = self.now;
+        let job_lease = self.pending_acquires.get(&caller).map(|it| it.lease().unwrap_or(it.job));
+        let is_held = job_lease.is_some_and(|lease| self.is_held(lease, now));
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         let (lock, until) = (acquire.current_lock(), acquire.wait_limit.until(acquire.since));
         let retries = acquire.marker_retries.get_or_insert(MarkerRetries::new(now));
@@ -301,7 +303,8 @@ impl Machine {
                 now,
             ));
         }
-        let at = now + retries.next_delay(&error, now);
+        // Without the job's lease there is no retry, so the caller need not wait for one.
+        let at = if is_held { now + retries.next_delay(&error, now) } else { now };
         let at = if now < until { at.min(until) } else { at };
         (acquire.stage, acquire.error) = (stage, Some(error));
         self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);

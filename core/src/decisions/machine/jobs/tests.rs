@@ -190,3 +190,12 @@ fn a_job_that_is_cancelled_in_a_pause_leaves_nothing() {
     stage.machine.give_up(CALL, stage.now);
     assert!(stage.serve().is_none() && !stage.machine.is_busy());
 }
+
+#[test]
+fn marking_fails_without_a_further_delay_once_the_lease_is_lost() {
+    let mut stage = Stage::periodic();
+    let lease = stage.lease();
+    stage.machine.mark_done(lease, CALL, stage.now);
+    stage.now = stage.now + 2 * TTL;
+    assert!(matches!(stage.result(), Event::Failed { .. }));
+}
