@@ -23,6 +23,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_deleted_key_loses_the_lease", a_deleted_key_loses_the_lease),
     Scenario::solo("a_flush_loses_the_lease_at_once", a_flush_loses_the_lease_at_once)
         .on(Backend::Redis),
+    Scenario::solo("a_lost_lease_is_released", a_lost_lease_is_released).on(Backend::Redis),
     Scenario::pair("a_forced_release", a_forced_release).quick(),
     Scenario::solo(
         "a_key_taken_by_another_loses_the_lease",
@@ -102,6 +103,17 @@ fn a_deleted_key_loses_the_lease(stage: &Stage) {
     lease.lost();
     assert_lost(&lease, "refused");
     stage.assert_nothing_left("x");
+}
+
+/// A server can have a lease that its holder has lost, as when it runs a renewal after a stall.
+fn a_lost_lease_is_released(stage: &Stage) {
+    let lease = stage.party(0).acquire("x").lease();
+    let token: String = stage.redis(&["GET", "x"]);
+    stage.delete("x");
+    assert_eq!(lease.renew().unwrap_err().kind, "lost");
+    stage.redis::<()>(&["SET", "x", &token, "PX", "300000"]);
+    assert_lost(&lease, "refused");
+    stage.await_free("x");
 }
 
 fn a_forced_release(stage: &Stage) {

@@ -403,7 +403,8 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// Without calling back, `NotHeld` if it was released before; `Lost` in a forked child.
+    /// Without calling back, `NotHeld` if it was released before; `Lost` if the client knows of a
+    /// loss, or in a forked child.
     #[doc(hidden)]
     pub fn begin_release(
         &self,
@@ -411,8 +412,15 @@ impl Lease {
         limit: Option<Duration>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        if !self.0.handle.info.is_sublease {
-            self.check()?;
+        if !self.0.handle.info.is_sublease
+            && let Err(error) = self.check()
+        {
+            // The server may still have a lost lease, so that is released, too. The call ends at
+            // once, and succeeds only for a finished job.
+            let call = self.0.begin_release(Caller::Background, None).ok().flatten();
+            call.and_then(|mut call| call.try_take()?.ok()).ok_or(error)?;
+            done(Ok(()));
+            return Ok(());
         }
         match self.0.begin_release(Caller::Loop(event_loop), limit)? {
             Some(call) => call.on_end(|outcome| done(outcome.map(drop))).detach(),
