@@ -58,3 +58,19 @@ fn a_late_renewal_does_not_restore_a_released_reader_or_slot() {
         assert_eq!(reclaim_token(&stage, token, 7, DAY, "extend"), 0, "{token}");
     }
 }
+
+#[test]
+fn a_shorter_renewal_does_not_shorten_the_lease_of_a_sole_reader_or_slot() {
+    for token in ["fl1-a:r", "fl1-a:3"] {
+        let stage = Stage::new();
+        stage.call(stage.command(lua::acquire_shared(), 6).arg(token).arg(2 * DAY)).unwrap();
+        let ends = stage.now_ms() + stage.send::<i64>("PTTL L");
+        for _ in 0..2 {
+            assert_eq!(reclaim_token(&stage, token, 7, DAY, "extend"), 1);
+        }
+        let score = stage.call(redis::cmd("ZSCORE").arg(&stage.keys()[4]).arg(token)).unwrap();
+        let own_end = redis::from_redis_value::<i64>(score).unwrap() / 1024;
+        let key_end = stage.now_ms() + stage.send::<i64>("PTTL L");
+        assert!(own_end.min(key_end) >= ends - 2, "[broken promise] {own_end} {key_end} {ends}");
+    }
+}

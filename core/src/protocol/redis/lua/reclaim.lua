@@ -81,7 +81,13 @@ end
 if not is_held then return 0 end
 if sharing then
   local mark = 'fl1-=:' .. sharing
-  if not may_share(holder) then call('DEL', L, H, I) elseif holder ~= mark then convert_to_shared(holder, mark) end
+  if not may_share(holder) then
+    call('DEL', L, H, I)
+  elseif holder ~= mark then
+    convert_to_shared(holder, mark)
+    -- A sole holder now has its end in h, and a shorter renewal must not lower it.
+    score = tonumber(call('ZSCORE', H, token) or nil)
+  end
   if sharing == 's' and not (score and score % SLOTS == slot) and not clear_slot() then return 0 end
   call('SET', L, mark, 'PX', ttl, 'NX')
   set_lease_end(token, math.max(now + ttl, math.floor((score or 0) / SLOTS)), slot)
