@@ -174,7 +174,7 @@ fn a_request_that_is_not_retried_outlasts_a_stall(kind: Kind) {
     stage.server.pause();
     thread::scope(|threads| {
         let shortening = threads.spawn(|| client.act("a", &token, Add(-60_000)));
-        // After 0.9 s of silence, this request has the client replace its connections.
+        // If this request is the first, the client replaces its connections after 0.9 s of silence.
         threads.spawn(|| take(&client, "b", &fixed(MINUTE)));
         thread::sleep(Duration::from_millis(1500));
         stage.server.resume();

@@ -20,6 +20,8 @@ struct TestDriver {
     hangs_up_at_client: bool,
     /// How many connections the server accepts.
     max_clients: usize,
+    /// The connection on which the server answers nothing.
+    stalled: Option<ConnectionId>,
     commands: Vec<String>,
     /// How often the client has written, and then waited for the replies.
     round_trips: usize,
@@ -42,6 +44,7 @@ impl TestDriver {
             hang_ups: 0,
             hangs_up_at_client: false,
             max_clients: usize::MAX,
+            stalled: None,
             commands: vec![],
             round_trips: 0,
         }
@@ -81,6 +84,7 @@ impl TestDriver {
                 }
                 Some(event) => self.events.push(event),
                 None => match self.client.poll_transmit(&mut bytes) {
+                    Some(connection) if self.stalled == Some(connection) => {}
                     Some(connection) => self.serve(connection, &bytes),
                     None => return,
                 },
@@ -183,6 +187,27 @@ fn a_silent_lane_has_the_shared_connection_replaced() {
     assert_eq!(driver.signals(), [suspect.clone(), Signal::Reconnected, suspect]);
     assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
     assert!(driver.client.group(None).is_some_and(|new| new != group));
+}
+
+#[test]
+fn a_request_that_is_not_retried_is_awaited_on_a_replaced_connection() {
+    let mut driver = TestDriver::new("redis://h:1");
+    driver.connect();
+    driver.advance(1);
+    driver.stalled = Some(driver.open[0]);
+    let claim = Claim::new("a".into(), Token::from_bits(1), 10_000, "".into());
+    let retried = Request::Attempt { claim: claim.into(), queue: false };
+    for (id, request) in [(100, retried), (101, Request::ForceRelease { name: "b".into() })] {
+        driver.client.submit(id, request, driver.now + Duration::from_secs(5), driver.now);
+    }
+    driver.settle();
+    driver.advance(1);
+    driver.connect();
+    assert!(driver.is_connected());
+    let has_ended = |request| {
+        driver.events.iter().any(|it| matches!(it, Event::Response { id, .. } if *id == request))
+    };
+    assert_eq!([100, 101].map(has_ended), [true, false], "{:?}", driver.events);
 }
 
 #[test]
