@@ -534,6 +534,7 @@ impl Caller {
             let Handle::Lease(lease) = handle else { continue };
             let until = process.client.lease(*lease).map(|held| process.true_time(held.until));
             let until = until.unwrap_or_default();
+            rules::note_restoration((self.id, lock), until, cx);
             cx.history.renewed(cx.io, self.id, lock, until);
             if let (Some(holding), Some((task, _))) =
                 (cx.history.holding(self.id, lock), &self.task)

@@ -115,6 +115,16 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 8_300_200_330, "an idle client's try failed long after a fail-over"),
     ("zookeeper", 8_500_100_171, "a release that a close cut short reported a lost lease"),
     ("sentinel", 8_300_400_568, "the checks missed that a try gives up after two ended leases"),
+    ("zookeeper", 9_000_200_233, "a waiter joined again after a later write of the fence offset"),
+    ("sentinel", 9_000_200_280, "the checks missed a marker from before a step of the clock"),
+    ("redis", 9_000_500_926, "the checks missed that a lease was restored between two looks"),
+    ("postgres", 9_001_100_012, "the marking of a job waited for a retry without its lease"),
+    ("cluster", 9_001_300_549, "the checks counted an outage from within a recovery pause"),
+    ("sentinel", 9_001_400_912, "a former place in the queue got the lock behind its release"),
+    ("sentinel", 9_001_900_852, "the checks counted an outage from within a recovery pause"),
+    ("zookeeper", 9_002_100_310, "a resumed session kept the node of an expired lease for a tick"),
+    ("zookeeper", 9_002_400_832, "a reader relied on another's watch, which was never set"),
+    ("redis", 12_000_003_291, "a renewal in a recovery pause shortened a sole reader's lease"),
 ];
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::PROMPT;
 use crate::deployment::{Entry, LockState};
-use crate::history::{Access, Holding};
+use crate::history::{Access, CallerId, Holding};
 use crate::io::Io;
 use crate::ms;
 use crate::violation::Rule;
@@ -52,6 +52,24 @@ pub(crate) fn is_granted_again(holding: &Holding, cx: &Context<'_>) -> bool {
 pub(crate) fn end_on_server(holding: &Holding, cx: &Context<'_>) -> Option<Duration> {
     let state = cx.deployment.lock_state(&holding.lock, cx.io.now)?;
     find(holding, &state, cx.io.now).map(|entry| entry.until)
+}
+
+/// Notes that a missing lease is back, if a renewal `until` a later end has restored it. Another
+/// fault can take it again before the next look.
+pub(crate) fn note_restoration(
+    (caller, lock): (CallerId, &str),
+    until: Duration,
+    cx: &mut Context<'_>,
+) {
+    let is_restored = |holding: &Holding| {
+        holding.backing.missing_since.is_some()
+            && (holding.caller, &*holding.lock) == (caller, lock)
+            && holding.until < until
+            && is_on_server(holding, cx) == Some(true)
+    };
+    if let Some(at) = cx.history.holdings.iter().position(is_restored) {
+        cx.history.holdings[at].backing.missing_since = None;
+    }
 }
 
 pub(super) fn check(lock: &str, state: &LockState, cx: &mut Context<'_>) {

@@ -12,7 +12,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) use self::acquires::{Acquires, End};
-pub(crate) use self::backing::{Backing, end_on_server, is_granted_again, is_on_server};
+pub(crate) use self::backing::{
+    Backing, end_on_server, is_granted_again, is_on_server, note_restoration,
+};
 pub(crate) use self::bounds::{PROMPT, heartbeat};
 use crate::ms;
 use crate::world::Context;

@@ -40,6 +40,8 @@ struct Run {
     call: Call,
     /// When the caller began to mark the run as done.
     marked_at: Duration,
+    /// When that call has succeeded.
+    succeeded_at: Option<Duration>,
     /// Whether the servers had the run's marker when its caller, still with the lease, was told so.
     is_recorded: bool,
 }
@@ -182,7 +184,13 @@ pub(crate) fn marking(caller: CallerId, period: Duration, cx: &mut Context<'_>) 
     // A run starts at most half a period before its due time.
     let due = job.latest_due.unwrap_or(started).clamp(started, started + period / 2);
     job.latest_due = job.latest_due.max(Some(due + period));
-    job.runs.push(Run { caller, call, marked_at: cx.io.now, is_recorded: false });
+    job.runs.push(Run {
+        caller,
+        call,
+        marked_at: cx.io.now,
+        succeeded_at: None,
+        is_recorded: false,
+    });
 }
 
 /// Checks the marker and the rate after a run was marked as done.
@@ -190,6 +198,7 @@ pub(crate) fn succeeded(caller: CallerId, period: Duration, is_held: bool, cx: &
     let Some(at) = cx.history.periodic.runs.iter().rposition(|run| run.caller == caller) else {
         return;
     };
+    cx.history.periodic.runs[at].succeeded_at = Some(cx.io.now);
     if is_held {
         cx.history.periodic.runs[at].is_recorded = check_marker(at, cx);
     } else {
@@ -233,7 +242,8 @@ fn check_rate(at: usize, period: Duration, cx: &mut Context<'_>) {
     let (end, now) = (runs[at].call.started.unwrap_or_default(), cx.io.now);
     let counts = |run: &&Run| {
         // A run whose lease a fault has taken may be marked as done after a later one.
-        let since = run.call.began.min(runs[at].call.began);
+        let later = runs.iter().filter(|other| other.succeeded_at >= Some(run.call.began));
+        let since = later.map(|other| other.call.began).fold(run.call.began, Duration::min);
         run.is_recorded
             && !run.call.may_be_ahead
             && !may_have_lost(since, cx)
