@@ -125,6 +125,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 9_002_100_310, "a resumed session kept the node of an expired lease for a tick"),
     ("zookeeper", 9_002_400_832, "a reader relied on another's watch, which was never set"),
     ("redis", 12_000_003_291, "a renewal in a recovery pause shortened a sole reader's lease"),
+    ("sentinel", 13_000_007_579, "the checks took a fresh grant to an old place for an old lease"),
+    ("sentinel", 13_000_017_542, "the checks took a fresh grant to an old place for an old lease"),
 ];
 
 #[test]

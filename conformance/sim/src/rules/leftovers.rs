@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::PROMPT;
 use super::acquires::{Acquire, End};
 use super::bounds::MAX_LINGER;
+use super::{LOOK_INTERVAL, PROMPT};
 use crate::caller::RESPONSE_TIMEOUT;
 use crate::deployment::{Entry, Handover, LockState};
 use crate::disturbance::RETRY_TIME;
@@ -24,10 +24,18 @@ const CANCEL_PAUSE: Duration = ms(1_000);
 /// The entries of a lock that no caller needs.
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
-    /// The id of each entry, and when it was first seen without a caller.
-    entries: Vec<(String, Duration)>,
+    entries: Vec<Sighting>,
     /// When the servers were last unable to cancel a claim.
     frozen_at: Option<Duration>,
+}
+
+/// What the looks have seen of an entry since it has had no caller.
+#[derive(Debug)]
+struct Sighting {
+    id: String,
+    first_seen: Duration,
+    /// When the entry was last seen in the queue.
+    waited_at: Option<Duration>,
 }
 
 impl Sightings {
@@ -35,8 +43,14 @@ impl Sightings {
         self.entries.is_empty()
     }
 
-    fn first_seen(&self, entry: &Entry) -> Option<Duration> {
-        self.entries.iter().find(|(id, _)| *id == entry.id).map(|(_, at)| *at)
+    /// Returns an entry's sighting, with what a look at this moment adds.
+    fn updated(&self, entry: &Entry, now: Duration) -> Sighting {
+        let known = self.entries.iter().find(|known| known.id == entry.id);
+        Sighting {
+            id: entry.id.clone(),
+            first_seen: known.map_or(now, |known| known.first_seen),
+            waited_at: if entry.is_holder { known.and_then(|it| it.waited_at) } else { Some(now) },
+        }
     }
 }
 
@@ -54,9 +68,8 @@ pub(super) fn check(lock: &str, state: Option<&LockState>, cx: &mut Context<'_>)
             continue;
         };
         let Some(since) = unneeded_since(owner, lock, cx) else { continue };
-        let seen = sightings.first_seen(entry).unwrap_or(now);
-        entries.push((entry.id.clone(), seen));
-        if deadline((owner, entry), lock, (since, seen), sightings.frozen_at, cx) < now {
+        let seen = sightings.updated(entry, now);
+        if deadline((owner, entry), lock, (since, &seen), sightings.frozen_at, cx) < now {
             let (caller, end) = (owner.caller, owner.end.map(|(_, end)| end));
             let what = if entry.is_holder { "holds" } else { "waits for" };
             let message = format!(
@@ -65,6 +78,7 @@ pub(super) fn check(lock: &str, state: Option<&LockState>, cx: &mut Context<'_>)
             );
             cx.io.fail(Rule::NothingLeft, Some(lock), message);
         }
+        entries.push(seen);
     }
     if let Some(record) = cx.history.acquires.locks.get_mut(lock) {
         record.sightings.entries = entries;
@@ -99,11 +113,11 @@ fn unneeded_since(owner: &Acquire, lock: &str, cx: &Context<'_>) -> Option<Durat
     sharers.try_fold(since, |since, other| Some(since.max(other.ended_at()? + MAX_LINGER)))
 }
 
-/// When an entry must be gone that has had no caller `since` a moment, and was `seen` at another.
+/// When an entry must be gone that has had no caller `since` a moment.
 fn deadline(
     (owner, entry): (&Acquire, &Entry),
     lock: &str,
-    (since, seen): (Duration, Duration),
+    (since, sighting): (Duration, &Sighting),
     frozen_at: Option<Duration>,
     cx: &Context<'_>,
 ) -> Duration {
@@ -116,6 +130,15 @@ fn deadline(
     let is_repeated = was_released && !owner.is_fixed;
     let fail_overs = recent.clone().filter(|one| one.repeats_releases && is_repeated);
     let repeated_at = fail_overs.map(|one| one.from).max();
+    // If it brings the lease's old place back instead, the client cancels that at its grant. It
+    // learns of the grant only by a message, which another fault may lose.
+    let granted_at = repeated_at.and(sighting.waited_at);
+    if granted_at.is_some_and(|at| {
+        faults.affecting(subject, at, cx.io.now).any(|one| !one.pauses_grants && at <= one.until)
+    }) {
+        return Duration::MAX;
+    }
+    let repeated_at = repeated_at.max(granted_at.map(|at| at + LOOK_INTERVAL));
     let has_dead_connections = recent.clone().any(|one| one.leaves_dead_connections);
     // A closed client retries only releases, and only in its grace period.
     let may_give_up =
@@ -140,6 +163,7 @@ fn deadline(
     // A delayed request can arrive after its cancel, which is repeated a second and a TTL later.
     // A place that is taken after that is cancelled at its turn.
     if may_be_late {
+        let seen = sighting.first_seen;
         // On PostgreSQL, a cancel would also free the lock that a fixed expiry keeps, so none is sent.
         let is_never_cancelled = owner.is_fixed
             && was_released
