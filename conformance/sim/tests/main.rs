@@ -127,6 +127,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 12_000_003_291, "a renewal in a recovery pause shortened a sole reader's lease"),
     ("sentinel", 13_000_007_579, "the checks took a fresh grant to an old place for an old lease"),
     ("sentinel", 13_000_017_542, "the checks took a fresh grant to an old place for an old lease"),
+    ("pooler", 14_000_002_564, "the checks missed that a kernel resends a dead waiter's heartbeat"),
 ];
 
 #[test]

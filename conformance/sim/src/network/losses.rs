@@ -46,6 +46,12 @@ impl Network {
         }
     }
 
+    /// When the kernel delivers the last lost request of a client's process that has ended at `exit`.
+    pub(crate) fn last_retransmission(&self, client: usize, exit: Duration) -> Option<Duration> {
+        let own = self.sockets.iter().filter(|it| it.client == client && it.last_sent[0] <= exit);
+        own.filter_map(|socket| socket.lost.map(|(_, resent)| resent)).max()
+    }
+
     /// Discards the lost requests of a connection whose client has seen it end: nothing is left that
     /// would send or receive them.
     pub(crate) fn end_retransmissions(&mut self, id: SocketId, now: Duration) {

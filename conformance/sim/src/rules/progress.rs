@@ -263,7 +263,9 @@ fn dead_waiter_end(owner: &Acquire, lock: &str, exit: Duration, cx: &Context<'_>
         _ if faults.0.iter().any(|one| one.steps_clock_back) => ms(60_000),
         _ => window(longest_ttl),
     };
-    faults.deadline(subject, exit, life + PROMPT)
+    // A heartbeat that was lost on its way counts when it arrives, which can be long after the fault.
+    let resent = cx.io.network.last_retransmission(subject.client, exit).unwrap_or(exit);
+    faults.deadline(subject, exit, life + PROMPT).max(resent + life + PROMPT)
 }
 
 /// Checks the wait of an acquire whose locks have all been free for it since a moment.
