@@ -256,7 +256,10 @@ fn way(number: usize, lock: &str, state: &LockState, cx: &Context<'_>) -> Way {
 fn dead_waiter_end(owner: &Acquire, lock: &str, exit: Duration, cx: &Context<'_>) -> Duration {
     let (subject, faults) = (owner.subject(lock), &cx.io.disturbances);
     let is_disturbed = faults.affecting(subject, owner.began, cx.io.now).count() > 0;
-    let longest_ttl = cx.profile.longest_ttl();
+    // A client's waiters can share one heartbeat, and a burst has a TTL beyond the profile's.
+    let process = (owner.caller.client, owner.exit);
+    let own = cx.history.acquires.all.iter().filter(|it| (it.caller.client, it.exit) == process);
+    let longest_ttl = own.map(|it| it.ttl).fold(cx.profile.longest_ttl(), Duration::max);
     let life = match cx.profile.handover {
         Handover::Message if !is_disturbed => return exit,
         Handover::Watch => return exit,
