@@ -129,6 +129,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("sentinel", 13_000_017_542, "the checks took a fresh grant to an old place for an old lease"),
     ("pooler", 14_000_002_564, "the checks missed that a kernel resends a dead waiter's heartbeat"),
     ("pooler", 15_000_500_020, "the checks left a burst's TTL out of a dead waiter's heartbeat"),
+    ("zookeeper", 16_000_300_325, "a broken connection left a wrong fence in a holder's label"),
 ];
 
 #[test]

@@ -264,13 +264,24 @@ impl Contender {
             deleting: false,
         };
         if current_offset != offset {
-            // Correct the offset in the node's label, for clients that inspect the lock. The reply
-            // is not awaited.
-            let data = label(current_offset);
-            drop(session.send(Request::Write { path, data, version: -1 }));
+            self.correct_label(path, label(current_offset));
         }
         let queue = session.read_queue(queue.reply().await);
         queue.map(Some).map_err(|failure| self.error(failure))
+    }
+
+    /// Replaces the label of the claim's node in the background. The write is repeated after a broken
+    /// connection, as clients that inspect the lock compute the fence from the label's offset.
+    fn correct_label(&self, path: String, data: Vec<u8>) {
+        let write = move || Request::Write { path: path.clone(), data: data.clone(), version: -1 };
+        let session = self.session.clone();
+        let mut sent = session.send(write());
+        tasks::spawn(async move {
+            while let Err(Failure::Lost | Failure::NotSent(_)) = sent.reply().await {
+                session.reconnected().await;
+                sent = session.send(write());
+            }
+        });
     }
 
     /// Returns the fence offset for a node, from a read that followed the node's creation; `None`

@@ -16,6 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 const DELETE: i32 = 2;
 const EXISTS: i32 = 3;
 const READ: i32 = 4;
+const WRITE: i32 = 5;
 const CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
 const CHECK: i32 = 14;
@@ -40,6 +41,8 @@ struct Simulation {
     /// The queue as a follower shows it until it catches up with the leader.
     stale_queue: Option<Vec<String>>,
     deletions: usize,
+    writes: usize,
+    offset: &'static str,
     /// The transaction that has last written the fence offset. All claims' nodes are of number 70.
     offset_written: i64,
     events: Vec<Event>,
@@ -64,6 +67,8 @@ impl Simulation {
             queue: Vec::new(),
             stale_queue: None,
             deletions: 0,
+            writes: 0,
+            offset: "1800000001000000",
             offset_written: 0,
             events: Vec::new(),
         }
@@ -179,8 +184,12 @@ impl Simulation {
                 Some(node) if !self.queue.iter().any(|known| known == node) => {
                     Writer::new().int(number).long(70).int(Code::NO_NODE.0)
                 }
-                _ => stat(header.text("1800000001000000")),
+                _ => stat(header.text(self.offset)),
             },
+            WRITE => {
+                self.writes += 1;
+                stat(header)
+            }
             EXISTS => stat(header),
             CHECK => header.int(-1).flag(true).int(-1),
             CLOSE => header,
@@ -260,6 +269,22 @@ fn a_waiter_keeps_its_node_if_the_fence_offset_is_raised_just_after() {
     }
     assert_eq!(simulation.deletions, 0, "[broken promise]");
     assert!(matches!(simulation.response(), Response::Attempt(Answer::Queued { .. })));
+}
+
+#[test]
+fn the_offset_in_a_label_is_corrected_although_the_connection_breaks() {
+    let mut simulation = Simulation::connected();
+    simulation.offset = "1800000002000000";
+    simulation.attempt();
+    simulation.flush();
+    while Reader(&simulation.unserved[8..]).int() != Some(WRITE) {
+        let bytes = simulation.next_response().unwrap();
+        simulation.client.handle(Input::Received(simulation.connection, &bytes), simulation.now);
+        simulation.flush();
+    }
+    simulation.break_connection();
+    simulation.serve();
+    assert_eq!(simulation.writes, 1);
 }
 
 #[test]
