@@ -26,6 +26,10 @@ pub(super) struct Connection {
 }
 
 impl Ensemble {
+    pub(super) fn is_connected(&self, session: SessionId) -> bool {
+        self.connections.values().any(|connection| connection.session == session)
+    }
+
     /// Handles the complete messages in a connection's input.
     pub(super) fn serve(&mut self, io: &mut Io, socket: SocketId) {
         while let Some(connection) = self.connections.get_mut(&socket)

@@ -198,7 +198,11 @@ impl Deployment for Ensemble {
     }
 
     fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
-        Some(self.servers[self.working_leader(now)?].tree.lock_state(lock))
+        let tree = &self.servers[self.working_leader(now)?].tree;
+        // After a forced release, only the holder's client or the end of its session frees a slot.
+        let owners = tree.owners_of_orphaned_slots(lock);
+        let is_frozen = owners.into_iter().any(|session| !self.is_connected(session));
+        Some(LockState { is_frozen, ..tree.lock_state(lock) })
     }
 
     fn entry_id(&self, token: &str) -> String {

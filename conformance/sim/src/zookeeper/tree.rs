@@ -75,6 +75,17 @@ pub(super) fn split(path: &str) -> (&str, &str) {
 }
 
 impl Tree {
+    /// The sessions that still have a slot of this lock, although their claim's node is gone.
+    pub(super) fn owners_of_orphaned_slots(&self, lock: &str) -> Vec<SessionId> {
+        let prefix = format!("/{lock}%slot");
+        let slots = self.nodes.range(prefix.clone()..);
+        let is_orphaned = |slot: &&Node| {
+            !self.nodes.contains_key(&format!("/{lock}/{}", String::from_utf8_lossy(&slot.data)))
+        };
+        let slots = slots.take_while(|(path, _)| path.starts_with(&prefix)).map(|(_, node)| node);
+        slots.filter(is_orphaned).map(|slot| slot.stat.owner).collect()
+    }
+
     pub(super) fn new() -> Self {
         let nodes = BTreeMap::from([("/".to_owned(), Node::default())]);
         Self { zxid: 0, nodes, sessions: BTreeMap::new() }
