@@ -41,6 +41,10 @@ pub(crate) const AIMING_TIME: Duration = ms(3_000);
 const RECONNECT_TIME: Duration = ms(300);
 /// How long a client takes to notice a silent connection, and to replace it.
 const SILENCE_TIME: Duration = ms(2_500);
+/// How long the login and the checks of a new connection take at most.
+const LOGIN_TIME: Duration = ms(200);
+/// The client's default limit for opening a connection, which includes its login.
+const CONNECT_TIMEOUT: Duration = ms(5_000);
 /// How long TCP's keepalive probes take to end a dead connection.
 const KEEPALIVE_TIME: Duration = ms(45_000);
 const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
@@ -89,11 +93,11 @@ impl World<'_> {
                 Disturbance { outage: length + ms(1_000), ..of_client }
             }
             "half-open" => {
-                self.make_half_open(&mut rng, client);
+                let outage = self.make_half_open(&mut rng, client);
                 // The outage of an idle connection begins only at its next use.
                 let (until, is_noticed_late) =
                     (now + KEEPALIVE_TIME, self.profile.notices_silence_late);
-                Disturbance { outage: SILENCE_TIME, until, is_noticed_late, ..of_client }
+                Disturbance { outage, until, is_noticed_late, ..of_client }
             }
             "partition" => {
                 let node = Some(node).filter(|_| rng.one_in(2));
@@ -189,14 +193,20 @@ impl World<'_> {
     }
 
     /// Makes some connections drop their packets for good, as a firewall does that has forgotten them.
-    fn make_half_open(&mut self, rng: &mut Rng, client: usize) {
+    /// Returns how long the client may take to replace them.
+    fn make_half_open(&mut self, rng: &mut Rng, client: usize) -> Duration {
+        let mut outage = SILENCE_TIME;
         let (takes_all, drops) = (rng.one_in(2), rng.pick(&[[true; 2], [false, true]]));
         for socket in self.open_sockets(|socket| socket.client == client) {
             if takes_all || rng.one_in(2) {
                 self.io.network.socket(socket).drops = drops;
                 self.expire_by_keepalive(socket);
+                if self.io.now < self.io.network.socket(socket).opened_at + LOGIN_TIME {
+                    outage = CONNECT_TIMEOUT;
+                }
             }
         }
+        outage
     }
 
     /// Lets both ends find out that a connection is dead, as TCP's keepalive probes do.

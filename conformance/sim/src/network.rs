@@ -46,6 +46,7 @@ pub(crate) struct Packet {
 pub(crate) struct Socket {
     pub(crate) client: usize,
     pub(crate) node: NodeId,
+    pub(crate) opened_at: Duration,
     /// Whether the node has accepted the connection, and has not seen it end.
     pub(crate) is_open_at_node: bool,
     /// Whether packets vanish, for each [`Direction`].
@@ -149,6 +150,7 @@ impl Network {
         let mut socket = Socket {
             client,
             node,
+            opened_at: now,
             is_open_at_node: false,
             drops: [false; 2],
             last_sent: [Duration::MAX; 2],

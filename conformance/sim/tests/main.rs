@@ -131,6 +131,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 15_000_500_020, "the checks left a burst's TTL out of a dead waiter's heartbeat"),
     ("zookeeper", 16_000_300_325, "a broken connection left a wrong fence in a holder's label"),
     ("zookeeper", 17_000_001_986, "the checks missed that a lost session keeps a forced slot"),
+    ("cluster", 18_000_100_257, "the checks gave a silent login less than the connect timeout"),
 ];
 
 #[test]
