@@ -47,6 +47,8 @@ pub(crate) struct Socket {
     pub(crate) client: usize,
     pub(crate) node: NodeId,
     pub(crate) opened_at: Duration,
+    /// When a fault has broken the connection.
+    broken_at: Option<Duration>,
     /// Whether the node has accepted the connection, and has not seen it end.
     pub(crate) is_open_at_node: bool,
     /// Whether packets vanish, for each [`Direction`].
@@ -151,6 +153,7 @@ impl Network {
             client,
             node,
             opened_at: now,
+            broken_at: None,
             is_open_at_node: false,
             drops: [false; 2],
             last_sent: [Duration::MAX; 2],
@@ -238,12 +241,22 @@ impl Network {
 
     /// Breaks a connection. Packets on their way are lost, and the ends in `notified` see it end.
     pub(crate) fn reset(&mut self, id: SocketId, notified: &[Direction], now: Duration) {
+        self.socket(id).broken_at.get_or_insert(now);
         self.packets
             .retain(|Reverse(packet)| packet.socket != id || !notified.contains(&packet.direction));
         for &direction in notified {
             self.socket(id).drops[direction as usize] = false;
             self.send(id, direction, Payload::Close, now);
         }
+    }
+
+    /// Whether a connection replaces one that a fault has broken in its first second.
+    pub(crate) fn follows_broken_setup(&self, id: SocketId) -> bool {
+        let (new, second) = (&self.sockets[id as usize], Duration::from_secs(1));
+        self.sockets[..id as usize].iter().filter(|old| old.client == new.client).any(|old| {
+            old.broken_at
+                .is_some_and(|at| at < old.opened_at + second && new.opened_at < at + second)
+        })
     }
 
     /// When the last packet of a connection has arrived, or will arrive unless it is held back.

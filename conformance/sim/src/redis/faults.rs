@@ -184,6 +184,12 @@ impl Redis {
         for socket in self.sockets_of(node) {
             if self.sessions[&socket].is_tracking && self.sessions[&socket].is_resp3 {
                 self.send(io, socket, &message);
+            } else if self.sessions[&socket].channels.contains(&b"fl:c:forced"[..])
+                && io.network.follows_broken_setup(socket)
+            {
+                // The client has left `CLIENT TRACKING` out, as a proxy may hang up at it.
+                let client = Some(io.network.socket(socket).client);
+                io.disturb(Disturbance { client, ..Disturbance::outage(io.now, Duration::ZERO) });
             }
         }
         Disturbance {
