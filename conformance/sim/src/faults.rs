@@ -97,7 +97,7 @@ impl World<'_> {
                 // The outage of an idle connection begins only at its next use.
                 let (until, is_noticed_late) =
                     (now + KEEPALIVE_TIME, self.profile.notices_silence_late);
-                Disturbance { outage, until, is_noticed_late, ..of_client }
+                Disturbance { until, outage, is_noticed_late, ..of_client }
             }
             "partition" => {
                 let node = Some(node).filter(|_| rng.one_in(2));
