@@ -133,6 +133,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 17_000_001_986, "the checks missed that a lost session keeps a forced slot"),
     ("cluster", 18_000_100_257, "the checks gave a silent login less than the connect timeout"),
     ("redis", 19_000_900_202, "the checks expected a notice of a flush after a broken setup"),
+    ("cluster", 20_000_300_016, "a login that expired before WAIT gave a permanent error"),
 ];
 
 #[test]

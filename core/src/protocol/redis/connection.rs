@@ -457,7 +457,7 @@ impl<T> ConnectionState<T> {
                 Some(Event::Answer(reply_receiver, Err(error)))
             }
             (Kind::Command(reply_receiver), reply) => {
-                Some(Event::Answer(reply_receiver, reply.into_result()))
+                Some(Event::Answer(reply_receiver, self.command_result(reply)))
             }
             (Kind::Watching, Reply::Error(error)) => {
                 (error.code == "MOVED").then_some(Event::SlotMoved)
@@ -582,6 +582,16 @@ impl<T> ConnectionState<T> {
                 if other.script_id() == call.script_id() && other.command.args().next() == Some(b"EVAL"))
         };
         !matches!(self.peer(), Peer::Unknown) && self.outstanding.iter().rev().any(has_source)
+    }
+
+    /// Returns the result of a plain command. An expired login is retryable, as for a script.
+    fn command_result(&self, reply: Reply) -> Result<Reply> {
+        match reply {
+            Reply::Error(error) if self.is_logged_in && error.is_auth_error() => {
+                Err(errors::expired_login(&error))
+            }
+            reply => reply.into_result(),
+        }
     }
 
     /// Returns the result of a script. `own` is `None` if the reply belongs to another request.
