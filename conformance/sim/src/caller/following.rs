@@ -159,7 +159,7 @@ impl Caller {
     pub(super) fn wait_limit(&self, cx: &Context<'_>) -> Duration {
         // A paused client notices the outage late.
         let is_paused = cx.plan.has_fault("pause-client", Duration::ZERO, WORK_TIME);
-        // So does one in a recovery pause of Redis, as it sends no acquire until that ends.
+        // In a recovery pause of Redis, a client sends no acquire, so it notices the outage late.
         let subject = Subject { client: self.id.client, lock: ELECTION, shard: None };
         let mut faults = cx.io.disturbances.affecting(subject, cx.io.now, cx.io.now);
         let is_paused = is_paused || faults.any(|one| one.pauses_grants && cx.io.now < one.until);

@@ -130,8 +130,8 @@ fn deadline(
     let is_repeated = was_released && !owner.is_fixed;
     let fail_overs = recent.clone().filter(|one| one.repeats_releases && is_repeated);
     let repeated_at = fail_overs.map(|one| one.from).max();
-    // If it brings the lease's old place back instead, the client cancels that at its grant. It
-    // learns of the grant only by a message, which another fault may lose.
+    // A fail-over can also bring back the holder's old place in the queue. The client cancels it
+    // when a message reports its grant, and another fault may lose that message.
     let granted_at = repeated_at.and(sighting.waited_at);
     if granted_at.is_some_and(|at| {
         faults.affecting(subject, at, cx.io.now).any(|one| !one.pauses_grants && at <= one.until)
