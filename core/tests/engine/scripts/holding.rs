@@ -193,6 +193,25 @@ fn an_extension_under_a_clock_that_stepped_back_is_recorded() {
 }
 
 #[test]
+fn a_short_renewal_under_a_clock_that_stepped_back_leaves_a_reader_its_ttl() {
+    let stage = Stage::new();
+    let [lock, fence, .., holders, details] = stage.keys();
+    let token = "fl1-a:r";
+    for token in [token, "fl1-b:r"] {
+        stage.call(stage.command(lua::acquire_shared(), 6).arg(token).arg(DAY)).unwrap();
+    }
+    let promised = stage.now_ms() + DAY;
+    // The clock has stepped back by a day.
+    stage.call(redis::cmd("ZINCRBY").arg(&holders).arg(DAY * 1024).arg(token)).unwrap();
+    let mut extend = redis::cmd("EVAL");
+    extend.arg(&lua::extend_shared().plain.source).arg(4).arg(&[&lock, &fence, &holders, &details]);
+    assert_eq!(stage.call(extend.arg(token).arg(1)).unwrap(), Value::Int(1));
+    let score = stage.call(redis::cmd("ZSCORE").arg(&holders).arg(token)).unwrap();
+    let ends = redis::from_redis_value::<i64>(score).unwrap() / 1024;
+    assert!((promised..=stage.now_ms() + DAY).contains(&ends), "{ends} {promised}");
+}
+
+#[test]
 fn extend_keeps_the_fence_remembered() {
     let stage = Stage::new();
     stage.acquire(&request("a"));

@@ -20,11 +20,12 @@ if owner == holder and recorded < ttl then
   recorded = ttl
 end
 if score then
-  local ends = math.floor(score / 1024)
-  -- Never shorten the lease unless the clock stepped back, as renewals may arrive out of order.
-  if ends < now + ttl or owner == holder and ends > now + recorded then
-    call('ZADD', H, string.format('%.0f', (now + ttl) * 1024 + score % 1024), token)
-  end
+  -- Never shorten the lease, as an earlier renewal may have had a longer TTL. A lease outlasts the recorded TTL
+  -- only if the clock stepped back, and is then cut to that TTL.
+  local old_end = math.floor(score / 1024)
+  local ends = math.max(old_end, now + ttl)
+  if owner == holder then ends = math.min(ends, now + recorded) end
+  if ends ~= old_end then call('ZADD', H, string.format('%.0f', ends * 1024 + score % 1024), token) end
 end
 local remaining = call('PTTL', L)
 if remaining < ttl then
