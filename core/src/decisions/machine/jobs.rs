@@ -288,7 +288,7 @@ impl Machine {
         error: Error,
     ) {
         let now = self.now;
-        let job_lease = self.pending_acquires.get(&caller).map(|it| it.lease().unwrap_or(it.job));
+        let job_lease = self.pending_acquires.get(&caller).map(PendingAcquire::job_lease);
         let is_held = job_lease.is_some_and(|lease| self.is_held(lease, now));
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         let (lock, until) = (acquire.current_lock(), acquire.wait_limit.until(acquire.since));
@@ -315,13 +315,12 @@ impl Machine {
     pub(super) fn give_up_on_marker(&mut self, caller: Caller) -> bool {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
         let Some(error) = acquire.error.take() else { return false };
-        let lease = acquire.lease();
-        let job_lease = lease.unwrap_or(acquire.job);
+        let job_lease = acquire.job_lease();
         // The marker may fail for long while the job's lease is renewed: it may be on another
         // server, or only its requests may be refused.
         let has_ended =
             |patience| acquire.marker_retries.is_some_and(|it| it.has_ended(patience, self.now));
-        let is_late = if lease.is_none() {
+        let is_late = if acquire.lease().is_none() {
             // The job has run, so its marker is retried through any outage that its lease outlasts.
             let job = self.leases.claim_and_expiry(job_lease);
             has_ended(job.map_or(Duration::ZERO, |(claim, _)| claim.ttl()))

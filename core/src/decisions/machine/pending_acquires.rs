@@ -137,6 +137,11 @@ impl PendingAcquire {
             | AcquireStage::Delayed => None,
         }
     }
+
+    /// The lease of the job whose done marker is being read or written.
+    pub(super) fn job_lease(&self) -> LeaseId {
+        self.lease().unwrap_or(self.job)
+    }
 }
 
 /// The host's calls that start or cancel an acquire.

@@ -517,7 +517,7 @@ impl<T> ConnectionState<T> {
             self.is_server_full |= error.is_server_full();
             let (reason, cause) = if error.is_wrong_server() {
                 (UnusableReason::WrongServer, errors::read(error))
-            } else if self.is_logged_in && error.is_auth_error() {
+            } else if self.is_expired_login(error) {
                 (UnusableReason::LoginExpired, errors::expired_login(error))
             } else {
                 continue;
@@ -584,10 +584,15 @@ impl<T> ConnectionState<T> {
         !matches!(self.peer(), Peer::Unknown) && self.outstanding.iter().rev().any(has_source)
     }
 
+    /// Whether this error means that the server no longer accepts the connection's login.
+    fn is_expired_login(&self, error: &ServerError) -> bool {
+        self.is_logged_in && error.is_auth_error()
+    }
+
     /// Returns the result of a plain command. An expired login is retryable, as for a script.
     fn command_result(&self, reply: Reply) -> Result<Reply> {
         match reply {
-            Reply::Error(error) if self.is_logged_in && error.is_auth_error() => {
+            Reply::Error(error) if self.is_expired_login(&error) => {
                 Err(errors::expired_login(&error))
             }
             reply => reply.into_result(),
@@ -612,7 +617,7 @@ impl<T> ConnectionState<T> {
             && self.unusable_reason == Some(UnusableReason::WrongServer);
         // Callers retry at once only after an ambiguous error that is not marked as a refusal.
         match reply {
-            Reply::Error(error) if self.is_logged_in && error.is_auth_error() => {
+            Reply::Error(error) if self.is_expired_login(&error) => {
                 Err(errors::expired_login(&error).maybe_done())
             }
             Reply::Error(error) if replaced && error.is_wrong_server() => {

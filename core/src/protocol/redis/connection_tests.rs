@@ -324,6 +324,17 @@ fn readonly_causes_a_retry_only_if_the_server_has_served_before() {
 }
 
 #[test]
+fn an_expired_login_is_retryable_for_scripts_and_plain_commands() {
+    let mut state = ConnectionState::new(&[Command::new("AUTH")], ROUND_TRIP, times(5));
+    state.call(calls().into_iter().next().unwrap(), times(5), 1);
+    state.command(&Command::new("WAIT"), times(5), 2);
+    let found = replies(feed(&mut state, "+OK\r\n-NOAUTH expired\r\n-NOAUTH expired\r\n"));
+    assert_eq!(kinds(&found), [(1, ErrorKind::Denied), (2, ErrorKind::Denied)]);
+    assert!(found.iter().all(|(_, reply)| reply.as_ref().is_err_and(Error::is_retryable)));
+    assert_eq!(state.unusable_reason(), Some(UnusableReason::LoginExpired));
+}
+
+#[test]
 fn ending_a_connection_fails_all_requests_as_ambiguous() {
     let mut state = new_connection();
     for (reply_receiver, call) in (1..).zip(calls()) {
