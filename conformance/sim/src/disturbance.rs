@@ -119,9 +119,13 @@ impl Disturbances {
 
     /// How long the subject's requests may have gone without a response between two moments.
     pub(crate) fn outage(&self, subject: Subject<'_>, from: Duration, until: Duration) -> Duration {
-        // A connection that broke earlier stays broken for as long as new ones are blocked.
-        let blocks = self.affecting(subject, from, until).filter(|one| one.blocks_connections);
-        let from = blocks.map(|one| one.from).fold(from, Duration::min);
+        // A connection that broke earlier stays broken for as long as new ones are blocked, also by
+        // several faults in a row.
+        let earlier_block = |&from: &Duration| {
+            let blocks = self.affecting(subject, from, until).filter(|one| one.blocks_connections);
+            blocks.map(|one| one.from).min().filter(|start| *start < from)
+        };
+        let from = std::iter::successors(Some(from), earlier_block).last().unwrap_or(from);
         let mut all = self.affecting(subject, from, until);
         let total =
             all.clone().map(|one| one.outage).fold(Duration::ZERO, Duration::saturating_add);

@@ -134,6 +134,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 18_000_100_257, "the checks gave a silent login less than the connect timeout"),
     ("redis", 19_000_900_202, "the checks expected a notice of a flush after a broken setup"),
     ("cluster", 20_000_300_016, "a login that expired before WAIT gave a permanent error"),
+    ("redis", 21_000_001_145, "a check of a slot shortened its lease after a step of the clock"),
+    ("proxy", 21_000_003_139, "the checks missed that several faults in a row blocked a reconnect"),
 ];
 
 #[test]
