@@ -115,34 +115,39 @@ class Column(NamedTuple):
 COLUMNS = [
     Column(
         "pair, µs", "M1", ("p50 µs",), format_figure,
-        "A **pair** is the acquire and release of a free lock, with Redis on the same machine.",
+        "The **pair** column shows how long it takes to acquire and release a free lock. Redis "
+        "runs on the same machine.",
     ),
     Column(
         "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
-        "**Over a network** is the time to acquire and release through a proxy that adds 0.5 ms "
-        "to each round trip.",
+        "The column **over a network** shows the time to acquire and release through a proxy. "
+        "The proxy adds 0.5 ms to each round trip.",
     ),
     Column(
         "server, µs", "M1", ("server µs",), format_figure,
-        "**Server** is the processor time that Redis spends on one unbatched acquire and release.",
+        "The **server** column shows how much processor time Redis needs to grant and release one "
+        "lock, without batching.",
     ),
     Column(
         "hand-over, ms", "M2", ("p50 µs",), lambda us: format_figure(us / 1000),
-        "**Hand-over** is the time from a release until a waiter in another process has the lock.",
+        "The **hand-over** column shows the time from a release until a waiter in another process "
+        "has the lock.",
     ),
     Column(
         "longest wait, ms", "M3", ("longest wait ms",), format_figure,
-        "**Longest wait** is the slowest acquire while eight processes repeatedly hold the same "
-        "lock for 1 ms. A wait near 800 ms means that one process never got the lock.",
+        "For the **longest wait** column, eight processes compete for one lock, and each holds it "
+        "for 1 ms at a time. They compete for 800 ms, so a value near 800 means that one process "
+        "waited the whole time.",
     ),
     Column(
         "locks per second", "M4", ("pairs per s",), format_figure,
-        "**Locks per second** is the throughput of one process that uses 1,000 locks at once.",
+        "The column **locks per second** shows the throughput of one process that uses 1,000 "
+        "locks at once.",
     ),
     Column(
         "connections", "M13", ("one caller", "100 waiters"), lambda count: f"{count:.0f}",
-        "**Connections** shows how many connections a client opens: first with one busy caller, "
-        "then with 100 waiting callers.",
+        "The **connections** column shows how many connections a client opens: first with one "
+        "busy caller, then with 100 waiting callers.",
     ),
 ]  # fmt: skip
 
@@ -168,8 +173,9 @@ def render_overview(page: str) -> str:
         legends.insert(
             [column.measure for column in columns].index("M12") + 1,
             f"- **One round trip** through that proxy took {float(trips[0]['p50 µs']) / 1000:.2f} "
-            f"ms. A pair [takes](../../bench/results/other.md#at-a-distance) {confirmed} round "
-            f"trips, or {unconfirmed} with `confirm_release=False`.",
+            "ms. Acquiring and releasing a lock "
+            f"[takes](../../bench/results/other.md#at-a-distance) {confirmed} times as long. With "
+            f"`confirm_release=False`, the factor is {unconfirmed}.",
         )
     lines += ["", *legends]
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]
@@ -213,8 +219,9 @@ def _describe_renewal(row: dict[str, str]) -> str:
         for side in ("client", "server")
     )
     return (
-        f"Renewing {leases:,} leases with a TTL of {row['TTL s']} s uses {client:.0f} % of a core "
-        f"in the blocking Python client, and {server:.0f} % on the server."
+        f"The synchronous Python client needs {client:.0f} % of a core to keep renewing {leases:,} "
+        f"leases with a TTL of {row['TTL s']} s. Redis needs {server:.0f} % of a core for these "
+        "renewals."
     )
 
 
