@@ -120,8 +120,8 @@ COLUMNS = [
     ),
     Column(
         "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
-        "The column **over a network** shows the time to acquire and release through a proxy. "
-        "The proxy adds 0.5 ms to each round trip.",
+        'The column titled **"over a network"** shows the time to acquire and release through a '
+        "proxy. The proxy adds 0.5 ms to each round trip.",
     ),
     Column(
         "server, µs", "M1", ("server µs",), format_figure,
@@ -135,14 +135,14 @@ COLUMNS = [
     ),
     Column(
         "longest wait, ms", "M3", ("longest wait ms",), format_figure,
-        "For the **longest wait** column, eight processes compete for one lock, and each holds it "
-        "for 1 ms at a time. They compete for 800 ms, so a value near 800 means that one process "
-        "waited the whole time.",
+        'The column titled **"longest wait"** comes from a benchmark in which eight processes '
+        "compete for one lock. Each process holds the lock for 1 ms at a time. The benchmark lasts "
+        "800 ms, so a wait of nearly 800 ms means that one process waited the whole time.",
     ),
     Column(
         "locks per second", "M4", ("pairs per s",), format_figure,
-        "The column **locks per second** shows the throughput of one process that uses 1,000 "
-        "locks at once.",
+        'The column titled **"locks per second"** shows the throughput of one process that uses '
+        "1,000 locks at once.",
     ),
     Column(
         "connections", "M13", ("one caller", "100 waiters"), lambda count: f"{count:.0f}",
