@@ -368,6 +368,11 @@ class Program:
         if got != line:
             pytest.fail(f"expected {line!r}, got:\n{got}\n{self.end()[1]}")
 
+    def expect_turns(self, count: int) -> None:
+        """Reads the number of each turn of a loop, so that each has a `HANG_LIMIT` of its own."""
+        for turn in range(count):
+            self.expect(str(turn))
+
     def end(self) -> tuple[int, str]:
         """Waits for the exit. Returns the exit code and the rest of the output."""
         try:

@@ -50,12 +50,12 @@ for number in range(forks):
             os._exit(status)
     status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     assert status == 0, f"child {number}: {status}"
+    print(number, flush=True)
 over.set()
 for thread in threads:
     thread.join()
 lease.check()
 lease.release()
-print("all forks", flush=True)
 """.replace("FORKS", str(FORKS))
 
 
@@ -65,5 +65,5 @@ print("all forks", flush=True)
 @pytest.mark.parametrize("part", range(ROUNDS))
 def test_no_child_of_a_busy_process_hangs(program: Callable[[str], Program], part: int) -> None:
     forking = program(FORKING)
-    forking.expect("all forks")
+    forking.expect_turns(FORKS)
     assert forking.end() == (0, "")

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import HANG_LIMIT, PRELUDE, Program, Server, eventually, waiters
+from conftest import HANG_LIMIT, LONG, PRELUDE, Program, Server, eventually, waiters
 
 pytestmark = pytest.mark.unix("signals")
 
@@ -215,7 +215,7 @@ def interrupt(*_):
 
 signal.signal(signal.SIGALRM, interrupt)
 lock = fencelock.connect().lock(sys.argv[1], ttl=600)
-for _ in range(300):
+for turn in range(300):
     lease, armed = None, True
     try:
         signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 5e-4))
@@ -228,7 +228,7 @@ for _ in range(300):
         lease.release()
     # A lease that the interrupt kept from the caller is released in the background.
     lock.acquire(timeout=HANG_LIMIT).release()
-print("done", flush=True)
+    print(turn, flush=True)
 """
 
 
@@ -237,7 +237,7 @@ print("done", flush=True)
 @pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) -> None:
     looping = program(ANY_MOMENT)
-    looping.expect("done")
+    looping.expect_turns(300)
     assert looping.end() == (0, "")
 
 
@@ -256,7 +256,7 @@ def interrupt(*_):
 signal.signal(signal.SIGALRM, interrupt)
 client = fencelock.connect()
 name, kind = sys.argv[1], "{kind}"
-for turn in range(1000 if LONG else 200):
+for turn in range({turns}):
     names = [f"{{name}}-{{turn}}-{{number}}" for number in range(3)]
     locks = [client.lock(each, ttl=600) for each in names]
     try:
@@ -272,7 +272,7 @@ for turn in range(1000 if LONG else 200):
     # Interrupted acquires are undone in the background.
     for lock in [*locks, client.lock(f"{{name}}@{{turn}}")]:
         lock.acquire(timeout=HANG_LIMIT).release()
-print("done", flush=True)
+    print(turn, flush=True)
 """
 
 
@@ -282,8 +282,9 @@ print("done", flush=True)
 def test_signal_at_any_moment_of_a_recipe_leaves_no_lock(
     program: Callable[[str], Program], kind: str
 ) -> None:
-    looping = program(RECIPES.format(kind=kind))
-    looping.expect("done")
+    turns = 1000 if LONG else 200
+    looping = program(RECIPES.format(kind=kind, turns=turns))
+    looping.expect_turns(turns)
     assert looping.end() == (0, "")
 
 
@@ -301,7 +302,7 @@ def interrupt(*_):
 
 signal.signal(signal.SIGALRM, interrupt)
 client = fencelock.connect()
-for turn in range(400 if LONG else 150):
+for turn in range({turns}):
     lock = client.lock(f"{{sys.argv[1]}}-{{turn}}", ttl=600)
     other = client.lock(f"{{sys.argv[1]}}-{{turn}}-2", ttl=600)
     distributed = fencelock.DistributedLock(lock.name, ttl=600)
@@ -314,7 +315,7 @@ for turn in range(400 if LONG else 150):
         pass
     for left in (lock, other):
         left.acquire(timeout=HANG_LIMIT).release()
-print("done", flush=True)
+    print(turn, flush=True)
 """
 
 
@@ -328,8 +329,9 @@ def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     program: Callable[[str], Program], scope: str
 ) -> None:
     """This includes the moment between `acquire` and `__enter__` in `with lock.acquire()`."""
-    looping = program(SCOPES.format(scope=scope))
-    looping.expect("done")
+    turns = 400 if LONG else 150
+    looping = program(SCOPES.format(scope=scope, turns=turns))
+    looping.expect_turns(turns)
     assert looping.end() == (0, "")
 
 
