@@ -9,6 +9,7 @@ import socket
 import sqlite3
 import struct
 import subprocess
+import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -101,6 +102,19 @@ def test_the_live_view_shows_that_the_file_is_missing(terminal: Terminal, comman
     screen.type(f"{PROGRAM} {command}\n")
     screen.shows(r"0 held.*\nthe store .* does not exist yet")
     screen.type("q")
+
+
+def test_the_live_view_waits_for_earlier_notices(workdir: Path, terminal: Terminal) -> None:
+    os.mkfifo(workdir / "errors")
+    with open(os.open(workdir / "errors", os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as errors:
+        while errors.write(bytes(4096)):
+            pass
+        screen, begun = Screen(terminal), time.monotonic()
+        screen.type(f"{PROGRAM} top 2>{workdir}/errors\n")
+        screen.until(lambda: screen.is_alternate)
+        # The notice about the missing file is stuck, and the program waits a second for it.
+        assert time.monotonic() - begun >= 1
+        screen.type("q")
 
 
 def test_a_file_stays_as_it_was(workdir: Path, terminal: Terminal) -> None:

@@ -16,6 +16,7 @@ use ratatui::crossterm::terminal::{
 use ratatui::{Frame, Terminal};
 
 use super::UiEvent;
+use crate::output;
 use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, Signals, emulate_default_handler};
 
 /// How long after a signal the process is terminated directly, in case the terminal blocks output.
@@ -29,6 +30,8 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn enter() -> io::Result<Self> {
+        // Another thread writes the notices, and a late one would garble the view.
+        output::flush();
         let terminal = ManuallyDrop::new(Terminal::new(CrosstermBackend::new(stdout()))?);
         enable_raw_mode()?;
         let screen = Self { terminal };
