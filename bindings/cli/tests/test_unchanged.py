@@ -106,7 +106,8 @@ def test_the_live_view_shows_that_the_file_is_missing(terminal: Terminal, comman
 
 def test_the_live_view_waits_for_earlier_notices(workdir: Path, terminal: Terminal) -> None:
     os.mkfifo(workdir / "errors")
-    with open(os.open(workdir / "errors", os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as errors:
+    with (workdir / "errors").open("r+b", buffering=0) as errors:
+        os.set_blocking(errors.fileno(), False)
         while errors.write(bytes(4096)):
             pass
         screen, begun = Screen(terminal), time.monotonic()
