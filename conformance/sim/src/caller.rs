@@ -202,6 +202,7 @@ impl Caller {
         let (locks, client) = (lock_names(task), self.id.client);
         if task.settings.linger.is_some() {
             cx.history.lingering.insert((client, locks[0].clone()));
+            cx.history.acquires.begin_lingering(client, &locks[0]);
         }
         let lingers =
             locks.iter().any(|lock| cx.history.lingering.contains(&(client, lock.clone())));

@@ -136,6 +136,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 20_000_300_016, "a login that expired before WAIT gave a permanent error"),
     ("redis", 21_000_001_145, "a check of a slot shortened its lease after a step of the clock"),
     ("proxy", 21_000_003_139, "the checks missed that several faults in a row blocked a reconnect"),
+    ("sentinel", 919_055_810, "the checks missed that a lock began to linger during a lock_all"),
 ];
 
 #[test]

@@ -138,6 +138,16 @@ impl Acquires {
         format!("#{label}")
     }
 
+    /// Notes that a lock lingers in a client from now on. An acquire of several locks that has
+    /// begun earlier shares that lock, too, if it still waits for another one.
+    pub(crate) fn begin_lingering(&mut self, client: usize, lock: &Rc<str>) {
+        for (_, &number) in self.current.iter().filter(|(caller, _)| caller.client == client) {
+            let other = &mut self.all[number];
+            other.lingers |=
+                other.is_pending && other.locks.len() > 1 && other.locks.contains(lock);
+        }
+    }
+
     pub(super) fn of(&self, caller: CallerId) -> Option<&Acquire> {
         self.current.get(&caller).map(|&number| &self.all[number])
     }
