@@ -149,6 +149,16 @@ def test_a_kept_lock_does_not_fail_later_code(
     assert committed() == 1
 
 
+@pytest.mark.parametrize("has_work", [True, False])
+def test_a_close_before_the_commit_warns_about_a_kept_lock(
+    url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture, has_work: bool
+) -> None:
+    with transaction.atomic(), fencelock.connect(url) as client:
+        client.locked("a", ttl=600)(pay if has_work else lambda: None)()
+    assert committed() == has_work
+    assert caplog.text.count("close the client after the commit") == has_work
+
+
 @pytest.mark.parametrize("loss", ["close in the call", "before an early release"])
 def test_a_kept_lock_hides_no_loss(
     own_server: Any, committed: Callable[[], int], loss: str

@@ -335,8 +335,11 @@ def _commit(method: Any, connection: Any) -> None:
             confirm(hold.lease)
         for hold in journal.pinned | journal.holds:
             hold.check()
-            if hold.lease.lost_reason() in (LossReason.MAX_HOLD, LossReason.EXPIRED):
+            reason = hold.lease.lost_reason()
+            if reason in (LossReason.MAX_HOLD, LossReason.EXPIRED):
                 hold.warn("by its max_hold or ttl", "raise that limit, or commit sooner")
+            elif reason is LossReason.CLOSED:
+                hold.warn("as its client was closed", "close the client after the commit")
         before_commit(connection)
     except LockLostError:
         # `atomic` rolls back only after a `DatabaseError`.
