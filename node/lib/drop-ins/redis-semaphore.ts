@@ -424,7 +424,7 @@ export class Mutex implements AsyncDisposable {
                 return releaseAll(leases);
             }
             return byToken(client, tokens).catch((error) => {
-                // Nothing retries this release in the background, so the next `release()` has to.
+                // The engine doesn't retry after every error, so the next `release()` tries again.
                 this.#held.add({ ...holding, until: 0 });
                 throw error;
             });

@@ -48,8 +48,8 @@ def locked(
     The response has `status_code` if the lock stays taken. It is 503 with `Retry-After` if the
     server can't be reached, or if the handler's `lease.check()` fails. A lost lease does not cancel
     the handler. But after a known loss, Django and SQLAlchemy don't commit, and dependencies with
-    `yield` get an error, so that they roll back. The response is then 503, too, unless one of these
-    ORMs has committed before the loss.
+    `yield` get an error, so that they roll back. Either error makes the response a 503, unless it
+    has been sent. Dependencies get no error if one of these ORMs has committed before the loss.
 
     Args:
         name: The lock's name with path parameters, such as `"invoice-{number}"`. They have the
