@@ -215,7 +215,7 @@ def interrupt(*_):
 
 signal.signal(signal.SIGALRM, interrupt)
 lock = fencelock.connect().lock(sys.argv[1], ttl=600)
-for turn in range(300):
+for turn in range({turns}):
     lease, armed = None, True
     try:
         signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 5e-4))
@@ -236,8 +236,9 @@ for turn in range(300):
 @pytest.mark.ci
 @pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) -> None:
-    looping = program(ANY_MOMENT)
-    looping.expect_turns(300)
+    turns = 300
+    looping = program(ANY_MOMENT.format(turns=turns))
+    looping.expect_turns(turns)
     assert looping.end() == (0, "")
 
 
