@@ -159,6 +159,15 @@ def test_a_close_before_the_commit_warns_about_a_kept_lock(
     assert caplog.text.count("close the client after the commit") == has_work
 
 
+def test_a_kept_lock_warns_once_for_several_databases(
+    url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture
+) -> None:
+    with transaction.atomic("other"), transaction.atomic(), fencelock.connect(url) as client:
+        client.locked("a", ttl=600)(lambda: (pay(), read("other")))()
+    assert committed() == 1
+    assert caplog.text.count("is released before its transaction commits") == 1
+
+
 @pytest.mark.parametrize("loss", ["close in the call", "before an early release"])
 def test_a_kept_lock_hides_no_loss(
     own_server: Any, committed: Callable[[], int], loss: str

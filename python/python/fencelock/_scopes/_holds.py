@@ -43,6 +43,8 @@ class Hold:
     """The monotonic time at which a stalled wait has released the lease."""
     loss: LockLostError | None = None
     """The loss that a release has found, which the lease itself does not record."""
+    has_warned: bool = False
+    """Whether the early end is logged, which the commit of each database would notice again."""
 
     def is_kept(self) -> bool:
         """Whether the lease is held for transactions alone."""
@@ -143,7 +145,10 @@ class Hold:
             self.loss = loss
 
     def warn(self, why: str, advice: str) -> None:
-        """Logs that the lock has not lasted until the commit."""
+        """Logs once that the lock has not lasted until the commit."""
+        if self.has_warned:
+            return
+        self.has_warned = True
         text = (
             "lock %r is released before its transaction commits, %s, so the next holder may miss "
             "its writes; %s. To roll back instead, give until_commit=True to client.locked or "
