@@ -153,8 +153,12 @@ def test_a_kept_lock_does_not_fail_later_code(
 def test_a_close_before_the_commit_warns_about_a_kept_lock(
     url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture, has_work: bool
 ) -> None:
+    def work() -> None:
+        if has_work:
+            pay()
+
     with transaction.atomic(), fencelock.connect(url) as client:
-        client.locked("a", ttl=600)(pay if has_work else lambda: None)()
+        client.locked("a", ttl=600)(work)()
     assert committed() == has_work
     assert caplog.text.count("close the client after the commit") == has_work
 
@@ -162,8 +166,12 @@ def test_a_close_before_the_commit_warns_about_a_kept_lock(
 def test_a_kept_lock_warns_once_for_several_databases(
     url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture
 ) -> None:
+    def work() -> None:
+        pay()
+        read("other")
+
     with transaction.atomic("other"), transaction.atomic(), fencelock.connect(url) as client:
-        client.locked("a", ttl=600)(lambda: (pay(), read("other")))()
+        client.locked("a", ttl=600)(work)()
     assert committed() == 1
     assert caplog.text.count("is released before its transaction commits") == 1
 
