@@ -217,7 +217,7 @@ impl OpenStore {
     }
 
     /// Fails if the file was deleted or replaced: other processes would use the new one.
-    fn check_file(&self) -> Result<(), Fault> {
+    pub(super) fn check_file(&self) -> Result<(), Fault> {
         let file = &self.file;
         if !file.store_file.is_in_place() {
             self.replaced.store(true, Ordering::Release);

@@ -57,8 +57,9 @@ impl Registry {
     }
 
     fn find(&self, key: &Identity) -> Option<Arc<OpenStore>> {
-        let stores = self.stores.lock();
-        stores.get(key).and_then(Weak::upgrade).filter(|store| store.is_current())
+        let store = self.stores.lock().get(key).and_then(Weak::upgrade)?;
+        // If the store's file is gone, its inode may now belong to another file.
+        store.check_file().is_ok().then_some(store)
     }
 
     fn keep(&self, key: Identity, store: &Arc<OpenStore>) {

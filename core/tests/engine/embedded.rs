@@ -182,6 +182,17 @@ fn paths_that_cannot_hold_a_store_are_refused() {
     assert_eq!(refused(&at("two")), ErrorKind::InvalidArgument);
 }
 
+/// A new file can get the inode of a deleted store. Only a rename has that effect reliably.
+#[test]
+fn a_file_with_the_inode_of_a_former_store_is_checked() {
+    let folder = Folder::new();
+    let _former = Client::connect(&folder.url()).unwrap();
+    let moved = folder.0.join("moved");
+    fs::rename(folder.file(), &moved).unwrap();
+    fs::hard_link(&moved, folder.0.join("second name")).unwrap();
+    assert_eq!(refused(&format!("file:{}", moved.display())), ErrorKind::InvalidArgument);
+}
+
 #[test]
 fn a_newer_format_is_refused_and_left_as_it_is() {
     let folder = Folder::new();
