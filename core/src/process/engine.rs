@@ -75,6 +75,9 @@ fn start() -> Result<(Handle, tokio::sync::oneshot::Sender<()>)> {
     };
     let runtime = Builder::new_current_thread()
         .enable_all()
+        // By default, a busy runtime polls its sockets only after 61 turns. If turns are slow, a
+        // request would time out although its response has arrived.
+        .event_interval(1)
         .on_thread_park(stop_if_stripped)
         .on_thread_unpark(stop_if_stripped)
         .build()
@@ -199,5 +202,34 @@ pub(super) struct AbortOnDrop<T>(pub(super) JoinHandle<T>);
 impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::future::poll_fn;
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+    use std::task::Poll;
+
+    #[tokio::test]
+    async fn a_task_that_never_sleeps_sees_new_bytes_in_its_next_turn() {
+        let (socket, mut peer) = UnixStream::pair().unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let task = super::handle().unwrap().spawn(async move {
+            let (socket, mut turns) = (tokio::net::UnixStream::from_std(socket).unwrap(), 0);
+            peer.write_all(b"x").unwrap();
+            poll_fn(|cx| {
+                turns += 1;
+                cx.waker().wake_by_ref();
+                if socket.poll_read_ready(cx).is_ready() {
+                    Poll::Ready(turns)
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await
+        });
+        assert_eq!(task.await.unwrap(), 2);
     }
 }
