@@ -126,13 +126,7 @@ static void a_late_caller_resumes_its_acquire(void) {
   client = connected();
 }
 
-// Valgrind runs one thread at a time, some 50 times slower. With thousands of waiters, the engine's
-// thread would stall for so long that it takes the server for silent (docs/rare-cases/index.md).
-#ifdef UNDER_VALGRIND
-enum { THREADS = 40, ROUNDS = 3 };
-#else
 enum { THREADS = 40, ROUNDS = 50 };
-#endif
 static _Atomic int decided;
 
 // More threads than may send requests themselves: some results come as events, and none is lost.

@@ -156,12 +156,9 @@ mod ci {
         // Run one at a time: in parallel, these slow programs would hit their own timeouts.
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let flags = ["-std=c11", "-DUNDER_VALGRIND"];
         let mut command = Command::new("valgrind");
         command
             .args(["--quiet", "--error-exitcode=9"])
-            // By default, busy threads can keep the engine's thread from running.
-            .arg("--fair-sched=yes")
             // A forked child lacks the parent's threads, so memory that only they refer to looks
             // leaked.
             .arg(if name == "fork" { "--leak-check=no" } else { "--leak-check=full" })
@@ -170,7 +167,7 @@ mod ci {
                 "--show-leak-kinds=definite,indirect",
                 "--errors-for-leak-kinds=definite,indirect",
             ])
-            .arg(compile(&format!("{name}-plain"), "gcc", &flags, &[source]))
+            .arg(compile(&format!("{name}-plain"), "gcc", &["-std=c11"], &[source]))
             .args(arguments);
         // Valgrind slows a program down many times.
         run(command, name, 5 * HANG_LIMIT);

@@ -81,8 +81,8 @@ pub(crate) trait Lane: Any + std::fmt::Debug + Send {
     /// When to call [`expire`](Self::expire). This looks at every outstanding request.
     fn poll_timeout(&self) -> Moment;
 
-    /// When the connection counts as dead if the server stays silent.
-    fn silence_limit(&self) -> Moment;
+    /// When to check whether the server is silent, by [`expire`](Self::expire).
+    fn next_silence_check(&self) -> Moment;
 
     /// Whether the server still owes a reply, even one that nobody waits for.
     fn is_busy(&self) -> bool;

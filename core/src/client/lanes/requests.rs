@@ -286,7 +286,7 @@ impl super::Open {
         let ticket = self.lane.submit(id, request, deadline, now);
         let times = &mut self.times.0;
         times.used_at = now;
-        times.timeout_at = times.timeout_at.min(deadline).min(self.lane.silence_limit());
+        times.timeout_at = times.timeout_at.min(deadline).min(self.lane.next_silence_check());
         ticket
     }
 }

@@ -149,7 +149,7 @@ impl Lane for Backend {
         Moment::NEVER
     }
 
-    fn silence_limit(&self) -> Moment {
+    fn next_silence_check(&self) -> Moment {
         Moment::NEVER
     }
 

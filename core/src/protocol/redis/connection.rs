@@ -83,6 +83,8 @@ pub struct ConnectionState<T> {
     /// When the server was last known to be alive.
     alive_at: Moment,
     has_received: bool,
+    /// When a check first found the server silent for half of the silence limit.
+    suspect_since: Option<Moment>,
     /// When the last reply came, if requests were outstanding behind it. [`Moment::NEVER`] until
     /// [`ConnectionState::measure_round_trip`] has told the time.
     replied_at: Moment,
@@ -182,6 +184,7 @@ impl<T> ConnectionState<T> {
             has_served: false,
             alive_at: times.sent,
             has_received: false,
+            suspect_since: None,
             replied_at: Moment::PAST,
             measured_sent: None,
             refuses_watermark: false,
@@ -262,9 +265,13 @@ impl<T> ConnectionState<T> {
             if !self.has_served && self.has_replied {
                 self.has_served = request.times.sent.since(self.alive_at) >= self.silence_limit;
             }
-            (self.alive_at, self.has_received) = (request.times.sent, false);
+            self.note_alive(request.times.sent);
         }
         self.outstanding.push_back(request);
+    }
+
+    fn note_alive(&mut self, at: Moment) {
+        (self.alive_at, self.has_received, self.suspect_since) = (at, false, None);
     }
 
     /// Puts ASKING before a script of a lock that is just moving to this server.
@@ -715,30 +722,39 @@ impl<T> ConnectionState<T> {
         self.ended.get_or_insert(why);
     }
 
-    /// Returns when the connection counts as dead if the server stays silent. That applies only if
-    /// it has served before and the oldest request that is still wanted may be retried, which
-    /// leaves time for that retry.
-    pub fn silence_limit(&self) -> Moment {
+    /// Returns when to check whether the server is silent. That applies only if it has served before
+    /// and the oldest request that is still wanted may be retried, which leaves time for that retry.
+    pub fn next_silence_check(&self) -> Moment {
         let mut kinds = self.outstanding.iter().map(|request| &request.kind);
         match kinds.find(|kind| !kind.serves_bundles() && !matches!(kind, Kind::Abandoned)) {
             Some(Kind::Script(call, _)) if self.has_served && !call.once => {
-                self.alive_at + self.silence_limit
+                self.suspect_since.unwrap_or(self.alive_at) + self.silence_limit / 2
             }
             _ => Moment::NEVER,
         }
+    }
+
+    /// Returns whether the connection counts as dead. That takes two checks, half of the silence
+    /// limit apart. A client that has stalled may not have written its request at the first one, or
+    /// not have read the reply.
+    fn check_silence(&mut self, now: Moment) -> bool {
+        if self.has_received {
+            self.note_alive(now);
+        }
+        if self.suspect_since.is_none() && now.since(self.alive_at) >= self.silence_limit / 2 {
+            self.suspect_since = Some(now);
+        }
+        self.next_silence_check() <= now
     }
 
     /// Abandons the requests whose deadline has passed and, if the connection is dead, all that may
     /// be retried. Returns their purposes.
     pub fn expire(&mut self, now: Moment) -> Vec<T> {
         self.bundle();
-        if std::mem::take(&mut self.has_received) {
-            self.alive_at = now;
-        }
+        let is_dead = self.check_silence(now);
         // A server that works off earlier requests is not silent, however late a request is.
         let counts_replies = !planted_bug::is_active(PlantedBug::BusyServerSilent);
         self.replied_at = if counts_replies { self.replied_at.min(now) } else { Moment::PAST };
-        let is_dead = self.silence_limit() <= now;
         let mut late = Vec::new();
         let mut not_open = false;
         for request in &mut self.outstanding {
@@ -784,7 +800,7 @@ impl<T> ConnectionState<T> {
     pub fn next_deadline(&self) -> Moment {
         let awaited = self.outstanding.iter().filter(|request| request.kind.is_awaited());
         let deadlines = awaited.map(|request| request.deadline(self.replied_at));
-        deadlines.fold(self.silence_limit(), Moment::min)
+        deadlines.fold(self.next_silence_check(), Moment::min)
     }
 
     /// Whether a request that must not arrive late has no reply, even if the connection has ended

@@ -56,6 +56,15 @@ fn feed(state: &mut ConnectionState<u32>, mut text: &str) -> Vec<Event<u32>> {
     std::iter::from_fn(|| state.next_event()).collect()
 }
 
+/// Runs each timer on time until requests time out, and returns when and which did.
+fn await_timeout(state: &mut ConnectionState<u32>) -> (Moment, Vec<u32>) {
+    let run = |_| {
+        let at = state.next_deadline();
+        (at, state.expire(at))
+    };
+    (0..10).map(run).find(|(_, late)| !late.is_empty()).unwrap()
+}
+
 fn replies(events: Vec<Event<u32>>) -> Vec<(u32, Result<Reply>)> {
     let reply = |event| match event {
         Event::Answer(reply_receiver, reply) => (reply_receiver, reply),
@@ -161,7 +170,7 @@ fn a_connection_that_was_opened_during_an_outage_notices_silence_in_time() {
     feed(&mut state, &marked("1"));
     state.measure_round_trip(START + ROUND_TRIP);
     state.call(calls().into_iter().next().unwrap(), times(5), 3);
-    assert_eq!(state.next_deadline(), START + SHORTEST_SILENCE);
+    assert_eq!(await_timeout(&mut state), (START + SHORTEST_SILENCE, vec![3]));
 }
 
 #[test]
@@ -396,15 +405,34 @@ fn a_silent_connection_that_has_served_fails_before_the_deadline() {
     assert_eq!(state.next_deadline(), times(5).deadline);
     feed(&mut state, &marked(""));
     state.call(calls().into_iter().next().unwrap(), times(5), 2);
-    assert_eq!(state.next_deadline(), START + SHORTEST_SILENCE);
+    assert_eq!(state.next_deadline(), START + SHORTEST_SILENCE / 2);
     state.call(calls().into_iter().next().unwrap(), times(5), 3);
     // The connection is alive as long as replies arrive, however slow they are.
     let later = START + SHORTEST_SILENCE;
     assert_eq!(replies(feed(&mut state, &marked(""))).len(), 1);
     assert!(state.expire(later).is_empty() && state.is_usable());
-    assert_eq!(state.next_deadline(), later + SHORTEST_SILENCE);
-    assert_eq!(state.expire(later + SHORTEST_SILENCE), [3]);
+    assert_eq!(await_timeout(&mut state), (later + SHORTEST_SILENCE, vec![3]));
     assert_eq!(state.unusable_reason(), Some(UnusableReason::Silent));
+}
+
+#[test]
+fn the_clients_own_stall_is_not_the_servers_silence() {
+    for is_answered in [true, false] {
+        let mut state = new_connection();
+        let [first, second] = calls();
+        state.call(first, times(9), 1);
+        feed(&mut state, &marked(""));
+        state.call(second, times(9), 2);
+        // The client has stalled before it wrote the request, or before it read the reply.
+        let resumed = START + Duration::from_secs(3);
+        assert!(state.expire(resumed).is_empty() && state.is_usable());
+        let next = resumed + SHORTEST_SILENCE / 2;
+        assert_eq!(state.next_deadline(), next);
+        if is_answered {
+            assert_eq!(replies(feed(&mut state, &marked(""))).len(), 1);
+        }
+        assert_eq!((state.expire(next).is_empty(), state.is_usable()), (is_answered, is_answered));
+    }
 }
 
 #[test]
@@ -448,12 +476,9 @@ fn silence_also_ends_a_connection_that_has_only_listened() {
         let sent = START + Duration::from_secs(idle);
         let [release, _] = calls();
         state.call(release, Times { sent, deadline: sent + Duration::from_secs(5) }, 1);
-        let late = state.expire(sent + SHORTEST_SILENCE);
-        assert_eq!(
-            late.is_empty(),
-            idle == 0,
-            "on a new one there is nothing better to do than to wait"
-        );
+        // On a new connection, there is nothing better to do than to wait.
+        let limit = if idle == 0 { Duration::from_secs(5) } else { SHORTEST_SILENCE };
+        assert_eq!(await_timeout(&mut state), (sent + limit, vec![1]));
     }
 }
 

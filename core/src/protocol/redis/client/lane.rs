@@ -244,8 +244,8 @@ impl Lane for RedisLane {
         self.connection.next_deadline()
     }
 
-    fn silence_limit(&self) -> Moment {
-        self.connection.silence_limit()
+    fn next_silence_check(&self) -> Moment {
+        self.connection.next_silence_check()
     }
 
     fn is_busy(&self) -> bool {

@@ -376,7 +376,7 @@ impl Servers {
         let state = connection.state.as_mut()?;
         let id = state.call(server.scripts.with_source_once(call), times, Sent::Request(request));
         connection.next_timeout =
-            connection.next_timeout.min(times.deadline).min(state.silence_limit());
+            connection.next_timeout.min(times.deadline).min(state.next_silence_check());
         Some((number, id))
     }
 

@@ -160,6 +160,7 @@ fn a_reply_with_a_wrong_id_or_size_ends_the_connection() {
 fn a_server_that_is_silent_after_a_bundle_counts_as_dead() {
     let (mut state, _) = with_a_bundle();
     state.expire(START);
+    assert!(state.expire(state.next_deadline()).is_empty(), "the first check only suspects");
     let dead_at = state.next_deadline();
     assert!(dead_at < times().deadline);
     assert_eq!(state.expire(dead_at), [0, 1, 2, 3]);
