@@ -281,6 +281,14 @@ impl Error {
         error
     }
 
+    /// As [`backlog`](Self::backlog), with the server's `refusal` of another request as its cause.
+    pub(crate) fn backlog_after(refusal: &Self, count: usize) -> Self {
+        let mut error = Self::backlog(count);
+        error.0.what = format!("{}, which has refused others: {}", error.0.what, refusal.0.what);
+        error.0.advice = refusal.0.advice;
+        error
+    }
+
     /// Makes the error of a server's outage that of a request which was still waiting to be sent.
     #[must_use]
     pub(crate) fn behind_backlog(mut self, count: usize) -> Self {

@@ -53,6 +53,15 @@ impl Unsent {
         server.quiet_since + self.timeout.max(SHORTEST_SILENCE)
     }
 
+    /// The error of a request that could not be sent to a server that answers. If the server has
+    /// refused others meanwhile, that is the cause to report, as fewer calls would not help.
+    fn error(&self, server: &Server, count: usize, now: Moment) -> Error {
+        match &server.refusal {
+            Some((at, why)) if now.since(*at) <= self.timeout => Error::backlog_after(why, count),
+            _ => Error::backlog(count),
+        }
+    }
+
     fn renewed(&self) -> Option<&Arc<Claim>> {
         self.request.renewed().first().filter(|_| self.priority == Priority::Renewal)
     }
@@ -257,7 +266,10 @@ impl Client {
         if now < check_at && !is_active(PlantedBug::BacklogTimesOut) {
             self.flow.0.checks.insert((check_at, id));
         } else if let Some(unsent) = self.flow.0.remove(id) {
-            let error = outage.map_or_else(|| Error::backlog(count), |of| of.behind_backlog(count));
+            let error = match outage {
+                Some(outage) => outage.behind_backlog(count),
+                None => unsent.error(&self.flow.0.servers[unsent.server], count, now),
+            };
             self.fail_unsent(id, &unsent.request, error);
         }
     }

@@ -52,6 +52,8 @@ pub(super) struct Server {
     pub(super) quiet_since: Moment,
     /// Why the server could not be reached, unless it has answered since.
     pub(super) failure: Option<Error>,
+    /// When and why the server last refused a request, as a replica or a full server does.
+    pub(super) refusal: Option<(Moment, Error)>,
 }
 
 impl Server {
@@ -65,6 +67,7 @@ impl Server {
             queues: Default::default(),
             quiet_since: Moment::PAST,
             failure: None,
+            refusal: None,
         }
     }
 
@@ -122,6 +125,9 @@ impl Server {
             Ok(Response::Replicated(each)) => each.first().and_then(|(_, of)| of.as_ref().err()),
             response => response.as_ref().err(),
         };
+        if let Some(error) = error.filter(|error| error.is_refusal()) {
+            self.refusal = Some((now, error.clone()));
+        }
         let (served, time) = (self.served.wrapping_sub(permit.served), now.since(permit.sent));
         match error.filter(|error| error.kind() == ErrorKind::Unavailable && !error.is_refusal()) {
             // An error with a lock's name, or a redirect, says nothing about other locks.

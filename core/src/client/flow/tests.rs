@@ -1,4 +1,4 @@
-//! A backlog for a server that can't be reached. The simulator has the servers that are slow.
+//! A backlog for a server that can't be reached, or refuses. The simulator has the slow servers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,6 +8,7 @@ use crate::base::error::Error;
 use crate::base::options::ClientOptions;
 use crate::base::test_cost::assert_linear;
 use crate::portable::{Client, Event, HostFunctions, LockSettings, Moment};
+use crate::protocol::redis::resp::{Received, Reply, decode};
 
 const START: Moment = Moment::from_nanos(1_000_000_000);
 
@@ -85,4 +86,46 @@ fn a_cancelled_inspection_leaves_the_backlog() {
     client.give_up(101, START);
     let (at, error) = last_failure(&mut client, 1, false);
     assert_eq!((at, error.lock()), (Duration::ZERO, Some("a")));
+}
+
+/// Answers the client's requests as a replica does: it refuses each call with an owner token.
+fn answer_as_replica(client: &mut Client, now: Moment) {
+    for (connection, bytes) in client.take_writes().collect::<Vec<_>>() {
+        for received in decode(&bytes, bytes.len()) {
+            let Ok(Received::Reply(Reply::List(parts))) = received else { panic!("{received:?}") };
+            let words: Vec<_> = parts.iter().filter_map(Reply::text).collect();
+            let reply = match words[0] {
+                _ if words.iter().any(|word| word.starts_with("fl1-")) => "-READONLY No.\r\n",
+                "SUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
+                _ => ":1\r\n",
+            };
+            client.received(connection, reply.as_bytes(), now);
+        }
+    }
+}
+
+#[test]
+fn a_call_in_a_backlog_reports_the_servers_refusal() {
+    let (mut client, mut now, mut errors) = (crowd(0, None), START, Vec::new());
+    for call in 1..=3000 {
+        let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
+        client.try_acquire(call, &Arc::new(lock), None, START);
+    }
+    while errors.len() < 3000 {
+        match client.next_event() {
+            Some(Event::Failed { error, .. }) => errors.push(error.to_string()),
+            Some(Event::Connect { connection, .. }) => client.connected(connection, now),
+            Some(_) => {}
+            None if client.to_write().next().is_some() => {
+                now = now + Duration::from_millis(1);
+                answer_as_replica(&mut client, now);
+            }
+            None => {
+                now = now.max(client.wake_at());
+                client.wake(now);
+            }
+        }
+    }
+    assert!(errors.iter().any(|error| error.contains("backlog of")), "each call was sent");
+    assert_eq!(errors.iter().find(|error| !error.contains("READONLY")), None);
 }

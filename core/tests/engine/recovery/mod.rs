@@ -22,9 +22,7 @@ use fencelock_testserver::{TestCluster, TestServer};
 
 use self::clients::{Client, Kind};
 use self::relay::Relay;
-use crate::common::{
-    HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, closed_address, eventually,
-};
+use crate::common::{LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, closed_address, eventually};
 use crate::proxy::{self, Action};
 
 /// Longer than any test waits, so that no lock becomes free by itself.
@@ -245,9 +243,7 @@ fn replica_is_named_as_the_cause(kind: Kind) {
     stage.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     // The proxy handles one request at a time, so others are outstanding at the first refusal.
     let port = proxy::start(vec![stage.server.port()], |_| Action::Pass(0));
-    // Each refusal costs a new connection, so a busy machine can outlast the default timeout.
-    let options = ClientOptions::new().response_timeout(HANG_LIMIT);
-    let client = kind.connect_with(&format!("redis://127.0.0.1:{port}"), options).unwrap();
+    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     std::thread::scope(|scope| {
         for number in 0..16 {
             let client = &client;
