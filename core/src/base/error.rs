@@ -284,7 +284,10 @@ impl Error {
     /// As [`backlog`](Self::backlog), with the server's `refusal` of another request as its cause.
     pub(crate) fn backlog_after(refusal: &Self, count: usize) -> Self {
         let mut error = Self::backlog(count);
-        error.0.what = format!("{}, which has refused others: {}", error.0.what, refusal.0.what);
+        error.0.what = format!(
+            "the request timed out in this client's backlog of {count}, as earlier requests were refused: {}",
+            refusal.0.what
+        );
         error.0.advice = refusal.0.advice;
         error
     }
