@@ -77,8 +77,8 @@ const REGRESSIONS: [(&str, &str, &str); 8] = [
     (
         "a late renewal keeps the lock after its release has expired unsent",
         "late renewals",
-        "acquire:A1 execute:A.4 receive:A.4 advance slow-requests:A.2 advance execute:A.6 \
-         release:A1 stall:A advance advance execute:A.2 acquire:B1 execute:B.4 resume:A \
+        "acquire:A1 execute:A.4 receive:A.4 advance slow-requests:A.2 advance advance \
+         execute:A.6 release:A1 stall:A advance advance execute:A.2 acquire:B1 execute:B.4 resume:A \
          execute:A.8 receive:A.8 receive:B.4 advance",
     ),
     (
