@@ -343,6 +343,9 @@ impl Client {
         else {
             return;
         };
+        if matches!(response, Ok(Response::Attempt(_))) {
+            self.flow.0.forget_refusal(permit.0);
+        }
         if let Some(permit) = permit.0 {
             if lane.is_some() && response.is_ok() {
                 self.flow.0.heard_at = Some(self.now);

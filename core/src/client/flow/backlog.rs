@@ -71,7 +71,7 @@ impl Flow {
     fn insert(&mut self, id: RequestId, unsent: Unsent, now: Moment) {
         let server = &mut self.servers[unsent.server];
         if server.backlog() == 0 {
-            (server.quiet_since, server.refusal) = (now, None);
+            server.quiet_since = now;
         }
         server.queues[unsent.priority as usize].insert((unsent.expiry, id));
         self.keep(id, unsent);
@@ -315,37 +315,5 @@ impl Client {
     fn warn(&mut self, what: &str) {
         let text = format!("{} {what}", self.settings.0.server);
         self.outputs.push_back(Output::Log(LogRecord::warning(text)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::ids::ServerId;
-
-    #[test]
-    fn an_old_refusal_is_not_reported() {
-        let (mut flow, now, timeout) = (Flow::default(), Moment::from_nanos(1), ENOUGH_TIME);
-        flow.servers.push(Server::new((ServerId::ONLY, 0), flow.sizes));
-        let unsent = Unsent {
-            request: Request::Connect,
-            server: 0,
-            priority: Priority::Attempt,
-            expiry: Moment::NEVER,
-            timeout,
-            deadline: now + timeout,
-            send_by: now + timeout,
-            check_at: now + timeout,
-            inspection: None,
-        };
-        let is_reported =
-            |flow: &Flow, at| unsent.error(&flow.servers[0], 1, at).to_string().contains("OOM");
-        flow.insert(1, unsent.clone(), now);
-        flow.servers[0].refusal = Some((now, Error::unavailable("OOM").refused()));
-        flow.insert(2, unsent.clone(), now);
-        assert!(is_reported(&flow, now + timeout) && !is_reported(&flow, now + timeout * 2));
-        assert!(flow.remove(1).is_some() && flow.remove(2).is_some());
-        flow.insert(3, unsent.clone(), now);
-        assert!(!is_reported(&flow, now));
     }
 }

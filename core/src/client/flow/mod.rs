@@ -71,6 +71,13 @@ impl Flow {
         self.servers[permit.server].joins_on_lanes += 1;
     }
 
+    /// Notes that a server has served an attempt, and so has recovered from its last refusal. Without
+    /// a permit, that server is unknown, and all refusals are forgotten.
+    pub(super) fn forget_refusal(&mut self, permit: Option<Permit>) {
+        let servers = permit.map_or(0..self.servers.len(), |of| of.server..of.server + 1);
+        self.servers[servers].iter_mut().for_each(|server| server.refusal = None);
+    }
+
     pub(super) fn distrust_windows(&mut self) {
         self.servers.iter_mut().for_each(|server| server.window.distrust());
     }

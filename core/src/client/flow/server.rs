@@ -52,8 +52,8 @@ pub(super) struct Server {
     pub(super) quiet_since: Moment,
     /// Why the server could not be reached, unless it has answered since.
     pub(super) failure: Option<Error>,
-    /// When and why the server last refused a request, as a replica or a full server does. A new
-    /// backlog resets it, as the server may have recovered since.
+    /// When and why the server last refused a request, as a replica or a full server does, unless
+    /// it has served an attempt since.
     pub(super) refusal: Option<(Moment, Error)>,
 }
 

@@ -88,44 +88,71 @@ fn a_cancelled_inspection_leaves_the_backlog() {
     assert_eq!((at, error.lock()), (Duration::ZERO, Some("a")));
 }
 
-/// Answers the client's requests as a replica does: it refuses each call with an owner token.
-fn answer_as_replica(client: &mut Client, now: Moment) {
+/// Answers the client's requests. `answer` gives the reply to a call from its owner token.
+fn serve(client: &mut Client, answer: impl Fn(&str) -> String, now: Moment) {
     for (connection, bytes) in client.take_writes().collect::<Vec<_>>() {
         for received in decode(&bytes, bytes.len()) {
             let Ok(Received::Reply(Reply::List(parts))) = received else { panic!("{received:?}") };
             let words: Vec<_> = parts.iter().filter_map(Reply::text).collect();
-            let reply = match words[0] {
-                _ if words.iter().any(|word| word.starts_with("fl1-")) => "-READONLY No.\r\n",
-                "SUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
-                _ => ":1\r\n",
+            let reply = match (words[0], words.iter().find(|word| word.starts_with("fl1-"))) {
+                (_, Some(token)) => answer(token),
+                ("SUBSCRIBE", _) => ">3\r\n+subscribe\r\n+c\r\n:1\r\n".to_owned(),
+                _ => ":1\r\n".to_owned(),
             };
             client.received(connection, reply.as_bytes(), now);
         }
     }
 }
 
-#[test]
-fn a_call_in_a_backlog_reports_the_servers_refusal() {
+fn try_acquire(client: &mut Client, call: u32, within: Option<Duration>, now: Moment) {
+    let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
+    client.try_acquire(call, &Arc::new(lock), within, now);
+}
+
+/// Makes this many single attempts at once, which the server refuses with this `error`. Returns the
+/// client, the time of the last refusal, and the calls' errors.
+fn refused_crowd(count: u32, error: &str) -> (Client, Moment, Vec<String>) {
     let (mut client, mut now, mut errors) = (crowd(0, None), START, Vec::new());
-    for call in 1..=3000 {
-        let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
-        client.try_acquire(call, &Arc::new(lock), None, START);
-    }
-    while errors.len() < 3000 {
+    (1..=count).for_each(|call| try_acquire(&mut client, call, None, now));
+    loop {
         match client.next_event() {
             Some(Event::Failed { error, .. }) => errors.push(error.to_string()),
             Some(Event::Connect { connection, .. }) => client.connected(connection, now),
             Some(_) => {}
             None if client.to_write().next().is_some() => {
                 now = now + Duration::from_millis(1);
-                answer_as_replica(&mut client, now);
+                serve(&mut client, |_| format!("-{error} No.\r\n"), now);
             }
+            None if errors.len() == count as usize => return (client, now, errors),
             None => {
                 now = now.max(client.wake_at());
                 client.wake(now);
             }
         }
     }
+}
+
+#[test]
+fn a_call_in_a_backlog_reports_the_servers_refusal() {
+    let (.., errors) = refused_crowd(3000, "READONLY");
     assert!(errors.iter().any(|error| error.contains("backlog of")), "each call was sent");
     assert_eq!(errors.iter().find(|error| !error.contains("READONLY")), None);
+}
+
+#[test]
+fn a_refusal_is_reported_until_the_server_serves_an_attempt() {
+    for has_recovered in [false, true] {
+        let (mut client, now, _) = refused_crowd(100, "OOM");
+        if has_recovered {
+            try_acquire(&mut client, 101, None, now);
+            serve(&mut client, |token| format!("${}\r\n7{token}\r\n", token.len() + 1), now);
+            let mut events = std::iter::from_fn(|| client.next_event());
+            assert!(events.any(|event| matches!(event, Event::Acquired { .. })));
+        }
+        let within = Some(Duration::from_millis(200));
+        (102..3000).for_each(|call| try_acquire(&mut client, call, within, now));
+        let mut errors = (102..3000).map(|_| last_failure(&mut client, 1, false).1.to_string());
+        let error = errors.find(|error| error.contains("backlog of")).unwrap();
+        assert_eq!(error.contains("OOM"), !has_recovered, "{error}");
+    }
 }
