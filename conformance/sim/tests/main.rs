@@ -137,6 +137,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("redis", 21_000_001_145, "a check of a slot shortened its lease after a step of the clock"),
     ("proxy", 21_000_003_139, "the checks missed that several faults in a row blocked a reconnect"),
     ("sentinel", 919_055_810, "the checks missed that a lock began to linger during a lock_all"),
+    ("sentinel", 2_244_665_536, "the checks missed a force_release of a try's second lock"),
 ];
 
 #[test]

@@ -62,7 +62,12 @@ impl Caller {
             ErrorKind::Lost if error.loss() == Some(LossReason::Closed) => {
                 process.grace_end() <= cx.io.now
             }
-            ErrorKind::Lost => self.explains_loss(is_disturbed, cx),
+            ErrorKind::Lost => {
+                // In an acquire of several locks, the lost lease need not be that of the first.
+                let named = Subject { lock: error.lock().unwrap_or(&lock), ..subject };
+                let is_hit = cx.io.disturbances.affecting(named, since, cx.io.now).count() > 0;
+                self.explains_loss(is_disturbed || is_hit, cx)
+            }
             // An open transaction under the detached lease's fence keeps it from being adopted.
             ErrorKind::Unavailable if self.role == Role::Adopter && has_fault("open-check") => true,
             ErrorKind::Unavailable => is_disturbed || is_hasty,
