@@ -22,7 +22,9 @@ use fencelock_testserver::{TestCluster, TestServer};
 
 use self::clients::{Client, Kind};
 use self::relay::Relay;
-use crate::common::{LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, closed_address, eventually};
+use crate::common::{
+    HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, closed_address, eventually,
+};
 use crate::proxy::{self, Action};
 
 /// Longer than any test waits, so that no lock becomes free by itself.
@@ -243,7 +245,10 @@ fn replica_is_named_as_the_cause(kind: Kind) {
     stage.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     // The proxy handles one request at a time, so others are outstanding at the first refusal.
     let port = proxy::start(vec![stage.server.port()], |_| Action::Pass(0));
-    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    // A call waits for several reconnects, on the engine thread that all tests share. So this test
+    // has no time limit; `client/flow/tests.rs` tests the calls that time out, in simulated time.
+    let options = ClientOptions::new().response_timeout(HANG_LIMIT);
+    let client = kind.connect_with(&format!("redis://127.0.0.1:{port}"), options).unwrap();
     std::thread::scope(|scope| {
         for number in 0..16 {
             let client = &client;
