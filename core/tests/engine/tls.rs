@@ -302,13 +302,23 @@ fn invalid_options_are_refused_before_anything_is_sent() {
 
 #[test]
 fn a_handshake_with_a_silent_server_times_out() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("rediss://{}", silent.local_addr().unwrap());
-    let options = ClientOptions::new()
-        .danger_accept_invalid_certs(true)
-        .connect_timeout(Duration::from_millis(200));
-    let error = Client::connect_with(&url, options).unwrap_err();
-    assert_error(&error, ErrorKind::Unavailable, &["in time", "TLS port"]);
+    // On a busy machine, the time can be up before the handshake begins. Such a try doesn't count.
+    eventually("a handshake begins", || {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("rediss://{}", silent.local_addr().unwrap());
+        let options = ClientOptions::new()
+            .danger_accept_invalid_certs(true)
+            .connect_timeout(Duration::from_millis(200));
+        let error = Client::connect_with(&url, options).unwrap_err();
+        assert_error(&error, ErrorKind::Unavailable, &["in time"]);
+        silent.set_nonblocking(true).unwrap();
+        let has_begun =
+            silent.accept().is_ok_and(|(socket, _)| socket.peek(&mut [0]).is_ok_and(|n| n > 0));
+        if has_begun {
+            assert_error(&error, ErrorKind::Unavailable, &["TLS port"]);
+        }
+        has_begun
+    });
 }
 
 #[test]
