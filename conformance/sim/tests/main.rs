@@ -138,6 +138,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("proxy", 21_000_003_139, "the checks missed that several faults in a row blocked a reconnect"),
     ("sentinel", 919_055_810, "the checks missed that a lock began to linger during a lock_all"),
     ("sentinel", 2_244_665_536, "the checks missed a force_release of a try's second lock"),
+    ("redis", 2_906_108_932, "the checks expected a close to release a lease that had expired"),
 ];
 
 #[test]

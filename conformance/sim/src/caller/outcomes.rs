@@ -304,7 +304,10 @@ impl Caller {
                 }
                 task.settings.max_hold.is_some_and(|time| holding.began + at_least(time) <= now)
             }
-            LossReason::Expired if !task.is_renewed() => holding.until <= now,
+            LossReason::Expired if !task.is_renewed() => {
+                cx.history.acquires.expire(self.id, &lock);
+                holding.until <= now
+            }
             _ => is_loss_explained(&holding, (task, reason), cx),
         };
         if !has_cause {

@@ -54,6 +54,8 @@ pub(crate) struct Acquire {
     /// Whether the caller waits for the result of its acquire.
     pub(super) is_pending: bool,
     pub(super) end: Option<(Duration, End)>,
+    /// The locks whose leases were not renewed, and have expired for the caller.
+    pub(super) expired: Vec<Rc<str>>,
     /// When the caller's process ended, and whether it had closed its client.
     pub(super) exit: Option<(Duration, bool)>,
     /// Until when its client, which is closing, has to retry releases.
@@ -131,6 +133,7 @@ impl Acquires {
             lingers,
             is_pending: true,
             end: None,
+            expired: Vec::new(),
             exit: None,
             grace_end: Duration::ZERO,
             progress: Progress::default(),
@@ -157,6 +160,13 @@ impl Acquires {
         if let Some(&number) = self.current.get(&caller) {
             self.all[number].is_pending = is_pending;
             self.all[number].progress.restart();
+        }
+    }
+
+    /// Records that a caller's lease has expired, as it was not renewed.
+    pub(crate) fn expire(&mut self, caller: CallerId, lock: &Rc<str>) {
+        if let Some(&number) = self.current.get(&caller) {
+            self.all[number].expired.push(lock.clone());
         }
     }
 

@@ -95,6 +95,13 @@ fn unneeded_since(owner: &Acquire, lock: &str, cx: &Context<'_>) -> Option<Durat
         }
         // Closing a client doesn't release a lock that only its token names.
         (None, Some(_)) if owner.is_fixed => return None,
+        // Nor does it release a lease that has expired, or wait for its holder to do so.
+        (end, Some((exit, _)))
+            if end.is_none_or(|(at, _)| exit <= at)
+                && owner.expired.iter().any(|own| **own == *lock) =>
+        {
+            return None;
+        }
         (Some((at, End::Abandoned)), _) if cx.profile.handover == Handover::Session => {
             at + owner.ttl.max(MIN_SESSION_TIMEOUT) * 102 / 100
         }
