@@ -305,12 +305,12 @@ def test_gevent_hubs_of_other_threads_leave_nothing_open(program: Callable[[str]
 
 
 STALL = """
+from unittest import mock
 import django
 from django.conf import settings
 from django.db import connection, transaction
 from fencelock._scopes import _stalled_waits
 
-_stalled_waits.STALL_TIME = 0.05
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 settings.configure(DATABASES={"default": database})
 django.setup()
@@ -328,7 +328,10 @@ def request(until_commit):
     rival.start()
     until(lambda: client.inspect(name).waiters)
     try:
-        client.lock(name + "-b").acquire()
+        # The time is short for this wait only, or a slow acquire of a free lock would stall too.
+        # The checks are then less than 1 ms apart, and libuv warns of a timer that short.
+        with mock.patch.object(_stalled_waits, "STALL_TIME", 0.002):
+            client.lock(name + "-b").acquire()
     except fencelock.WouldDeadlockError:
         print(kept.is_held())
 
@@ -343,3 +346,35 @@ holder.release()
 
 def test_a_stall_in_a_transaction_ends_the_greenlets_wait(green: Green) -> None:
     assert green(STALL).end() == (0, "False\nTrue\n")
+
+
+FILE_LOCK_TIMEOUT = """
+from fencelock import filelock
+
+path = os.path.join(os.path.dirname(__file__), "file.lock")
+shared = filelock.FileLock(path, thread_local=False)
+is_waiting = threading.Event()
+
+def wait():
+    with shared.acquire(cancel_check=is_waiting.set):
+        print("acquired")
+
+with filelock.FileLock(path):
+    waiter = threading.Thread(target=wait)
+    waiter.start()
+    is_waiting.wait()
+    for _ in range(20):
+        try:
+            shared.acquire(timeout=0.0009)
+        except filelock.Timeout:
+            continue
+        print("two holders")
+waiter.join()
+"""
+
+
+@pytest.mark.file
+def test_the_end_of_a_file_locks_timeout_gives_no_warning_with_libuv(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(LIBUV + COMMON + FILE_LOCK_TIMEOUT).end() == (0, "acquired\n")

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
@@ -28,6 +28,9 @@ LongWait: TypeAlias = tuple[float, Callable[[], float]]
 """A delay in seconds, and a function that a waiting caller then runs. The function returns the next
 delay, or ends the wait by an exception.
 """
+
+SHORTEST_TIMER: Final = 0.001
+"""The shortest time, in seconds, for which gevent on libuv starts a timer without a warning."""
 
 
 class Waiter:
@@ -46,9 +49,9 @@ class Waiter:
         """Lets other greenlets run until the operation has completed."""
         if self.long_wait is not None:
             delay, check = self.long_wait
-            self._pause(delay)
+            self._pause(max(delay, SHORTEST_TIMER))
             while not self.is_complete:
-                self._pause(check())
+                self._pause(max(check(), SHORTEST_TIMER))
         while not self.is_complete:
             self._pause()
 

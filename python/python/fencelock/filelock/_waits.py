@@ -11,6 +11,8 @@ from decimal import Decimal
 from numbers import Real
 from typing import TYPE_CHECKING
 
+from fencelock._process._greenlets import SHORTEST_TIMER
+
 
 class Timeout(TimeoutError):
     """The lock could not be acquired in time."""
@@ -77,7 +79,8 @@ class Deadline:
 
     def poll_delay(self) -> float:
         """Returns how many seconds to sleep before polling again."""
-        return max(0, min(self._poll_interval, self._expires_at - time.monotonic()))
+        remaining = self._expires_at - time.monotonic()
+        return min(self._poll_interval, max(remaining, SHORTEST_TIMER)) if remaining > 0 else 0
 
     def queue_timeout(self) -> float | None:
         """Returns the timeout of the next wait in the queue, in seconds; None for no limit."""
