@@ -8,12 +8,14 @@ import pty
 import select
 import signal
 import socket
+import sqlite3
 import subprocess
 import termios
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Any
 
 PROGRAM = os.environ.get("FENCELOCK_CLI", f"{Path(__file__).parents[3]}/target/debug/fencelock")
 HAS_PROC = Path("/proc/self/stat").exists()
@@ -49,8 +51,14 @@ def fencelock(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([PROGRAM, *words], capture_output=True, text=True, timeout=HANG_LIMIT)
 
 
+def holders(name: str) -> list[Any]:
+    # `show` waits for a run that is creating the store, which syncs the disk several times.
+    shown = fencelock("show", name, "--json", "--server-timeout", f"{HANG_LIMIT:.0f}s")
+    return list(json.loads(shown.stdout)["holders"])
+
+
 def holds(name: str) -> bool:
-    return bool(json.loads(fencelock("show", name, "--json").stdout)["holders"])
+    return bool(holders(name))
 
 
 def stays_taken(name: str) -> bool:
@@ -90,10 +98,21 @@ def is_alive(pid: int) -> bool:
     return state(pid) not in {"", "Z", "X"}
 
 
+def is_stopped(pid: int) -> bool:
+    """Whether all threads of a process have stopped. They may run briefly after the signal."""
+    threads = (int(path.name) for path in Path(f"/proc/{pid}/task").glob("*"))
+    return state(pid) == "T" and all(state(thread) == "T" for thread in threads)
+
+
 def stop(pid: int) -> None:
-    """Stops a process, and waits for that, as its threads may run briefly after the signal."""
-    os.kill(pid, signal.SIGSTOP)
-    eventually(lambda: state(pid) == "T", "it has stopped")
+    """Stops a process outside any transaction of the test's file store, and waits for that."""
+    with ExitStack() as stack:
+        if Path("locks").exists():
+            # A process that stopped with the write lock would block all others, so take it first.
+            store = sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)
+            stack.enter_context(closing(store)).execute("BEGIN IMMEDIATE")
+        os.kill(pid, signal.SIGSTOP)
+        eventually(lambda: is_stopped(pid), "it has stopped")
 
 
 def send(number: int, pids: Iterable[int]) -> None:

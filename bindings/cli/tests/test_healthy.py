@@ -1,6 +1,5 @@
 """What a run does on a healthy server. A unit test has the margins of every TTL and grace time."""
 
-import json
 import subprocess
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -8,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from metrics import server
-from shell import HANG_LIMIT, eventually, fencelock, holds
+from shell import HANG_LIMIT, eventually, fencelock, holders, holds
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -30,7 +29,7 @@ def test_a_command_outlasts_the_renewal_of_its_lease(
 def test_a_tiny_ttl_counts_as_a_second(start: Start) -> None:
     def shown_ttls() -> list[float]:
         start("run", "x", "-n", "--ttl", "50ms", "--", "sleep", "600")
-        return [of["ttl"] for of in json.loads(fencelock("show", "x", "--json").stdout)["holders"]]
+        return [of["ttl"] for of in holders("x")]
 
     eventually(lambda: shown_ttls() == [1], "the lease has a TTL of 1 s")
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from metrics import server
 from screen import Screen
-from shell import PROGRAM, SHORT_WAIT, Terminal, fencelock
+from shell import HANG_LIMIT, PROGRAM, SHORT_WAIT, Terminal, fencelock
 
 pytestmark = pytest.mark.ci
 
@@ -80,6 +80,8 @@ def transaction(url: str, sql: str) -> Iterator[int]:
         assert db.stdout
         print(f"BEGIN; {sql}; SELECT 'pid', pg_backend_pid();", file=db.stdin, flush=True)
         yield next(int(line[4:]) for line in db.stdout if line.startswith("pid|"))
+        # psql awaits this reply. After a mere disconnect, the server would roll back only later.
+        db.communicate("ROLLBACK;", timeout=HANG_LIMIT)
 
 
 def as_app(url: str) -> str:

@@ -38,8 +38,10 @@ while true; do sleep 0.01; done
 
 def terminate_all(run: int) -> None:
     """Signals all processes of a run. It is stopped meanwhile, so it sees no delay between them."""
+    # Search first, as that can be slow, and a stopped run does not renew its lease.
+    processes = tree(run)
     stop(run)
-    send(signal.SIGTERM, tree(run))
+    send(signal.SIGTERM, processes)
     os.kill(run, signal.SIGCONT)
 
 
