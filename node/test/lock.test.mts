@@ -353,14 +353,14 @@ test("closing ends waits and leases", async () => {
 
 test("closing with grace lets running work finish, and refuses new acquires", async () => {
     const own = await connect(server.url);
-    let finish = () => {};
+    let finish = undefined as (() => void) | undefined;
     const work = own.lock("o", { ttl: LONG_TTL }).using(async (lease) => {
         await new Promise<void>((resolve) => {
             finish = resolve;
         });
         return lease.isHeld();
     });
-    await eventually(async () => !(await isFree("o")), "the holder");
+    await eventually(() => finish, "the start of the work");
     const waiting = assert.rejects(own.lock("o", { ttl: LONG_TTL }).acquire(), ClosedError);
     await eventually(async () => (await waiters("o")) === 1, "the queued waiter");
     let closed = false;
@@ -370,7 +370,7 @@ test("closing with grace lets running work finish, and refuses new acquires", as
     await waiting;
     await assert.rejects(own.lock("p").tryAcquire(), ClosedError);
     assert.deepEqual([closed, await isFree("o")], [false, false]);
-    finish();
+    finish?.();
     assert.equal(await work, true);
     await closing;
     await eventually(() => isFree("o"), "the release");

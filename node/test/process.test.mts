@@ -175,10 +175,10 @@ test("a using whose body only waits for the loss keeps its lease from being garb
     const result = await run(
         server.url,
         `${CONNECT}
-        const lead = ({ signal }) => new Promise((end) => signal.addEventListener("abort", end));
-        let reason;
+        let leads, reason;
+        const lead = ({ signal }) => new Promise((end) => { leads = true; signal.addEventListener("abort", end); });
         client.lock("leader").using(lead).catch((error) => { reason = error.name; });
-        while ((await client.inspect("leader")).holders.length === 0);
+        while (!leads) await new Promise((later) => setTimeout(later, 10));
         for (let i = 0; i < 10; i++) { gc(); await new Promise((later) => setTimeout(later, 10)); }
         await client.forceRelease("leader");
         while (reason === undefined) await new Promise((later) => setTimeout(later, 10));
