@@ -288,7 +288,7 @@ def run(request: pytest.FixtureRequest) -> Run:
 
 @pytest.fixture
 def client(url: str) -> Iterator[fencelock.Client]:
-    with fencelock.connect(url) as client:
+    with fencelock.connect(url, connect_timeout=HANG_LIMIT, response_timeout=HANG_LIMIT) as client:
         yield client
 
 
