@@ -227,14 +227,17 @@ second = lose(slow)
 while second.is_held():
     pass
 if os.fork() == 0:
-    records = []
+    records = queue.Queue()
     handler = logging.Handler()
-    handler.emit = records.append
+    handler.emit = records.put
     logging.getLogger("fencelock").addHandler(handler)
     told = queue.Queue()
     third = lose(told.put)
     assert told.get(timeout=HANG_LIMIT) is third
-    print("records", sum("lease lost" in one.getMessage() for one in records), flush=True)
+    # A loss is logged after its callback. The parent's records would come before the child's.
+    while "lease lost" not in (record := records.get(timeout=HANG_LIMIT)).getMessage():
+        pass
+    print("own record first", record.fencelock["fence"] == third.fence, flush=True)
     os._exit(0)
 os.wait()
 go_on.set()
@@ -242,4 +245,4 @@ go_on.set()
 
 
 def test_child_does_not_receive_its_parents_events(program: Callable[[str], Program]) -> None:
-    program(PENDING).expect("records 1")
+    program(PENDING).expect("own record first True")

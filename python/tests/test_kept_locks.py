@@ -157,6 +157,7 @@ def test_a_shared_lease_may_outlast_the_transaction(client: fencelock.Client) ->
     assert not is_taken(client)
 
 
+@pytest.mark.file
 @pytest.mark.parametrize("until_commit", [None, True])
 def test_a_thread_may_wait_for_a_shared_lease_that_another_can_release(
     client: fencelock.Client, until_commit: bool | None
@@ -223,6 +224,7 @@ def test_a_shared_lease_warns_if_another_call_has_lifted_its_limit(
     assert "without its own max_hold" in caplog.text
 
 
+@pytest.mark.file
 def test_a_lease_that_was_shared_in_another_context_is_in_no_scope_after_the_commit(
     client: fencelock.Client,
 ) -> None:

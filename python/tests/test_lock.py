@@ -449,8 +449,11 @@ def test_redis_py_is_excluded_and_excludes(
     assert lock.try_acquire() is None
     (holder,) = client.inspect(name).holders
     assert holder.foreign
-    threading.Timer(0.05, theirs.release).start()
+    releasing = threading.Timer(0.05, theirs.release)
+    releasing.start()
     lock.acquire(timeout=HANG_LIMIT).release()
+    # The thread may still be reading its reply, and the fixture is about to close its connection.
+    releasing.join()
 
 
 def test_closed_client_raises_closed_error(url: str, name: str) -> None:

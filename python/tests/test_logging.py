@@ -159,6 +159,9 @@ lost = queue.SimpleQueue()
 leases = [client.lock(sys.argv[1], ttl=600, on_lost=lost.put).acquire()]
 assert leases[0].is_held() and not fencelock._process._events.started_generation
 client.force_release(sys.argv[1])
+# The holder learns of this loss by a message, which the next lease's expiry could overtake.
+while leases[0].is_held():
+    time.sleep(0.01)
 threading.Thread.start = start
 leases.append(client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire())
 assert [lost.get(timeout=HANG_LIMIT) for _ in leases] == leases
