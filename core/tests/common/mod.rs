@@ -30,6 +30,12 @@ pub(crate) fn patient() -> ClientOptions {
     ClientOptions::new().connect_timeout(LONG_TTL).response_timeout(LONG_TTL)
 }
 
+/// Connects with [`patient`] options, as tests of the file store have to. A process opens one store
+/// at a time, so a connect waits while other tests sync their new files to the disk.
+pub(crate) fn connect_patiently(url: &str) -> fencelock::Result<Client> {
+    Client::connect_with(url, patient())
+}
+
 /// A Redis server for one test, with helpers that inspect its keys and connections.
 pub(crate) struct Stage {
     pub(crate) server: TestServer,

@@ -9,7 +9,7 @@ use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::{TestEnsemble, TestPostgres, TestServer, create_dir};
 
-use crate::common::{Stage, await_replica, await_too_few_replicas, eventually};
+use crate::common::{Stage, await_replica, await_too_few_replicas, connect_patiently, eventually};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -43,7 +43,7 @@ fn assert_token_renews_and_releases(client: &Client, other: &Client) {
 }
 
 fn assert_token_operations_work(url: &str) {
-    let (client, other) = (Client::connect(url).unwrap(), Client::connect(url).unwrap());
+    let (client, other) = (connect_patiently(url).unwrap(), connect_patiently(url).unwrap());
     assert_token_renews_and_releases(&client, &other);
     let slot = client.lock("slots").slots(2).renew(false).acquire().unwrap();
     slot.abandon();

@@ -12,8 +12,8 @@ use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LossReason};
 
 use crate::common::{
-    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, assert_needs_no_heartbeat, eventually,
-    is_alone,
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_needs_no_heartbeat, connect_patiently, eventually,
+    is_alone, patient,
 };
 
 /// A temporary directory, removed with its contents on drop.
@@ -48,7 +48,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 fn refused(url: &str) -> ErrorKind {
-    let error = Client::connect(url).unwrap_err();
+    let error = connect_patiently(url).unwrap_err();
     assert!(error.to_string().contains("; "), "what happened; what to do: {error}");
     error.kind()
 }
@@ -57,7 +57,7 @@ fn refused(url: &str) -> ErrorKind {
 fn after_a_drop_the_lock_is_free_for_the_next_request() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:drop".to_owned()] {
-        let lock = Client::connect(&url).unwrap().lock("x");
+        let lock = connect_patiently(&url).unwrap().lock("x");
         for round in 0..100 {
             assert!(lock.try_acquire().unwrap().is_some(), "{url}: round {round}");
         }
@@ -68,7 +68,7 @@ fn after_a_drop_the_lock_is_free_for_the_next_request() {
 fn a_lock_is_acquired_and_released_and_its_fence_grows() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:fence".to_owned()] {
-        let client = Client::connect(&url).unwrap();
+        let client = connect_patiently(&url).unwrap();
         assert_eq!(client.server(), url);
         let first = client.lock("x").label("first").acquire().unwrap();
         assert!(client.lock("x").try_acquire().unwrap().is_none());
@@ -86,7 +86,8 @@ fn a_lock_is_acquired_and_released_and_its_fence_grows() {
 #[test]
 fn a_waiter_is_handed_the_lock_by_another_client() {
     let folder = Folder::new();
-    let (a, b) = (Client::connect(&folder.url()).unwrap(), Client::connect(&folder.url()).unwrap());
+    let (a, b) =
+        (connect_patiently(&folder.url()).unwrap(), connect_patiently(&folder.url()).unwrap());
     let lease = a.lock("x").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("x").acquire().unwrap().release());
     eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
@@ -98,7 +99,7 @@ fn a_waiter_is_handed_the_lock_by_another_client() {
 fn a_waiter_with_a_prefix_is_notified_of_its_grant() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:notified".to_owned()] {
-        let [a, b] = [(); 2].map(|()| Client::connect(&format!("{url}?prefix=app:")).unwrap());
+        let [a, b] = [(); 2].map(|()| connect_patiently(&format!("{url}?prefix=app:")).unwrap());
         assert_needs_no_heartbeat(|| {
             let lease = a.lock("x").ttl(LONG_TTL).acquire().unwrap();
             let lock = b.lock("x").ttl(LONG_TTL);
@@ -134,7 +135,7 @@ fn stores_in_memory_are_separated_by_name() {
 #[test]
 fn created_files_are_private_to_the_user() {
     let folder = Folder::new();
-    let client = Client::connect(&folder.url()).unwrap();
+    let client = connect_patiently(&folder.url()).unwrap();
     client.lock("x").acquire().unwrap().release().unwrap();
     let beside = folder.0.join("locks.db.d");
     assert_eq!((mode(&folder.file()), mode(&beside)), (0o600, 0o700));
@@ -150,7 +151,7 @@ fn created_files_are_private_to_the_user() {
 #[test]
 fn group_mode_gives_the_group_access() {
     let folder = Folder::new();
-    let client = Client::connect(&format!("{}?mode=group", folder.url())).unwrap();
+    let client = connect_patiently(&format!("{}?mode=group", folder.url())).unwrap();
     client.lock("x").acquire().unwrap().release().unwrap();
     let beside = folder.0.join("locks.db.d");
     assert_eq!((mode(&folder.file()), mode(&beside)), (0o660, 0o770));
@@ -186,7 +187,7 @@ fn paths_that_cannot_hold_a_store_are_refused() {
 #[test]
 fn a_file_with_the_inode_of_a_former_store_is_checked() {
     let folder = Folder::new();
-    let _former = Client::connect(&folder.url()).unwrap();
+    let _former = connect_patiently(&folder.url()).unwrap();
     let moved = folder.0.join("moved");
     fs::rename(folder.file(), &moved).unwrap();
     fs::hard_link(&moved, folder.0.join("second name")).unwrap();
@@ -196,7 +197,7 @@ fn a_file_with_the_inode_of_a_former_store_is_checked() {
 #[test]
 fn a_newer_format_is_refused_and_left_as_it_is() {
     let folder = Folder::new();
-    Client::connect(&folder.url()).unwrap().close();
+    connect_patiently(&folder.url()).unwrap().close();
     let other = rusqlite::Connection::open(folder.file()).unwrap();
     other.execute_batch("PRAGMA user_version = 99").unwrap();
     drop(other);
@@ -220,7 +221,7 @@ fn the_store_of_another_program_is_refused_and_left_as_it_is() {
 #[test]
 fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
     let folder = Folder::new();
-    let client = Client::connect(&folder.url()).unwrap();
+    let client = connect_patiently(&folder.url()).unwrap();
     let lease = client.lock("x").ttl(Duration::from_millis(300)).acquire().unwrap();
     let fence = lease.fence();
     lease.abandon();
@@ -234,7 +235,7 @@ fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
         )
         .unwrap();
     drop(other);
-    let client = Client::connect(&folder.url()).unwrap();
+    let client = connect_patiently(&folder.url()).unwrap();
     let next = client.lock("x").acquire_with(Some(HANG_LIMIT), None).unwrap();
     assert!(next.fence() > fence + 1_000_000_000_000);
     next.release().unwrap();
@@ -243,11 +244,11 @@ fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
 #[test]
 fn a_deleted_store_loses_its_leases_and_the_next_is_granted_in_the_new_one() {
     let folder = Folder::new();
-    let client = Client::connect(&folder.url()).unwrap();
-    let lease = client.lock("x").ttl(RENEWED_TTL).acquire().unwrap();
+    let client = connect_patiently(&folder.url()).unwrap();
+    let lease = client.lock("x").ttl(LONG_TTL).acquire().unwrap();
     fs::remove_file(folder.file()).unwrap();
-    let other = Client::connect(&folder.url()).unwrap();
-    eventually("the lease is lost", || !lease.is_held());
+    let other = connect_patiently(&folder.url()).unwrap();
+    assert_eq!(lease.renew().unwrap_err().kind(), ErrorKind::Lost);
     assert_eq!(lease.loss(), Some(LossReason::Refused));
     let next = other.lock("x").try_acquire().unwrap().unwrap();
     assert!(next.fence() > lease.fence());
@@ -281,9 +282,9 @@ fn connect_waits_for_a_blocking_process_and_then_names_it() {
     assert!(refused().contains("was creating"));
     drop(makes_it);
     // A dropped client closes in the background, and the next one would share its open store.
-    Client::connect(&folder.url()).unwrap().close();
+    connect_patiently(&folder.url()).unwrap().close();
     let _of_no_concern_now = lock(&beside);
-    Client::connect(&folder.url()).unwrap().close();
+    connect_patiently(&folder.url()).unwrap().close();
 
     let writes = rusqlite::Connection::open(folder.file()).unwrap();
     writes.execute_batch("BEGIN IMMEDIATE").unwrap();
@@ -317,7 +318,7 @@ fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_
     let folder = Folder::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let client = fencelock::Client::connect(&folder.url()).await.unwrap();
+        let client = fencelock::Client::connect_with(&folder.url(), patient()).await.unwrap();
         let lock = |number| client.lock(format!("lock {number}")).ttl(LONG_TTL);
         let locks: Vec<_> = (0..TASKS).map(lock).collect();
         let other = rusqlite::Connection::open(folder.file()).unwrap();
@@ -336,7 +337,7 @@ fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_
 
 /// Adds locks that were released three minutes ago, and makes tidying due. Returns the connection.
 fn add_released_locks(folder: &Folder, count: u32) -> rusqlite::Connection {
-    Client::connect(&folder.url()).unwrap().close();
+    connect_patiently(&folder.url()).unwrap().close();
     let store = rusqlite::Connection::open(folder.file()).unwrap();
     let sql = format!(
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})
@@ -357,7 +358,7 @@ fn the_size_after_tidying_does_not_depend_on_the_number_of_released_names() {
     let pages_after = |count| {
         let folder = Folder::new();
         let store = add_released_locks(&folder, count);
-        let _client = Client::connect(&folder.url()).unwrap();
+        let _client = connect_patiently(&folder.url()).unwrap();
         eventually("the locks are deleted", || number(&store, "SELECT count(*) FROM lock") == 0);
         number(&store, "PRAGMA page_count")
     };
@@ -369,7 +370,7 @@ fn released_names_are_deleted_by_clients_that_close_at_once() {
     let folder = Folder::new();
     let store = add_released_locks(&folder, 1000);
     for _ in 0..4 {
-        Client::connect(&folder.url()).unwrap().close();
+        connect_patiently(&folder.url()).unwrap().close();
     }
     assert_eq!(number(&store, "SELECT count(*) FROM lock"), 0);
 }
@@ -385,7 +386,7 @@ mod ci {
         let length = || fs::metadata(folder.0.join("locks.db-wal")).map_or(0, |log| log.len());
         let mut longest = 0;
         for _ in 0..40 {
-            let client = Client::connect(&folder.url()).unwrap();
+            let client = connect_patiently(&folder.url()).unwrap();
             for _ in 0..50 {
                 client.lock("x").acquire().unwrap().release().unwrap();
             }

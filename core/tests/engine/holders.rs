@@ -7,7 +7,7 @@ use fencelock::portable::LockSettings;
 use fencelock::{ClientOptions, blocking};
 use fencelock_testserver::{TestCluster, TestServer};
 
-use crate::common::{RENEWED_TTL, Stage, assert_holds_for, eventually};
+use crate::common::{RENEWED_TTL, Stage, assert_holds_for, connect_patiently, eventually, patient};
 use crate::either::{Client, Kind, Lease, on_both_clients};
 
 /// A lease of this TTL is not renewed before `eventually` gives up.
@@ -159,8 +159,9 @@ fn a_lazy_holder_of_a_file_learns_of_a_forced_release() {
     let folder = fencelock_testserver::create_dir();
     let url = format!("file:{}/locks.db", folder.display());
     let settings = LockSettings { ttl: LONG, ..LockSettings::default() };
-    let lease = lazy(Kind::Native, &url).try_acquire("a", &settings).unwrap().unwrap();
-    assert!(blocking::Client::connect(&url).unwrap().force_release("a").unwrap());
+    let client = Kind::Native.lazy(&url, patient()).unwrap();
+    let lease = client.try_acquire("a", &settings).unwrap().unwrap();
+    assert!(connect_patiently(&url).unwrap().force_release("a").unwrap());
     eventually("the holder learns of it", || !lease.is_held());
     std::fs::remove_dir_all(folder).unwrap();
 }

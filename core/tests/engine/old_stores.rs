@@ -14,7 +14,7 @@ use fencelock::ErrorKind;
 use fencelock::blocking::Client;
 use rusqlite::Connection;
 
-use crate::common::{FAILING_WAIT, HANG_LIMIT, is_alone, patient};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, connect_patiently, is_alone};
 
 const STORES: [(i64, &[u8]); 2] =
     [(1, include_bytes!("stores/format-1.db")), (3, include_bytes!("stores/format-3.db"))];
@@ -93,7 +93,7 @@ fn an_old_store_opens_with_its_fences_and_its_leases() {
         ));
         let before = store.fences();
         assert_eq!(before.len(), 11);
-        let client = Client::connect(&store.url()).unwrap();
+        let client = connect_patiently(&store.url()).unwrap();
         assert_eq!(store.format(), 3);
         assert!(client.lock("held").try_acquire().unwrap().is_none(), "{format}: its lease runs");
         assert_eq!(client.inspect("held").unwrap().holders[0].label, "old holder");
@@ -126,7 +126,7 @@ fn an_old_program_is_waited_for_and_named() {
     assert_eq!(store.format(), 1, "it is left as it is");
 
     let url = store.url();
-    let waiting = std::thread::spawn(move || Client::connect(&url).map(drop));
+    let waiting = std::thread::spawn(move || connect_patiently(&url).map(drop));
     drop(socket);
     waiting.join().unwrap().unwrap();
     assert_eq!(store.format(), 3);
@@ -148,7 +148,7 @@ fn a_process_with_an_old_store_open_is_waited_for_even_without_side_files() {
     store.assert_in_use_by(&format!("process {} (sleep)", other.id()));
     other.kill().unwrap();
     other.wait().unwrap();
-    Client::connect(&store.url()).unwrap();
+    connect_patiently(&store.url()).unwrap();
 }
 
 /// Each client runs in its own process, as the clients of one process share a connection.
@@ -157,8 +157,7 @@ fn many_processes_can_convert_a_store_at_once() {
     const URL: &str = "FENCELOCK_OLD_STORE";
     if let Ok(url) = std::env::var(URL) {
         // The others wait for the conversion, which can outlast the default on a busy machine.
-        let options = patient();
-        let client = Client::connect_with(&url, options).unwrap();
+        let client = connect_patiently(&url).unwrap();
         return client.lock("lock-9").acquire().unwrap().release().unwrap();
     }
     let store = OldStore::new("many", STORES[0].1);
@@ -185,16 +184,16 @@ fn a_conversion_that_fails_in_the_middle_leaves_the_store_as_it_is() {
     // The conflicting table stands in for any failure, such as a full disk.
     store.change("CREATE TABLE client (x)");
     let before = store.fences();
-    assert_eq!(Client::connect(&store.url()).unwrap_err().kind(), ErrorKind::Backend);
+    assert_eq!(connect_patiently(&store.url()).unwrap_err().kind(), ErrorKind::Backend);
     assert_eq!((store.format(), store.fences()), (1, before));
     store.change("DROP TABLE client");
-    Client::connect(&store.url()).unwrap();
+    connect_patiently(&store.url()).unwrap();
 }
 
 #[test]
 fn the_manual_names_the_format() {
     let store = OldStore::new("manual", STORES[0].1);
-    Client::connect(&store.url()).unwrap();
+    connect_patiently(&store.url()).unwrap();
     let manual = include_str!("../../../docs/stores/file.md");
     assert!(manual.contains(&format!("the version of the format, now {}", store.format())));
 }

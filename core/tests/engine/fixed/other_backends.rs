@@ -8,7 +8,7 @@ use super::{
     HOUR, MINUTE, assert_replaces_only_the_named_holder, endless, finish, fixed, minutes,
     minutes_left, queue, set, take, with_token,
 };
-use crate::common::{FAILING_WAIT, Stage};
+use crate::common::{FAILING_WAIT, Stage, patient};
 use crate::either::{Client, Kind, on_both_clients};
 
 fn assert_refused<T>(result: Result<T>, feature: &str) {
@@ -54,13 +54,14 @@ fn assert_fixed_expiry_is_a_lease(client: &Client, slots: Option<u32>) {
 }
 
 fn assert_fixed_expiry_works(url: &str) {
-    let client = Kind::Native.connect(url).unwrap();
+    let connect = || Kind::Native.connect_with(url, patient()).unwrap();
+    let client = connect();
     assert_fixed_expiry_is_a_lease(&client, None);
     assert_fixed_expiry_is_a_lease(&client, Some(1));
     assert_replaces_only_the_named_holder(&client);
     take(&client, "outlasts", &fixed(HOUR));
     client.close();
-    assert_eq!(minutes_left(&Kind::Native.connect(url).unwrap(), "outlasts"), 60);
+    assert_eq!(minutes_left(&connect(), "outlasts"), 60);
 }
 
 #[test]
