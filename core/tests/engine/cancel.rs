@@ -142,7 +142,10 @@ async fn a_grant_whose_future_is_dropped_is_released() {
         } else {
             Box::pin(async { lock.try_acquire().await.is_ok() })
         };
+        // Otherwise the engine could receive the grant before the first poll returns.
+        stage.server.pause();
         assert!(acquire.as_mut().poll(&mut Context::from_waker(polls)).is_pending());
+        stage.server.resume();
         // Replies arrive in order, so the first acquire's reply is there once these calls return.
         other.acquire().await.unwrap().release().await.unwrap();
         eventually("it was granted", || !stage.is_clean("a"));

@@ -136,8 +136,7 @@ fn the_engine_ends_a_wait_that_it_does_not_listen_for() {
     b.close();
     assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Closed);
     held.release().unwrap();
-    eventually("nothing is left", || stage.is_clean("a"));
-    assert_eq!(stage.caller_channels(), 0);
+    eventually("nothing is left", || stage.is_clean("a") && stage.caller_channels() == 0);
 }
 
 #[test]
