@@ -60,17 +60,21 @@ fn assert_survives(stage: &Stage, url: &str, replace: impl FnOnce()) {
 
 fn a_killed_primary(stage: &Stage) {
     let group = TestGroup::start(1);
+    group.ignore_silence();
     assert_survives(stage, &group.url(), || {
         group.await_replicas();
         group.primary().kill();
+        group.notice_silence();
     });
 }
 
 fn locks_survive_a_killed_shard(stage: &Stage) {
     let cluster = TestCluster::start(3, 1);
+    cluster.ignore_silence();
     assert_survives(stage, &cluster.url(), || {
         cluster.await_replicas();
         cluster.owner_of(cluster.slot_of("x")).kill();
+        cluster.notice_silence();
     });
 }
 
@@ -82,6 +86,7 @@ fn a_slot_that_moves(stage: &Stage) {
 
 fn an_unreplicated_lease_is_lost_in_a_failover(stage: &Stage) {
     let group = TestGroup::start(1);
+    group.ignore_silence();
     let party = stage.party_at(0, &group.url());
     party.acquire("x").lease().release().unwrap();
     group.await_replicas();
@@ -89,6 +94,7 @@ fn an_unreplicated_lease_is_lost_in_a_failover(stage: &Stage) {
     let lease = party.acquire("x").lease();
     group.primary().kill();
     group.resume_replicas();
+    group.notice_silence();
     assert_eq!(lease.lost().reason, "failed_over");
     assert!(party.acquire("x").lease().fence > lease.fence);
 }
