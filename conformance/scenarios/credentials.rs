@@ -57,8 +57,14 @@ impl Drop for Secrets {
     }
 }
 
-/// Rotates twice. `replace_user` creates the user with this number, and ends the one before.
-fn rotate(stage: &Stage, url: &str, mut replace_user: impl FnMut(usize)) {
+/// Rotates twice. `replace_user` creates the user with this number, and disables the one before.
+/// `end_sessions` disconnects the user with this number, if disabling it does not.
+fn rotate(
+    stage: &Stage,
+    url: &str,
+    mut replace_user: impl FnMut(usize),
+    mut end_sessions: impl FnMut(usize),
+) {
     let (secrets, driver) = (Secrets::new(stage), stage.driver(0));
     replace_user(0);
     let error = stage.connect(driver.clone(), &secrets.options(url)).unwrap_err();
@@ -76,11 +82,16 @@ fn rotate(stage: &Stage, url: &str, mut replace_user: impl FnMut(usize)) {
 
     secrets.publish(1);
     replace_user(1);
+    end_sessions(0);
     await_renewal(&lease);
 
     // The server refuses the old login before the function knows the new one.
     replace_user(2);
-    let refusal = || lease.renew().err().filter(|error| error.kind == ErrorKind::Denied.name());
+    let refusal = || {
+        // A login that began before its user was disabled can still become a session.
+        (0..2).for_each(&mut end_sessions);
+        lease.renew().err().filter(|error| error.kind == ErrorKind::Denied.name())
+    };
     assert_eq!(eventually("the login is refused", refusal).fields.get("retryable"), Some("1"));
     secrets.publish(2);
     await_renewal(&lease);
@@ -93,7 +104,7 @@ fn rotate(stage: &Stage, url: &str, mut replace_user: impl FnMut(usize)) {
 fn survives_on_redis(stage: &Stage) {
     let server = TestServer::start();
     let mut admin = server.connection();
-    rotate(stage, &server.url(), |number| {
+    let replace_user = |number: usize| {
         let (user, password) = (format!("app{number}"), format!(">{}", PASSWORDS[number]));
         let mut run = |words: &[&str]| redis::cmd("ACL").arg(words).exec(&mut admin).unwrap();
         run(&["SETUSER", &user, "on", &password, "~*", "&*", "+@all"]);
@@ -102,7 +113,8 @@ fn survives_on_redis(stage: &Stage) {
             Some(old) => run(&["DELUSER", &format!("app{old}")]),
             None => run(&["SETUSER", "default", "off"]),
         }
-    });
+    };
+    rotate(stage, &server.url(), replace_user, |_| {});
 }
 
 fn survives_on_postgres(stage: &Stage) {
@@ -112,17 +124,20 @@ fn survives_on_postgres(stage: &Stage) {
     admin.run("CREATE DATABASE shop OWNER apps");
     server.set_hba(&["host shop +apps 127.0.0.1/32 scram-sha-256"]);
     let url = format!("postgres://127.0.0.1:{}/shop", server.port());
-    rotate(stage, &url, |number| {
+    let replace_user = |number: usize| {
         admin.run(&format!(
             "CREATE ROLE app{number} LOGIN PASSWORD '{}' IN ROLE apps",
             PASSWORDS[number]
         ));
         if let Some(old) = number.checked_sub(1) {
             admin.run(&format!("ALTER ROLE app{old} VALID UNTIL '2000-01-01'"));
-            admin.run(&format!(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app{old}'"
-            ));
         }
+    };
+    let mut second_admin = server.session("postgres");
+    rotate(stage, &url, replace_user, |number| {
+        second_admin.run(&format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app{number}'"
+        ));
     });
 }
 
