@@ -59,6 +59,11 @@ pub(crate) const ALL: &[Scenario] = &[
     .on(Backend::File),
     Scenario::solo("a_stalled_transaction_is_waited_for", a_stalled_transaction_is_waited_for)
         .on(Backend::File),
+    Scenario::solo(
+        "a_process_frozen_between_transactions_blocks_no_other",
+        a_process_frozen_between_transactions_blocks_no_other,
+    )
+    .on(Backend::File),
     Scenario::solo("a_full_disk_grants_nothing", a_full_disk_grants_nothing).on(Backend::File),
     Scenario::solo("a_damaged_file_grants_nothing", a_damaged_file_grants_nothing)
         .on(Backend::File),
@@ -243,6 +248,22 @@ fn a_stalled_transaction_is_waited_for(stage: &Stage) {
     waiting.lease().release().unwrap();
     lease.release().unwrap();
     stage.assert_nothing_left("y");
+}
+
+/// The busy process is in a transaction most of the time, so this also tests [`Stage::freeze`].
+fn a_process_frozen_between_transactions_blocks_no_other(stage: &Stage) {
+    let busy = stage.party(0);
+    let other = stage.party(0);
+    for _ in 0..20 {
+        let sections = busy.acquire("x").sections(20);
+        eventually("the sections have begun", || {
+            (stage.holder_token("x").is_some() || sections.is_finished()).then_some(())
+        });
+        stage.freeze(&busy);
+        other.acquire("y").lease().release().unwrap();
+        busy.driver().resume();
+        sections.finish();
+    }
 }
 
 /// Many processes contend on one machine: 32 in `make test-all`.

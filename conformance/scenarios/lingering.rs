@@ -146,7 +146,7 @@ fn an_expired_lingering_lock_is_not_handed_over(stage: &Stage) {
     let (stopped, other) = (stage.party(0), stage.party(1));
     let acquire = || stopped.acquire("x").ttl(renewed_ttl(stage)).linger(LINGER);
     acquire().lease().release().unwrap();
-    stopped.driver().stop();
+    stage.freeze(&stopped);
     let next = other.acquire("x").lease();
     let waiting = acquire().start();
     stopped.driver().resume();

@@ -154,7 +154,7 @@ fn a_key_taken_by_another_loses_the_lease(stage: &Stage) {
 fn holder_stopped_past_its_ttl(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
     let lease = holder.acquire("x").ttl(EXPIRING_TTL).lease();
-    holder.driver().stop();
+    stage.freeze(&holder);
     let next = waiter.acquire("x").lease();
     assert!(next.fence > lease.fence);
 

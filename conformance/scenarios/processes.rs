@@ -73,7 +73,7 @@ fn a_suspended_waiter_does_not_use_an_expired_grant(stage: &Stage) {
     stage.await_queue("x", 1);
     let waiting = next.acquire("x").start();
     stage.await_queue("x", 2);
-    stopped.driver().stop();
+    stage.freeze(&stopped);
     lease.release().unwrap();
     let next = waiting.lease();
     stopped.driver().resume();

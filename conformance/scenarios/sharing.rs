@@ -137,9 +137,13 @@ fn the_last_live_reader_hands_over_to_a_writer(stage: &Stage) {
     }
     let writing = other.acquire("x").start();
     stage.await_queue("x", 1);
+    // A running waiter notices the death too. A release that finds the store busy with that waiter's
+    // transaction leaves the hand-over to it.
+    stage.freeze(&other);
     dies.kill();
     kept.release().unwrap();
     assert_eq!(stage.queue_len("x"), 0, "the release should hand the lock over");
+    other.driver().resume();
     let writer = writing.lease();
     writer.release().unwrap();
     stage.assert_nothing_left("x");

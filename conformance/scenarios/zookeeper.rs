@@ -348,7 +348,7 @@ fn a_stalled_waiter_delays_nobody_and_its_slots_fence_grows(stage: &Stage) {
     let [first, second, third] = [take(), take(), take()];
     let waiting = slow.acquire("x").slots(3).start();
     stage.await_queue("x", 1);
-    slow.driver().stop();
+    stage.freeze(&slow);
     let mut fences = [first.fence, second.fence, third.fence];
     for lease in [first, second, third] {
         lease.release().unwrap();
@@ -400,7 +400,7 @@ fn fences_grow_in_a_queue_of_slots_and_exclusive_claims(stage: &Stage) {
 fn a_slot_that_a_forced_holder_keeps_is_passed_over(stage: &Stage) {
     let (hung, other) = (stage.party(0), stage.party(0));
     let forced = hung.acquire("x").slots(2).lease();
-    hung.driver().stop();
+    stage.freeze(&hung);
     stage.history.allow_overlap("x");
     assert!(other.force_release("x").unwrap());
     let next = other.acquire("x").slots(2).attempt().expect("the other slot should be free");

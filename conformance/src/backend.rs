@@ -13,10 +13,11 @@ use std::sync::{Mutex, PoisonError};
 use fencelock_testserver::TestServer;
 use fencelock_testserver::report::HANG_LIMIT;
 use rusqlite::{Connection, OptionalExtension, Params, params};
+use rustix::fs::{FlockOperation, fcntl_lock};
 
-use crate::party::MINUTES;
+use crate::party::{MINUTES, Party};
 use crate::redis_group::RedisGroup;
-use crate::stage::Stage;
+use crate::stage::{Stage, eventually};
 use crate::support::boot_nanos;
 
 /// The kind of storage that holds a scenario's locks.
@@ -145,6 +146,21 @@ impl FileStore {
         })
     }
 
+    /// Runs `work` while no process has a lock on the store that would block others.
+    ///
+    /// `SQLite` locks bytes of its index exclusively to write, to run a checkpoint, and briefly at
+    /// the start of a transaction. A shared lock on the whole index excludes all of these.
+    fn between_transactions<T>(&self, work: impl FnOnce() -> T) -> T {
+        // Closing the index would drop the record locks of the cached connection.
+        self.close();
+        let index = fs::File::open(self.dir.join("locks.db-shm"))
+            .unwrap_or_else(|error| panic!("the store's index can't be opened: {error}"));
+        eventually("no process is in a transaction", || {
+            fcntl_lock(&index, FlockOperation::NonBlockingLockShared).ok()
+        });
+        work()
+    }
+
     fn holder(&self, lock: &str) -> Option<(String, i64)> {
         let sql = "SELECT CAST(token AS TEXT), until - ?2 FROM lock
                    WHERE name = ?1 AND token IS NOT NULL AND until > ?2";
@@ -199,6 +215,19 @@ impl Stage {
 
 /// Operations that work on every backend.
 impl Stage {
+    /// Freezes a party's process until [`Driver::resume`](crate::driver::Driver::resume).
+    ///
+    /// A process that freezes inside a transaction of the file store blocks all others, and its
+    /// engine may begin one at any time. So this keeps transactions out until the process is frozen.
+    pub fn freeze(&self, party: &Party) {
+        let driver = party.driver();
+        let is_frozen = match &self.store {
+            Some(store) => store.between_transactions(|| driver.try_stop()),
+            None => driver.try_stop(),
+        };
+        assert!(is_frozen, "driver {} did not stop", driver.name());
+    }
+
     /// The owner token of the lock's holder.
     pub fn holder_token(&self, lock: &str) -> Option<String> {
         if let Some(holders) = self.count_in_memory(lock, "holders") {

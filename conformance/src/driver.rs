@@ -386,12 +386,9 @@ impl Driver {
     }
 
     /// Suspends the process with SIGSTOP, and waits until it has stopped. Its threads keep running
-    /// until the signal reaches them.
-    pub fn stop(&self) {
-        assert!(self.try_stop(), "driver {} did not stop", self.name);
-    }
-
-    /// Like [`stop`](Self::stop), but returns `false` if the process has exited.
+    /// until the signal reaches them. Returns `false` if the process has exited.
+    ///
+    /// A scenario calls [`Stage::freeze`](crate::stage::Stage::freeze), which keeps a file store usable.
     pub fn try_stop(&self) -> bool {
         if !self.try_signal(Signal::STOP) {
             return false;

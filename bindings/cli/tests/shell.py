@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import pty
 import select
 import signal
 import socket
-import sqlite3
 import subprocess
 import termios
 import time
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -107,10 +107,9 @@ def is_stopped(pid: int) -> bool:
 def stop(pid: int) -> None:
     """Stops a process outside any transaction of the test's file store, and waits for that."""
     with ExitStack() as stack:
-        if Path("locks").exists():
-            # A process that stopped with the write lock would block all others, so take it first.
-            store = sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)
-            stack.enter_context(closing(store)).execute("BEGIN IMMEDIATE")
+        if (index := Path("locks-shm")).exists():
+            # A process that stopped with an exclusive lock on SQLite's index would block others.
+            fcntl.lockf(stack.enter_context(index.open()), fcntl.LOCK_SH)
         os.kill(pid, signal.SIGSTOP)
         eventually(lambda: is_stopped(pid), "it has stopped")
 

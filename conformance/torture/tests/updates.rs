@@ -89,7 +89,7 @@ impl Trial<'_> {
         let waiter = self.begin(second);
         match mishap {
             Mishap::None => _ = self.write(&holder),
-            Mishap::StopUntilWritten | Mishap::StopUntilRead => first.stop(),
+            Mishap::StopUntilWritten | Mishap::StopUntilRead => assert!(first.try_stop()),
             Mishap::Kill => first.kill(),
             Mishap::KillInWrite => {
                 first.send("write", &Fields::default());
