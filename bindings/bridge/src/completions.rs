@@ -85,6 +85,11 @@ impl<T> Sender<T> {
     pub fn send(&self, result: T) {
         self.0.send(result);
     }
+
+    /// Wakes the reader without a result.
+    pub fn wake(&self) {
+        self.0.wake();
+    }
 }
 
 #[cfg(test)]

@@ -97,15 +97,18 @@ impl Events {
 
     /// Returns the next event, if any. Fails if the client is closed and no more events can arrive.
     pub(crate) fn next(&self, queue: &Queue) -> Result<Option<QueuedEvent>, Failure> {
-        // Check this before reading, so that an outcome that arrives meanwhile is in the queue.
-        let is_last = self.is_client_freed()
-            || self.client_closed.load(Ordering::Acquire) && !queue.is_busy();
-        match queue.next() {
-            // An acquire may have been resumed just now.
-            None if is_last && (self.is_client_freed() || !queue.is_busy()) => {
-                Err(Failure::closed("the client was closed: it has no more events"))
+        let is_over = || self.is_client_freed() || self.has_ended() && queue.poll_idle();
+        loop {
+            // Check this before reading, so that an outcome that arrives meanwhile is in the queue.
+            let was_over = is_over();
+            let next = queue.next();
+            // Check again: reading may have resumed an acquire, or consumed the wake-up for the end.
+            if next.is_some() || !is_over() {
+                return Ok(next);
             }
-            next => Ok(next),
+            if was_over {
+                return Err(Failure::closed("the client was closed: it has no more events"));
+            }
         }
     }
 

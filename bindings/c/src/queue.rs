@@ -18,21 +18,36 @@ use crate::lease::Lease;
 use crate::lock::AcquireArgs;
 use crate::threads::RequestLimiter;
 
-/// Adds one to a counter until it is dropped.
-struct Counted(Arc<AtomicUsize>);
+/// Counts the calls that may still report an outcome.
+struct Unreported {
+    count: AtomicUsize,
+    /// Whether a reader waits for the count to reach zero, as its client is closed.
+    is_awaited: AtomicBool,
+    sender: Sender<QueuedEvent>,
+}
+
+/// Counts one call as unreported until it is dropped.
+struct Counted(Arc<Unreported>);
 
 impl Counted {
-    fn among(count: &Arc<AtomicUsize>) -> Self {
-        count.fetch_add(1, Ordering::AcqRel);
-        Self(count.clone())
+    fn among(calls: &Arc<Unreported>) -> Self {
+        calls.count.fetch_add(1, Ordering::SeqCst);
+        Self(calls.clone())
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
+        let Unreported { count, is_awaited, sender } = &*self.0;
+        // The reader may already have taken this call's event, and be waiting again.
+        if count.fetch_sub(1, Ordering::SeqCst) == 1 && is_awaited.load(Ordering::SeqCst) {
+            sender.wake();
+        }
     }
 }
+
+/// The calls that can be cancelled, by their numbers.
+type PendingCalls = Mutex<HashMap<u64, (Arc<PendingCall>, Counted)>>;
 
 /// The outcome of a call whose first step the calling thread has made itself.
 pub(crate) enum Started<T, C> {
@@ -46,9 +61,8 @@ pub(crate) struct Queue {
     threads: RequestLimiter,
     sender: Sender<QueuedEvent>,
     ready: Mutex<VecDeque<QueuedEvent>>,
-    begun: Arc<Mutex<HashMap<u64, Arc<PendingCall>>>>,
-    /// How many other calls may still report an outcome.
-    unreported: Arc<AtomicUsize>,
+    begun: Arc<PendingCalls>,
+    unreported: Arc<Unreported>,
     last: AtomicU64,
 }
 
@@ -65,7 +79,7 @@ pub(crate) struct PendingCall {
     decided: AtomicBool,
     operation: Mutex<Option<completion::Operation>>,
     /// The queue's map, which holds this call until it ends.
-    among: Weak<Mutex<HashMap<u64, Arc<PendingCall>>>>,
+    among: Weak<PendingCalls>,
 }
 
 impl std::fmt::Debug for PendingCall {
@@ -94,11 +108,15 @@ impl Queue {
         let completions = new_completions()?;
         Ok(Self {
             sender: completions.sender(),
+            unreported: Arc::new(Unreported {
+                count: AtomicUsize::new(0),
+                is_awaited: AtomicBool::new(false),
+                sender: completions.sender(),
+            }),
             completions,
             threads: RequestLimiter::default(),
             ready: Mutex::default(),
             begun: Arc::default(),
-            unreported: Arc::default(),
             last: AtomicU64::new(0),
         })
     }
@@ -117,14 +135,15 @@ impl Queue {
         self.completions.event_loop().wait(within)
     }
 
-    /// Whether any operation is still in progress.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.unreported.load(Ordering::Acquire) > 0 || !open(&self.begun).is_empty()
+    /// Whether all operations have ended. If not, the descriptor becomes readable when they have.
+    pub(crate) fn poll_idle(&self) -> bool {
+        self.unreported.is_awaited.store(true, Ordering::SeqCst);
+        self.unreported.count.load(Ordering::SeqCst) == 0
     }
 
     pub(crate) fn give_up(&self) {
         let begun = std::mem::take(&mut *open(&self.begun));
-        for begun in begun.into_values() {
+        for (begun, _counted) in begun.into_values() {
             begun.drop_operation();
         }
     }
@@ -215,7 +234,7 @@ impl Queue {
             operation: Mutex::new(None),
             among: Arc::downgrade(&self.begun),
         });
-        open(&self.begun).insert(call.number, call.clone());
+        open(&self.begun).insert(call.number, (call.clone(), Counted::among(&self.unreported)));
         call
     }
 
@@ -444,6 +463,20 @@ mod tests {
 
     fn is_readable(queue: &Queue) -> bool {
         queue.wait(Some(Duration::ZERO)).unwrap()
+    }
+
+    #[test]
+    fn the_end_of_the_last_call_wakes_only_a_reader_that_awaits_it() {
+        for is_awaited in [false, true] {
+            let queue = Queue::new().unwrap();
+            let call = queue.register(FENCELOCK_EVENT_ACQUIRE, None, 0, None);
+            if is_awaited {
+                assert!(!queue.poll_idle());
+            }
+            call.drop_operation();
+            assert_eq!(is_readable(&queue), is_awaited);
+            assert!(queue.poll_idle());
+        }
     }
 
     #[test]

@@ -116,11 +116,7 @@ static void a_close_ends_a_watch_before_the_events(void) {
   OK(fencelock_client_close(client, &error));
   expect_event(FENCELOCK_EVENT_LEADER, NULL, FENCELOCK_CLOSED, NULL);
   EXPECT(FENCELOCK_CLOSED, fencelock_leader_watch_next(watch, NULL, &seen, &error));
-  // The call counts as running until shortly after its event was sent.
-  for (int32_t status = FENCELOCK_OK; status != FENCELOCK_CLOSED;) {
-    status = fencelock_wait_event(client, 10, &outcome, NULL);
-    CHECK(status == FENCELOCK_CLOSED || (status == FENCELOCK_OK && outcome.kind == 0));
-  }
+  EXPECT(FENCELOCK_CLOSED, fencelock_wait_event(client, FENCELOCK_FOREVER, &outcome, &error));
   CHECK(!fencelock_leader_watch_free(watch));
 }
 
