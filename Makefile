@@ -16,7 +16,7 @@ help:
 	@echo "make test-core   the verdict for a change of the core: make test, all backends, the model, the simulator, clippy"
 	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
 	@echo "make test-all    both, and other versions, the last release and torture; resumes where it stopped"
-	@echo "make search      new seeds, the model, fuzzing, the newest dependencies: SEED= SECONDS=600"
+	@echo "make search      new seeds, injected delays, the model, fuzzing, the newest dependencies: SEED= SECONDS=600"
 	@echo "make release-check  builds and installs the packages, tests Windows under wine, audits dependencies"
 	@echo "make rehearse    the release workflow's jobs for Linux, with local registries: JOBS= runs only these"
 	@echo "make generated   writes the WebAssembly modules again after a change of the core or of a dependency"
@@ -38,7 +38,7 @@ check:
 
 demo:
 	@scripts/setup/require.sh rust cc python
-	@FENCELOCK_PROFILE=$${FENCELOCK_PROFILE:-quick} scripts/build/python.sh
+	@scripts/build/demo.sh
 	@bash -c 'source scripts/common.sh && exec "$$VENV/bin/python" demo/demo.py'
 
 setup:

@@ -7,7 +7,6 @@ that a guarantee was violated.
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import secrets
 import subprocess
@@ -41,7 +40,7 @@ class Worker(Process):
         language = LANGUAGES[number]
         program = {
             "Python": [sys.executable, str(ROOT / "demo/demo_worker.py")],
-            "Rust": [str(TARGET / host() / profile().replace("dev", "debug") / "demo_worker"), url],
+            "Rust": [str(TARGET / "debug/demo_worker"), url],
         }[language]
         stall = [str(STALL)] if number == VICTIM else []
         self.child = subprocess.Popen(
@@ -158,7 +157,7 @@ def show_times(run: Run) -> None:
     print(f" ({len(times)} hand-offs)")
     if recovery is not None:
         print(f"  recovery, kill to next holder: {recovery:.3f} s (lease {run.ttl_s:g} s)")
-    print()
+    print("  these times are of an unoptimised build; pip and npm install an optimised one\n")
 
 
 def verdict(run: Run) -> int:
@@ -169,24 +168,8 @@ def verdict(run: Run) -> int:
     return 0 if kept else 1
 
 
-@functools.cache
-def profile() -> str:
-    """The Cargo profile of the Python package. Reusing it leaves little to build."""
-    return Path(sys.prefix, ".package-stamp").read_text().split()[0]
-
-
-@functools.cache
-def host() -> str:
-    """The host's target triple, for which the Python package was built."""
-    command = ["rustc", "--print", "host-tuple"]
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
-
-
 def main() -> int:
     given = os.environ.get("FENCELOCK_URL")  # An empty value counts as unset.
-    print("building the Rust process of the demo", flush=True)
-    build = ["cargo", "build", "--locked", "--quiet", "--profile", profile(), "--target", host()]
-    subprocess.run([*build, "-p", "fencelock-demo"], cwd=ROOT, check=True)
     with tempfile.TemporaryDirectory(prefix="fencelock-demo-") as name:
         folder = Path(name)
         url = given or f"file:{folder}/locks.db"

@@ -60,7 +60,7 @@ def test_rust_is_found_right_after_rustup(machine: Machine, has_old_rust: bool) 
     machine.add_rust(RUSTUP, "1.95.0")
     if has_old_rust:
         machine.add_rust("bin", "1.75.0")
-    for script in ("build/python.sh", "build/all.sh", "setup/setup.sh"):
+    for script in ("build/demo.sh", "build/all.sh", "setup/setup.sh"):
         machine.add_program(f"clone/scripts/{script}", "")
     machine.add_program("clone/.venv/bin/python", "cargo build")
     for target in ("check", "demo", "model", "sim", "bench"):

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 /** The package's folder. */
 export const here = fileURLToPath(new URL("..", import.meta.url));
 /** Cargo's profile for the native module. */
-export const profile = process.env.FENCELOCK_PROFILE || "release";
+export const profile = process.env.FENCELOCK_PROFILE || "source";
 
 const SETTINGS = ["package.json", "package-lock.json", "tsconfig.json", "tsconfig.build.json", "scripts/build.mjs"];
 const CRATE = ["Cargo.toml", "build.rs", "src", "lib/native.d.ts"];

@@ -16,7 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 TESTS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "tests")
 
-_QUICK = "bridge c cli conformance features node python testserver"
+_QUICK = "bridge c cli conformance demo features node python testserver"
 # The docs' examples stay out, as they turn on Tokio's `signal`. With it, the engine can't restart
 # in a daemon that has closed all descriptors, which the published packages can.
 _REST = "fuzz torture uniffi"
@@ -27,9 +27,10 @@ def _packages(names: str) -> list[str]:
 
 
 TIERS = {
+    "demo": _packages("demo features python"),
     "quick": ["--package=fencelock", *_packages(_QUICK)],
     # The part of `quick` that `make test-portable` needs. The other tests compile only on Linux.
-    "portable": _packages("c node python testserver"),
+    "portable": _packages("c demo features node python testserver"),
     "all": ["--package=fencelock", *_packages(f"{_QUICK} {_REST}")],
     # These spend their time in the core, so an optimised build of it pays for itself.
     "searches": ["--profile=sim", *_packages("model reference sim")],
@@ -72,13 +73,17 @@ def _features(packages: list[str]) -> set[str]:
 
 
 def check() -> int:
-    """Fails if the tier `all` would compile a crate of `quick` again, with other features."""
-    quick, everything = _features(TIERS["quick"]), _features(TIERS["all"])
-    changed = {line.split()[0] for line in quick - everything}
-    for line in sorted(everything - quick):
-        if line.split()[0] in changed:
-            print(f"add these features to conformance/features/Cargo.toml: {line}")
-    return 1 if changed else 0
+    """Fails if a tier would compile a crate of an earlier tier again, with other features."""
+    status = 0
+    for first, second in [("demo", "portable"), ("demo", "quick"), ("quick", "all")]:
+        earlier = _features(TIERS[first])
+        later = _features(TIERS[second])
+        changed = {line.split()[0] for line in earlier - later}
+        for line in sorted(later - earlier):
+            if line.split()[0] in changed:
+                print(f"add these features to conformance/features/Cargo.toml: {line}")
+        status |= bool(changed)
+    return status
 
 
 def main() -> int:

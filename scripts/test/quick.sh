@@ -3,6 +3,8 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
+# This check is run after each edit.
+export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-1}"
 scripts/setup/require.sh rust cc
 cargo fmt --all --check
 cargo clippy --quiet --locked -p fencelock --all-targets -- -D warnings

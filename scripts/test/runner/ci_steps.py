@@ -254,13 +254,16 @@ _OTHERS = [
         ["setup-redis", _ALL],
         CARGO,
     ),
-    # The other suites copy the Python package into place. The demo builds it by pip, so it also
-    # serves as the test of the oldest Rust.
+    # The demo replaces the installed package, so it must not use the other suites' environment.
+    script("demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', _ALL, Pool.CARGO),
+    # The other suites copy the Python package into place. This one builds it by pip, with the
+    # oldest Rust.
     script(
-        "demo",
-        'PATH="$TOOLS/rust-1.90/bin:$PATH" FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv"'
-        ' CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" make demo',
-        "setup-rust setup-rust-1.90",
+        "pip-install",
+        'export FENCELOCK_VENV="$CARGO_TARGET_DIR/pip-venv"; PATH="$TOOLS/rust-1.90/bin:$PATH"'
+        ' CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" scripts/build/python.sh;'
+        ' "$FENCELOCK_VENV/bin/python" demo/demo.py',
+        "setup-rust-1.90 build-rust",
     ),
     pytest(
         "scripts",
