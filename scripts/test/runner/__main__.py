@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 import plan
+from delays import Delays
 from progress import Progress, tree_hash
 from scheduler import Run
 from steps import ROOT
@@ -34,6 +35,13 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("names", nargs="+", metavar="GROUP_OR_SUITE")
     parser.add_argument("--seed", type=seed, help="of all random tests: a number (1), or new")
+    parser.add_argument(
+        "--delays",
+        type=Delays.parse,
+        metavar="N[:MS]",
+        help="in the suites' processes, sleep up to MS (10) ms after one in N system calls",
+    )
+    parser.add_argument("--repeat", type=count, default=1, metavar="N", help="run N times")
     parser.add_argument("--resume", action="store_true", help="skip what has passed on this tree")
     parser.add_argument("--dry-run", action="store_true", help="print the commands, and run none")
     options, unknown = parser.parse_known_args(own)
@@ -47,7 +55,16 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         parser.error("arguments after -- need one suite, not a group; --help lists the suites")
     if options.selection and options.resume:
         parser.error("--resume records whole suites, so it takes no arguments after --")
+    if options.resume and (options.delays or options.repeat > 1):
+        parser.error("--resume skips what has passed once, so it takes no --delays or --repeat")
     return options
+
+
+def count(text: str) -> int:
+    """Parses the number of runs."""
+    if not text.isdecimal() or int(text) == 0:
+        raise argparse.ArgumentTypeError(f"{text} is not a number of 1 or more")
+    return int(text)
 
 
 def seed(text: str) -> int:
@@ -86,7 +103,7 @@ def main() -> int:
     environment = environment_for(options.seed)
     logs = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "test-logs")
     steps = plan.steps_for(options.names)
-    run = Run(logs, environment)
+    run = Run(logs, environment, repeat=options.repeat, delays=options.delays)
     if options.resume:
         run.progress = Progress(logs / f"passed-{tree_hash(ROOT, environment)}")
         earlier = run.progress.passed

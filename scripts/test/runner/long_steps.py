@@ -182,6 +182,15 @@ SEARCH = [
         "build-searches",
         Pool.ALONE,
     ),
+    # Frequent short delays reorder threads, and rare long ones find hidden time limits.
+    *(
+        script(
+            f"search-{kind}-delays",
+            f"scripts/test/run.sh --delays {delays} --repeat $(({_SECONDS} / 300 + 1)) test",
+            pool=Pool.ALONE,
+        )
+        for kind, delays in [("short", "10:10"), ("long", "200:100")]
+    ),
     _alone("search-torture", "scripts/test/torture.sh"),
     script(
         "search-fuzz", f"scripts/test/fuzz.sh $((({_SECONDS} + 9) / 10))", "setup-c", Pool.ALONE

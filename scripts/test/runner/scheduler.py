@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import time
@@ -10,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import verdict
+from delays import Delays
 from progress import Progress
 from reports import Failure, Report
 from steps import Pool, Process, Step
@@ -35,6 +37,9 @@ class Run:
     logs: Path
     environment: Mapping[str, str]
     progress: Progress | None = None
+    repeat: int = 1
+    """How often the suites run. Each run has a folder of logs, if there are several."""
+    delays: Delays | None = None
     step_limit_s: float = 1800
     """The time after which a suite counts as hung. Other steps get a multiple."""
     passed: int = 0
@@ -45,15 +50,30 @@ class Run:
 
     def perform(self, steps: Sequence[Step]) -> None:
         """Runs the steps, earlier ones first, and then prints all failures."""
-        self._waiting = list(steps)
-        try:
-            while self._start_ready():
+        injecting = self.delays.injected(steps) if self.delays else contextlib.nullcontext(steps)
+        with injecting as prepared:
+            try:
+                self._perform_runs(prepared)
+            finally:
+                # Installations come last, as they are waited for.
+                self._running.sort(key=lambda one: one.step.pool is Pool.DOWNLOAD)
+                for process in self._running:
+                    process.stop()
+                self._show_failures()
+
+    def _perform_runs(self, steps: Sequence[Step]) -> None:
+        for number in range(1, self.repeat + 1):
+            logs = self.logs
+            if self.repeat > 1:
+                print(f"== run {number} of {self.repeat}", flush=True)
+                logs /= f"run-{number}"
+            self._waiting = [step for step in steps if step.framework or number == 1]
+            self._succeeded -= {step.name for step in self._waiting}
+            while self._start_ready(logs):
                 self._record(*self._wait())
-        finally:
-            # Installations come last, as they are waited for.
-            for process in sorted(self._running, key=lambda one: one.step.pool is Pool.DOWNLOAD):
-                process.stop()
-            self._show_failures()
+            if self._waiting:
+                # What these steps need has failed.
+                return
 
     def _has_room(self, step: Step) -> bool:
         pools = [process.step.pool for process in self._running]
@@ -61,7 +81,7 @@ class Run:
             return False
         return pools.count(step.pool) < _CAPACITY[step.pool]
 
-    def _start_ready(self) -> bool:
+    def _start_ready(self, logs: Path) -> bool:
         """Starts what can start, and returns whether anything runs."""
         # Steps that run alone come last, as they may change what the others use.
         for step in sorted(self._waiting, key=lambda one: one.pool is Pool.ALONE):
@@ -69,7 +89,7 @@ class Run:
                 self._waiting.remove(step)
                 if step.pool in (Pool.CARGO, Pool.ALONE):
                     print(f"{'start':6} {step.name}", flush=True)
-                log = self.logs / f"{step.name}.log"
+                log = logs / f"{step.name}.log"
                 self._running.append(Process(step, log, self.environment))
         return bool(self._running)
 
@@ -117,9 +137,14 @@ class Run:
         if not self.failures:
             return
         print("\n== failures")
+        options = f"--seed {self.environment['FENCELOCK_SEED']}"
+        if self.delays:
+            options += f" --delays {self.delays.one_in}:{self.delays.longest_ms}"
+        if self.repeat > 1:
+            options += f" --repeat {self.repeat}"
         for process, failure in self.failures:
             name = process.step.name
-            rerun = f"scripts/test/run.sh --seed {self.environment['FENCELOCK_SEED']} {name}"
+            rerun = f"scripts/test/run.sh {options} {name}"
             if failure.selector:
                 rerun += f" -- {shlex.join(failure.selector)}"
             lines = (failure.details or failure.message).rstrip().splitlines()

@@ -8,10 +8,11 @@ import sys
 import textwrap
 
 import pytest
+from delays import Delays
 from progress import Progress, tree_hash
 from reports import CARGO, GO, MINITEST, NODE, PYTEST, SCRIPT, SUREFIRE
 from scheduler import Run
-from steps import Pool, Step
+from steps import ROOT, Pool, Step
 from suites import NODE_TEST
 from verdict import BROKEN_PROMISE
 
@@ -74,6 +75,42 @@ def test_a_step_that_runs_alone_waits_for_all_others(run, tmp_path):
 
     run(step("alone", Pool.ALONE), step("build", Pool.BUILD), step("suite", Pool.TESTS, "build"))
     assert (tmp_path / "order").read_text().split() == ["build", "suite", "alone"]
+
+
+def test_a_repeated_run_builds_once_and_keeps_each_failure(run, tmp_path, capsys):
+    order = tmp_path / "order"
+    build = Step("build", f"echo build >>{order}", Pool.BUILD)
+    command = f"echo suite >>{order}; grep -c suite {order}; [[ $(grep -c suite {order}) != 2 ]]"
+    repeated = run(build, Step("suite", command, Pool.TESTS, ["build"], SCRIPT), repeat=3)
+    assert order.read_text().split() == ["build", "suite", "suite", "suite"]
+    assert totals(repeated) == (2, 1)
+    assert repeated.failures[0][0].output() == "2\n"
+    assert "--seed 17 --repeat 3 suite\n" in capsys.readouterr().out
+
+
+def test_delays_reach_the_processes_of_suites_but_not_of_builds(run, tmp_path, capsys):
+    # Each sleep is a voluntary context switch, which a write to /dev/null never causes.
+    code = """
+import os, resource
+null = os.open(os.devnull, os.O_WRONLY)
+before = resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw
+assert all(os.write(null, b"abc") == 3 for _ in range(400))
+print(resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw - before)
+"""
+    command = shlex.join([sys.executable, "-S", "-c", code])
+    suite = Step("suite", f"{command}; false", Pool.TESTS, (), SCRIPT)
+    run(Step("build", command, Pool.BUILD), suite, delays=Delays.parse("1:2"))
+    sleeps = [int((tmp_path / f"logs/{name}.log").read_text()) for name in ("build", "suite")]
+    assert sleeps[0] < 200 < sleeps[1]
+    assert "--seed 17 --delays 1:2 suite\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("options", ["--delays 0", "--delays 5:0", "--delays 5ms", "--repeat 0"])
+def test_a_bad_option_is_named(options):
+    command = [ROOT / "scripts/test/run.sh", "--dry-run", *options.split(), "test"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 2
+    assert "argument {}: {} is not".format(*options.split()) in done.stderr
 
 
 def test_only_complete_passes_are_recorded(run, tmp_path):
