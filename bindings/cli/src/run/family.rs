@@ -9,8 +9,9 @@
 //! child of init, so the family is *tracked*: we remember the members that a scan has found, and
 //! count all processes in their groups. Without a terminal, the command leads such a group.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
+use std::time::Instant;
 
 use rustix::io::Errno;
 use rustix::process::{
@@ -34,11 +35,17 @@ pub(super) struct Family {
     is_tracked: bool,
     /// If tracked, the members' ids, which are also the ids of the groups that they have created.
     known: RefCell<HashSet<Pid>>,
+    /// Until when `refresh` does not scan.
+    fresh_until: Cell<Instant>,
 }
 
 impl Family {
     pub(super) fn new() -> Self {
-        Self { is_tracked: !adopts_orphans(), known: RefCell::default() }
+        Self {
+            is_tracked: !adopts_orphans(),
+            known: RefCell::default(),
+            fresh_until: Cell::new(Instant::now()),
+        }
     }
 
     /// Whether the family may have members that are no longer our descendants.
@@ -55,9 +62,14 @@ impl Family {
 
     /// Scans a tracked family. Call it regularly, to find new members while their parents live, and
     /// to forget ids before the system reuses them.
+    ///
+    /// Each scan is followed by a pause as long as it took. Callers refresh at each event, and would
+    /// fall ever further behind events that come faster than scans.
     pub(super) fn refresh(&self) {
-        if self.is_tracked {
+        let begun = Instant::now();
+        if self.is_tracked && begun >= self.fresh_until.get() {
             self.scan(SignalScope::Session);
+            self.fresh_until.set(begun + 2 * begun.elapsed());
         }
     }
 

@@ -287,7 +287,9 @@ impl Parent {
             if is_over {
                 self.family.signal(Signal::KILL, SignalScope::All, None);
             }
-            match self.events.recv_timeout(pause.unwrap_or(Duration::MAX)) {
+            let event = self.events.recv_timeout(pause.unwrap_or(Duration::MAX));
+            let is_timeout = event.is_err();
+            match event {
                 Ok(Event::TimeLimit(time)) => until = Instant::now().checked_add(time),
                 Ok(Event::RunExited) => has_run_exited = true,
                 Ok(Event::Signal(signal)) => {
@@ -299,7 +301,7 @@ impl Parent {
                     self.family.signal(signal, scope, None);
                 }
                 Ok(Event::NoChildren) if self.family.is_tracked() => {}
-                Ok(Event::Run(_)) => {}
+                Ok(Event::Run(_)) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Event::CommandExited(code)) => {
                     send_line(&self.socket, &format!("ended {code}"));
                     (has_ended, may_detach) = (true, false);
@@ -308,19 +310,20 @@ impl Parent {
                 Ok(Event::NoChildren) | Err(RecvTimeoutError::Disconnected) => {
                     return self.end(has_run_exited);
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    let begun = Instant::now();
-                    if has_ended && self.family.has_exited() {
-                        return self.end(has_run_exited);
-                    }
-                    if may_detach && family::is_daemon(self.leader) {
-                        send_line(&self.socket, "detached");
-                        send_line(&self.socket, "ended 0");
-                        send_line(&self.socket, "gone");
-                        return self.wait_for_daemon();
-                    }
-                    backoff.next(begun.elapsed());
+            }
+            // Check after an event, too, as a stream of events leaves no timeout.
+            if is_timeout || should_scan && backoff.remaining().is_zero() {
+                let begun = Instant::now();
+                if has_ended && self.family.has_exited() {
+                    return self.end(has_run_exited);
                 }
+                if may_detach && family::is_daemon(self.leader) {
+                    send_line(&self.socket, "detached");
+                    send_line(&self.socket, "ended 0");
+                    send_line(&self.socket, "gone");
+                    return self.wait_for_daemon();
+                }
+                backoff.next(begun.elapsed());
             }
         }
     }
