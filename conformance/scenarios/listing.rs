@@ -7,9 +7,7 @@ use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("locks_are_listed", locks_are_listed)
-        .also_in_memory()
-        .not_for(&["last-release"]),
+    Scenario::pair("locks_are_listed", locks_are_listed).also_in_memory(),
     Scenario::solo("odd_names_are_listed", odd_names_are_listed).also_in_memory(),
     Scenario::solo("nothing_is_listed_without_scan", nothing_is_listed_without_scan)
         .on(Backend::Redis),

@@ -12,19 +12,15 @@ use crate::bad_input::assert_error;
 use crate::time::{RENEWED_TTL, millis};
 
 const HOUR: u64 = 3_600_000;
-const LACKS_EVERY: &[&str] = &["last-release"];
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_periodic_job_runs_on_one_host", a_periodic_job_runs_on_one_host)
-        .not_for(LACKS_EVERY)
         .also_in_memory()
         .not_on(Backend::ZooKeeper),
     Scenario::pair("a_periodic_job_runs_again_when_due", a_periodic_job_runs_again_when_due)
-        .not_for(LACKS_EVERY)
         .also_in_memory()
         .not_on(Backend::ZooKeeper),
     Scenario::pair("a_periodic_job_outlives_its_hosts", a_periodic_job_outlives_its_hosts)
-        .not_for(LACKS_EVERY)
         .not_on(Backend::ZooKeeper),
     Scenario::solo("a_periodic_skip_is_one_request", a_periodic_skip_is_one_request)
         .on(Backend::Redis),

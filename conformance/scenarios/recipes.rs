@@ -25,9 +25,7 @@ pub(crate) const ALL: &[Scenario] = &[
         a_failure_to_mark_a_job_done_is_ambiguous,
     )
     .on(Backend::Redis),
-    // The last release reports such a job as busy.
     Scenario::pair("a_finished_job_is_never_busy", a_finished_job_is_never_busy)
-        .not_for(&["last-release"])
         .also_in_memory()
         .not_on(Backend::ZooKeeper),
     Scenario::solo("ambiguous_ticks_are_rejected", ambiguous_ticks_are_rejected)

@@ -5,7 +5,7 @@ export { Fenced, type FencedCommand, fenced } from "./api/fenced.js";
 export { FencedFile } from "./api/fenced-file.js";
 export { Lease } from "./api/lease.js";
 export { Lock } from "./api/lock.js";
-export type { AcquireOptions, CloseOptions, ConnectOptions, DetachOptions, ElectionOptions, EveryOptions, FencedOptions, FencedTarget, LockOptions, OnceOptions, Pem, TryAcquireOptions, WatchOptions, } from "./api/options.js";
+export type { AcquireOptions, CloseOptions, ConnectOptions, DetachOptions, ElectionOptions, EveryOptions, FencedOptions, FencedTarget, ListOptions, LockOptions, OnceOptions, Pem, TryAcquireOptions, WatchOptions, } from "./api/options.js";
 export { Election, Locks } from "./api/recipes.js";
 export { AcquireCancelledError, AcquireTimeoutError, BackendError, ClosedError, DeniedError, type ErrorDetail, type ErrorDetails, FencelockError, InternalError, InvalidArgumentError, LockLostError, type LossReason, NotHeldError, UnavailableError, UnsupportedError, WouldDeadlockError, } from "./base/error.js";
 export type { Holder } from "./base/holder.js";

@@ -36,6 +36,7 @@ given<Today.EveryOptions>()<Released.EveryOptions>();
 given<Today.FencedCommand>()<Released.FencedCommand>();
 given<Today.FencedOptions>()<Released.FencedOptions>();
 given<Today.FencedTarget>()<Released.FencedTarget>();
+given<Today.ListOptions>()<Released.ListOptions>();
 given<Today.LockOptions>()<Released.LockOptions>();
 given<Today.OnceOptions>()<Released.OnceOptions>();
 given<Today.Pem>()<Released.Pem>();

@@ -4,7 +4,7 @@ import { type RedisClient } from "../redis/clients.js";
 import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
-import { type CloseOptions, type ConnectOptions, type ElectionOptions, type EveryOptions, type LockOptions, type OnceOptions } from "./options.js";
+import { type CloseOptions, type ConnectOptions, type ElectionOptions, type EveryOptions, type ListOptions, type LockOptions, type OnceOptions } from "./options.js";
 import { Election, Locks } from "./recipes.js";
 export declare const URL_VARIABLE = "FENCELOCK_URL";
 export interface Inspection {
@@ -27,6 +27,7 @@ export declare class Client implements AsyncDisposable {
     every(name: string, period: number, options: EveryOptions, job: Body<unknown>): Promise<boolean>;
     every(name: string, period: number, job: Body<unknown>): Promise<boolean>;
     inspect(name: string): Promise<Inspection>;
+    list(pattern?: string, options?: ListOptions): Promise<Inspection[]>;
     forceRelease(name: string): Promise<boolean>;
     close(options?: CloseOptions): Promise<void>;
     [Symbol.asyncDispose](): Promise<void>;

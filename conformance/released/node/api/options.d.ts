@@ -36,8 +36,12 @@ export interface OnceOptions extends AcquireOptions {
     group?: string | undefined;
     keep?: number | undefined;
 }
+export interface ListOptions {
+    limit?: number | undefined;
+}
 export interface EveryOptions extends Pick<OnceOptions, "ttl" | "label" | "group"> {
     maxHold?: number | undefined;
+    signal?: AbortSignal | undefined;
 }
 export interface ElectionOptions {
     label?: string | undefined;

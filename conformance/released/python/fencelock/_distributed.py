@@ -14,8 +14,7 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._leases import LockKey
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
-from fencelock._redis._parameters import refuse_prefix
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import CallerId, current_caller, deadlock_error, enclosing_leases
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError
@@ -77,8 +76,6 @@ class DistributedLock:
             raise InvalidArgumentError(f'lock {lock_name!r}: both url and client are given; give one', lock=lock_name)
         self.lock_name = lock_name
         other = client if url is None else url
-        if library_of(other):
-            refuse_prefix(other)
         self._server = _servers.server_of(other) if library_of(other) else None
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl

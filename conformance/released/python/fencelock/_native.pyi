@@ -35,6 +35,9 @@ class Client:
     def inspect(self, name: str, /) -> _InspectionParts:
         ...
 
+    def list_locks(self, pattern: str, limit: int, /) -> list[tuple[str, _InspectionParts]]:
+        ...
+
     def await_change(self, name: str, known: str | None, /) -> _InspectionParts:
         ...
 
@@ -69,6 +72,9 @@ class Client:
         ...
 
     def begin_inspect(self, port: Port, number: int, name: str, /) -> Operation:
+        ...
+
+    def begin_list_locks(self, port: Port, number: int, pattern: str, limit: int, /) -> Operation:
         ...
 
     def begin_force_release(self, port: Port, number: int, name: str, /) -> Operation:
@@ -156,6 +162,10 @@ class Lock:
     def name(self) -> str:
         ...
 
+    @property
+    def is_plain(self) -> bool:
+        ...
+
     def for_drop_in(self, expiry: float | None, token: bytes | None, outage: float | None, replaces: str | None, /) -> Lock:
         ...
 
@@ -171,7 +181,7 @@ class Lock:
     def every(self, period: float, /) -> Lock:
         ...
 
-    def acquire(self, timeout: float | None, checked: object, long_wait: tuple[float, Callable[[], None]] | None=None, /) -> Lease:
+    def acquire(self, timeout: float | None, checked: object, long_wait: tuple[float, Callable[[], float | None]] | None=None, /) -> Lease:
         ...
 
     def try_acquire(self, within: float | None, /) -> Lease | None:
@@ -238,6 +248,9 @@ class Lease:
         ...
 
     def check(self) -> None:
+        ...
+
+    def restart_limits(self, max_hold: float | None, /) -> None:
         ...
 
     def renew(self) -> None:

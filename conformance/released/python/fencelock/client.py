@@ -1,4 +1,5 @@
 from __future__ import annotations
+import builtins
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -8,7 +9,7 @@ from fencelock import _native
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
-from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_name, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_count, check_name, check_str, lock_options, tls_parts, to_seconds
 from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
 from fencelock._locked import P, R, locked
@@ -72,7 +73,7 @@ class Client(ClientBase):
     def lock(self, name: str, *, ttl: Duration=DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
         ...
 
-    def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, R]], Callable[P, R]]:
+    def locked(self, name: LockName, *, timeout: Duration | None=None, until_commit: bool | None=None, **options: Any) -> Callable[[Callable[P, R]], Callable[P, R]]:
         ...
 
     def adopt(self, text: str, **options: Any) -> Lease:
@@ -99,6 +100,9 @@ class Client(ClientBase):
         ...
 
     def inspect(self, name: str) -> Inspection:
+        ...
+
+    def list(self, pattern: str='*', *, limit: int=1000) -> builtins.list[Inspection]:
         ...
 
     def force_release(self, name: str) -> bool:

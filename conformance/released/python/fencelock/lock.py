@@ -2,7 +2,6 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 from fencelock import _native
@@ -14,8 +13,9 @@ from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _own_waits
-from fencelock._scopes._commits import CommitGuard, call_scope, make_way
-from fencelock._scopes._entries import FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._calls import call_scope, finish_call
+from fencelock._scopes._commits import CommitGuard, open_transaction
+from fencelock._scopes._entries import FrameInfo
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import CallerId, begin_scope, check_holder_not_blocked, check_not_nested, current_caller, this_thread
 from fencelock.errors import LockLostError, WouldDeadlockError

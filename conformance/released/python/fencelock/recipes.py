@@ -1,5 +1,6 @@
 from __future__ import annotations
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import islice
@@ -15,8 +16,8 @@ from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _greenlets
 from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, job_scope, make_way
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, remove_entry
+from fencelock._scopes._commits import CommitGuard, job_scope, open_transaction
+from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import CallerId, check_not_nested, current_caller
 from fencelock.errors import InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
@@ -76,7 +77,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: list[Entry[Leases]] = []
+        self._entries: Entries[Leases] = Entries()
 
     def acquire(self, timeout: Duration | None=None) -> Leases:
         ...
@@ -85,6 +86,12 @@ class Locks(LocksBase[Lock]):
         ...
 
     def try_acquire(self) -> Leases | None:
+        ...
+
+    def _missing_beside_kept(self) -> list[Lock] | None:
+        ...
+
+    def _add_kept(self, taken: Leases, caller_id: CallerId | None) -> Leases | None:
         ...
 
     def _hand_over(self, first: Lease, caller_id: CallerId | None) -> Leases:

@@ -9,7 +9,8 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-pub(crate) const RELEASES: [&str; 5] = ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4", "d5e882e5"];
+pub(crate) const RELEASES: [&str; 6] =
+    ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4", "d5e882e5", "79aba32f"];
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/lua");
 /// The TTL of the older client's leases in ms, which outlasts the test.
 const TTL: &str = "300000";

@@ -12,7 +12,7 @@ from fencelock._process._credentials import CredentialsFunction, CredentialSourc
 from fencelock._process._leases import LockKey, ThreadLeases
 from fencelock._redis._clients import Provider
 from fencelock._scopes import _tracking
-from fencelock._scopes._entries import Entry
+from fencelock._scopes._entries import Entries
 from fencelock._scopes._tracking import CallerId, this_thread
 from fencelock.errors import LossReason
 LeaseT = TypeVar('LeaseT', bound='LeaseBase')

@@ -4,6 +4,9 @@ import threading
 from fencelock import client
 from fencelock._process import _clients, _events, _leases, _workers
 
+def _silence_daemon_threads() -> None:
+    ...
+
 def _shut_down() -> None:
     ...
 

@@ -5,7 +5,7 @@ from fencelock import _native
 from fencelock._api._base import ClientBase
 from fencelock._arguments._options import TlsParts, check_url
 from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
-from fencelock._redis._parameters import refuse_prefix, warn_of_parameters
+from fencelock._redis._parameters import warn_of_parameters
 ClientT = TypeVar('ClientT', bound=ClientBase)
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
 _clients: dict[tuple[type, Server], Any] = {}

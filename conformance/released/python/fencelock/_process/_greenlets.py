@@ -2,23 +2,26 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 from weakref import WeakKeyDictionary, ref
 from fencelock import _native
 from fencelock._process import _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
 ResultT = TypeVar('ResultT')
+LongWait: TypeAlias = tuple[float, Callable[[], float]]
+SHORTEST_TIMER: Final = 0.001
 
 class Waiter:
-    __slots__ = ('_pause', '_wake', 'failure', 'is_complete', 'result')
+    __slots__ = ('_pause', '_wake', 'failure', 'is_complete', 'long_wait', 'result')
 
-    def __init__(self, pause: Callable[[], object], wake: Callable[[], object]) -> None:
+    def __init__(self, pause: Callable[..., object], wake: Callable[[], object]) -> None:
         self._pause, self._wake = (pause, wake)
         self.is_complete = False
+        self.long_wait: LongWait | None = None
         self.result: Any = None
         self.failure: BaseException | None = None
 
@@ -43,10 +46,10 @@ class Hub(CompletionQueue[Waiter]):
     def stop_watching(self) -> None:
         ...
 
-    def run(self, begin: BeginOperation[*Ts,], *args: *Ts) -> Any:
+    def run(self, begin: BeginOperation[*Ts,], *args: *Ts, long_wait: LongWait | None=None) -> Any:
         ...
 
-    def begin(self, begin: BeginOperation[*Ts,], *args: *Ts) -> tuple[int, Waiter, object]:
+    def begin(self, begin: BeginOperation[*Ts,], *args: *Ts, long_wait: LongWait | None=None) -> tuple[int, Waiter, object]:
         ...
 
     def finish(self, operation_id: int, waiter: Waiter, operation: object) -> Any:
@@ -137,8 +140,4 @@ def _real_thread_starter() -> Callable[..., object] | None:
 
 @_forks.after_fork
 def _after_fork() -> None:
-    ...
-
-@contextmanager
-def call_if_slow(seconds: float, function: Callable[[], None]) -> Iterator[None]:
     ...

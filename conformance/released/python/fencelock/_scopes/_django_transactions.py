@@ -1,65 +1,64 @@
 from __future__ import annotations
 import functools
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, TypeVar
 import django
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
-from fencelock._process._events import log_extra, logger
-from fencelock._scopes._commits import before_commit, check_not_lost, note_transaction
-from fencelock.errors import FencelockError, LockLostError, LossReason, UnsupportedError
-from fencelock.lease import Lease, exit_scope
+from fencelock._scopes._commits import before_commit, confirm, is_in_pinned_call, note_transaction
+from fencelock._scopes._holds import Hold, Loan
+from fencelock._scopes._stalled_waits import SHORT_TIMEOUT, StallWatch
+from fencelock._scopes._tracking import CallerId, deadlock_error
+from fencelock.errors import FencelockError, LockLostError, LossReason
+from fencelock.lease import Lease
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
+    from fencelock._process._greenlets import LongWait
     from fencelock.lock import Lock
-_DEADLOCK_TIMEOUT: Final = 1.0
-
-@dataclass(slots=True, eq=False)
-class _Hold:
-    lease: Lease
-    call_count: int = 0
-    open_count: int = 0
-    is_shareable: bool = False
-    has_outlasted_calls: bool = False
-    loss: LockLostError | None = None
-
-    def check(self) -> None:
-        ...
-
-    def restart_limits(self) -> None:
-        ...
-
-    def release(self, *, is_early: bool=False) -> None:
-        ...
-
-    def warn(self, why: str, advice: str) -> None:
-        ...
+TakenT = TypeVar('TakenT', bound=Lease | None)
 
 class _Journal:
 
     def __init__(self) -> None:
-        self.running: list[_Hold] = []
-        self.holds: dict[_Hold, None] = {}
+        self.running: list[Hold] = []
+        self.holds: dict[Hold, None] = {}
         self.savepoints: dict[str, int] = {}
-        self.by_name: dict[str, list[_Hold]] = {}
+        self.pinned: dict[Hold, None] = {}
+        self.is_pinning = False
+        self.by_name: dict[str, list[Hold]] = {}
+
+    def add(self, hold: Hold, table: dict[Hold, None]) -> None:
+        ...
 
     def note_work(self, connection: Any) -> None:
         ...
 
-    def find(self, name: str) -> list[_Hold]:
+    def find(self, name: str) -> list[Hold]:
         ...
 
     def truncate(self, length: int) -> None:
+        ...
+
+    def clear(self) -> None:
         ...
 
 def _journal(connection: Any) -> _Journal:
     ...
 
 def _will_commit(connection: Any) -> bool:
+    ...
+
+def _commits_manually(connection: Any) -> bool:
+    ...
+
+def find_obstacle() -> str | None:
+    ...
+
+def _has_unevaluated_query(result: Any) -> bool:
     ...
 
 class Transaction:
@@ -72,30 +71,39 @@ class Transaction:
     def of_caller(cls) -> Transaction | None:
         ...
 
-    def _find(self, lock: LockBase[Any]) -> list[_Hold]:
+    def _find(self, lock: LockBase[Any]) -> list[Hold]:
         ...
 
     def has_lock(self, name: str) -> bool:
         ...
 
-    def reuse_lease(self, lock: Lock) -> Lease | None:
+    def has_pinned(self, lease: Lease) -> bool:
         ...
 
-    def make_way(self, lock: LockBase[Any]) -> None:
+    def take(self, lock: Lock, acquire: Callable[[Lock], TakenT], until_commit: bool | None) -> Lease | TakenT:
         ...
 
-    def deadlock_check(self, name: str, limit: float | None) -> tuple[float, Callable[[], None]] | None:
+    def can_lend(self, lock: Lock) -> bool:
         ...
 
-    def _break_deadlock(self, name: str) -> None:
+    def lend(self, lock: Lock, caller_id: CallerId | None) -> Lease | None:
+        ...
+
+    def make_way(self, lock: LockBase[Any], *, waits: bool, has_timeout: bool) -> None:
+        ...
+
+    def watch_wait(self, lock: Lock, limit: float | None) -> LongWait | None:
+        ...
+
+    def note_result(self, result: object) -> None:
         ...
 
     @contextmanager
-    def watch(self, lease: Lease) -> Iterator[_Hold]:
+    def watch(self, lease: Lease) -> Iterator[Hold]:
         ...
 
     @contextmanager
-    def keep(self, lease: Lease) -> Iterator[Lease]:
+    def scope(self, lease: Lease, until_commit: bool | None) -> Iterator[Lease]:
         ...
 
 def _execute(execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Any) -> Any:

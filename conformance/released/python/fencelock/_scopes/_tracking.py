@@ -1,4 +1,5 @@
 from __future__ import annotations
+import inspect
 import sys
 import threading
 from collections.abc import Iterator
@@ -8,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from weakref import ref
 from fencelock._process import _ending, _greenlets
 from fencelock._process._leases import LockKey, ThreadLeases
-from fencelock._scopes._entries import FrameInfo
+from fencelock._scopes._entries import frame_info_of
 from fencelock.errors import WouldDeadlockError, WouldDeadlockTimeoutError
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
@@ -25,6 +26,9 @@ Scope: TypeAlias = 'tuple[CallerId, ref[LeaseBase], Scope | None]'
 _current_scope: ContextVar[Scope | None] = ContextVar('fencelock_inside', default=None)
 
 def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
+    ...
+
+def end_scope(lease: LeaseBase) -> None:
     ...
 
 def enclosing_leases(key: LockKey | None=None) -> Iterator[LeaseBase]:

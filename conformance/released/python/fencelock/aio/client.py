@@ -1,4 +1,5 @@
 from __future__ import annotations
+import builtins
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
@@ -6,7 +7,7 @@ from fencelock import _native
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
-from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_name, check_str, lock_options, tls_parts, to_seconds
+from fencelock._arguments._options import DEFAULT_GROUP, DEFAULT_TTL, Duration, Pem, check_bool, check_count, check_name, check_str, lock_options, tls_parts, to_seconds
 from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
 from fencelock._locked import P, R, locked_async
@@ -48,7 +49,7 @@ class Client(ClientBase):
     def lock(self, name: str, *, ttl: Duration=DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, outlast_outage: bool=False, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
         ...
 
-    def locked(self, name: LockName, *, timeout: Duration | None=None, **options: Any) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
+    def locked(self, name: LockName, *, timeout: Duration | None=None, until_commit: bool | None=None, **options: Any) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
         ...
 
     def adopt(self, text: str, **options: Any) -> Entering[Lease]:
@@ -76,6 +77,9 @@ class Client(ClientBase):
         ...
 
     async def inspect(self, name: str) -> Inspection:
+        ...
+
+    async def list(self, pattern: str='*', *, limit: int=1000) -> builtins.list[Inspection]:
         ...
 
     async def force_release(self, name: str) -> bool:

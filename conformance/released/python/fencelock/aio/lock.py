@@ -12,7 +12,7 @@ from fencelock._arguments._options import Duration, optional_seconds, timeout_se
 from fencelock._arguments._templates import warn_if_template
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
-from fencelock._scopes._entries import FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._entries import FrameInfo, find_with_frame
 from fencelock._scopes._tracking import CallerId, begin_scope, check_not_nested, current_caller, this_thread
 from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering

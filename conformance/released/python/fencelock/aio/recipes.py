@@ -9,7 +9,7 @@ from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarte
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
-from fencelock._scopes._entries import Entry, FrameInfo, find_exiting, find_with_frame, remove_entry
+from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -43,7 +43,7 @@ class Locks(LocksBase[Lock]):
     def __init__(self, locks: Iterable[Lock]) -> None:
         """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
-        self._entries: list[Entry[Leases]] = []
+        self._entries: Entries[Leases] = Entries()
 
     def acquire(self, timeout: Duration | None=None) -> Entering[Leases]:
         ...

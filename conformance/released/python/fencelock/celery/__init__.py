@@ -18,6 +18,7 @@ from fencelock._arguments._options import DEFAULT_TTL, Duration, deferred_kind, 
 from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
+from fencelock._scopes._calls import call_transaction, check_until_commit, finish_call
 from fencelock._scopes._commits import CommitGuard, open_transaction
 from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
@@ -36,6 +37,7 @@ class LockedTask(celery.Task):
     lock_timeout: Duration | None = None
     lock_ttl: Duration = DEFAULT_TTL
     lock_client: Client | None = None
+    until_commit: bool | None = None
     _rejected_options: Sequence[str] = ('once', 'lock_expiry', 'raise_on_duplicate')
     _guarded_run: GuardedRun
     _is_checked = False
@@ -51,6 +53,7 @@ class LockedTask(celery.Task):
 
         Raises:
             InvalidArgumentError: An option can't be used.
+            UnsupportedError: `until_commit` is True, and `run` is no plain function.
         """
         super().__init__(*args, **kwargs)
         self._check_options()

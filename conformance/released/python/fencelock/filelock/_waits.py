@@ -7,6 +7,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from numbers import Real
 from typing import TYPE_CHECKING
+from fencelock._process._greenlets import SHORTEST_TIMER
 
 class Timeout(TimeoutError):
 
