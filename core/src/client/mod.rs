@@ -104,6 +104,7 @@ impl Client {
             Machine::new(settings.response_timeout, backend.lingers, backend.expiries, tokens, now);
         machine.set_backend(backend.name);
         machine.set_expires_leases(backend.expires_leases);
+        machine.set_max_set_size(backend.max_set_size);
         machine.set_prefix(&settings.prefix);
         machine.set_url(&settings.server);
         machine.set_default_label(label);

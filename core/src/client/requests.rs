@@ -309,7 +309,7 @@ impl Client {
         match lane {
             Some(on_lane) if HAS_LANES => self.cancel_on_lane(id, on_lane, sender),
             _ if self.settings.0.is_file => {}
-            _ if self.drop_unsent(id) => self.respond(id, Ok(Response::Done)),
+            _ if self.drop_unsent(id) => self.respond(id, Ok(Response::Unsent)),
             _ => self.queue(Submission::Cancel(id)),
         }
     }
@@ -343,7 +343,7 @@ impl Client {
         else {
             return;
         };
-        if matches!(response, Ok(Response::Attempt(_))) {
+        if matches!(response, Ok(Response::Attempt(_) | Response::Set(_))) {
             self.flow.0.forget_refusal(permit.0);
         }
         if let Some(permit) = permit.0 {

@@ -4,8 +4,8 @@ use crate::base::error::{Error, Result};
 use crate::base::options::MAX_SLOTS;
 use crate::decisions::machine::Lock;
 
-/// The maximum number of locks in one acquire. Each costs a separate request.
-const MAX_LOCKS: usize = 100;
+/// The maximum number of locks in one acquire.
+const MAX_LOCKS: usize = 10_000;
 /// The maximum number of locks in one acquire, including the permits of a semaphore.
 pub(crate) const MAX_LOCKS_WITH_PERMITS: usize = MAX_LOCKS + MAX_SLOTS as usize;
 
@@ -34,8 +34,8 @@ pub(crate) fn check_count<'a>(locks: impl Iterator<Item = impl Into<Member<'a>>>
         return Ok(());
     }
     Err(Error::invalid(
-        "more than 100 locks are requested at once",
-        "give at most 100, or use one lock that stands for all of them",
+        "more than 10,000 locks are requested at once",
+        "give at most 10,000, or use one lock that stands for all of them",
     ))
 }
 
@@ -56,10 +56,10 @@ pub(crate) fn order<'a>(
         if lock.is_permit {
             permits.push(number);
         } else {
-            let at = places.partition_point(|(before, ..)| *before <= place);
-            places.insert(at, (place, number, lock.name));
+            places.push((place, number, lock.name));
         }
     }
+    places.sort_unstable();
     match places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         Some(pair) => {
             let what = "the lock is named twice, and would wait for itself";

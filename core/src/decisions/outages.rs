@@ -50,7 +50,7 @@ impl<'a> Contact<'a> {
             // An error may be the replicas', and has its own report.
             Ok(Response::Replicated(each)) => each.first()?.1.as_ref().map(|_| None).ok()?,
             // A cancel may need no request.
-            Ok(Response::Done) => return None,
+            Ok(Response::Done | Response::Unsent) => return None,
             response => response.as_ref().err().filter(|error| !error.is_pause()),
         };
         error.is_none_or(is_outage).then_some(Self { error, is_acquire, sent: None })

@@ -192,6 +192,7 @@ impl Protocol for FakeProtocol {
             expiries,
             inspects_in_bulk: false,
             expires_leases: true,
+            max_set_size: 1,
             check_options,
         }
     }

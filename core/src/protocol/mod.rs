@@ -42,7 +42,7 @@ pub(crate) use self::seam::{
 };
 pub use self::types::{Answer, Claim, Granted, Obstacle, Released, Scope, Signal};
 pub(crate) use self::types::{
-    Change, ENGINE, ExpiryRequest, FenceRefresh, Fixed, Limit, Replicated, SignalSink,
+    Change, ENGINE, ExpiryRequest, FenceRefresh, Fixed, Limit, Replicated, SetAnswer, SignalSink,
     mode_conflict, pause_error, queue_full, unparsable_reply,
 };
 pub(crate) use self::waiter::WAITERS_SHOWN;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Answer, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated, Waiter,
-    unparsable_reply,
+    Answer, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated, SetAnswer,
+    Waiter, unparsable_reply,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -20,6 +20,9 @@ pub(crate) enum Request {
     Connect,
     /// Takes the lock if it is free. Otherwise joins the queue, if `queue` is set. Idempotent per
     /// token. A claim that [adopts](Claim::adopts) a lease is `Busy` unless that lease is valid.
+    ///
+    /// With [followers](Claim::followers), the response is [`Response::Set`]. It is
+    /// [`Response::Attempt`] if the claim has joined the queue, or if the followers were ignored.
     Attempt { claim: Arc<Claim>, queue: bool },
     /// Returns the state of claims in one lock's queue, and serves as their heartbeat.
     Poll { claims: Vec<Arc<Claim>> },
@@ -69,7 +72,10 @@ pub(crate) enum Request {
 pub(crate) enum Response {
     /// The request succeeded, and has no result.
     Done,
+    /// The attempt was cancelled before it was sent.
+    Unsent,
     Attempt(Answer),
+    Set(SetAnswer),
     Poll(Vec<Answer>),
     Released(Released),
     /// The new end of each lease; `None` if the server refused to renew it.

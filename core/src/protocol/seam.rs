@@ -73,6 +73,8 @@ pub(crate) struct Capabilities {
     /// Whether a lease ends within a TTL of its last renewal, even in an outage. Kubernetes accepts a
     /// renewal however late that comes. On `ZooKeeper`, a handshake or an election prolongs a session.
     pub(crate) expires_leases: bool,
+    /// How many locks one attempt may request; 1 if the backend takes no followers.
+    pub(crate) max_set_size: usize,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,
 }

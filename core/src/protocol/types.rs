@@ -75,6 +75,9 @@ pub struct Claim {
     pub supersedes: Option<Arc<str>>,
     /// The grant of the claim's lease, if the client may have to restore it in a recovery pause.
     pub grant: Option<Arc<Restorable>>,
+    /// The claims on further exclusive locks that an attempt requests in the same step, in order.
+    /// Any other request ignores them.
+    pub followers: Option<Arc<Vec<Arc<Claim>>>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -186,7 +189,18 @@ impl Claim {
             is_marker: false,
             supersedes: None,
             grant: None,
+            followers: None,
         }
+    }
+
+    /// The claims that an attempt requests together with this one.
+    pub(crate) fn followers(&self) -> &[Arc<Self>] {
+        self.followers.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// This claim, and then its followers.
+    pub(crate) fn with_followers(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.followers().iter().map(|claim| &**claim))
     }
 
     /// Returns a copy whose cancel keeps the grant with this fence; `None` without a fixed expiry.
@@ -245,6 +259,16 @@ pub enum Answer {
     },
     /// The claim is not in the queue any more. Its token can't be used again.
     Gone,
+}
+
+/// The result of an attempt that was served together with its [followers](Claim::followers).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum SetAnswer {
+    /// The grant of each claim, and until when its lease is valid. For a caller that waits, the list
+    /// ends before the first taken lock. It is never empty.
+    Granted(Vec<(Granted, Moment)>),
+    /// The lock with this index is taken, so a caller that does not wait has got none.
+    Taken(usize),
 }
 
 /// What keeps a waiter from a lock. A wait that ends without the lock names it.

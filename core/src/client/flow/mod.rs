@@ -147,6 +147,7 @@ impl Client {
     /// How much of a window a request takes.
     fn cost_of(&self, request: &Request) -> usize {
         match request {
+            Request::Attempt { claim, .. } => 1 + claim.followers().len(),
             Request::Poll { claims } => claims.len().div_ceil(CLAIMS_PER_REQUEST),
             Request::Extend { claims } | Request::Replicate { claims, .. } => {
                 let batched = claims.iter().filter(|of| self.protocol.batches_renewal(of)).count();

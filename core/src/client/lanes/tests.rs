@@ -53,6 +53,7 @@ impl Protocol for Backend {
             expiries,
             inspects_in_bulk: false,
             expires_leases: true,
+            max_set_size: 1,
             check_options,
         }
     }

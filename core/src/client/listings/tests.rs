@@ -33,6 +33,7 @@ impl Protocol for SlowServer {
             expiries,
             inspects_in_bulk: false,
             expires_leases: true,
+            max_set_size: 1,
             check_options,
         }
     }

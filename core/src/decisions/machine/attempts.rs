@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::sets::SetAttempt;
 use super::unconfirmed::{Undo, Undos};
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
@@ -12,7 +13,7 @@ use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Answer, Claim, ENGINE, Obstacle};
+use crate::protocol::{Answer, Claim, ENGINE, Obstacle, SetAnswer};
 
 /// The party on whose behalf a lock is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,11 +46,46 @@ pub(super) struct Attempt {
     listener: ListenerId,
     /// Whether the request is a retry with the same token. The first request may still be in
     /// flight.
-    is_retry: bool,
-    /// For a single attempt, this client's releases and cancels that it may have overtaken.
-    overtaken: Undos,
+    pub(super) is_retry: bool,
+    overtaken: Overtaken,
+    /// Set if the attempt also requests the next locks of its acquire.
+    pub(super) set: Option<Box<SetAttempt>>,
+}
+
+/// This client's releases and cancels of one lock that a single attempt may have overtaken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Overtaken {
+    undos: Undos,
     /// Whether the attempt was held back for such requests before.
     was_held_back: bool,
+}
+
+impl From<Undos> for Overtaken {
+    fn from(undos: Undos) -> Self {
+        Self { undos, was_held_back: false }
+    }
+}
+
+impl Attempt {
+    /// The claim as it is sent.
+    fn sent_claim(&self) -> &Arc<Claim> {
+        self.set.as_ref().map_or(&self.claim, |set| &set.claim)
+    }
+
+    /// The lock that the attempt has found taken: its index, its name, and what was overtaken.
+    fn taken_lock(&mut self) -> (usize, Arc<str>, &mut Overtaken) {
+        match self.set.as_deref_mut() {
+            Some(SetAttempt { claim, overtaken, taken_at: index @ 1.., .. }) => {
+                (*index, claim.followers()[*index - 1].name.clone(), &mut overtaken[*index - 1])
+            }
+            _ => (0, self.claim.name.clone(), &mut self.overtaken),
+        }
+    }
+
+    fn overtaken_by_lock(&mut self) -> impl Iterator<Item = &mut Overtaken> {
+        let followers = self.set.iter_mut().flat_map(|set| &mut set.overtaken);
+        std::iter::once(&mut self.overtaken).chain(followers)
+    }
 }
 
 impl Machine {
@@ -93,6 +129,7 @@ impl Machine {
         let overtaken =
             if wait_limit.waits() { Undos::default() } else { self.unconfirmed.of(&lock.name) };
         let attempt = Attempt {
+            set: self.begin_set(caller, &claim),
             lock: lock.clone(),
             wait_limit,
             since,
@@ -102,8 +139,7 @@ impl Machine {
             sent: Unhashed(self.now),
             listener: ENGINE,
             is_retry: false,
-            overtaken,
-            was_held_back: false,
+            overtaken: overtaken.into(),
         };
         self.send_attempt(caller, attempt);
     }
@@ -117,7 +153,7 @@ impl Machine {
 
     fn send_attempt(&mut self, caller: Caller, mut attempt: Attempt) {
         let deadline = self.attempt_deadline(&attempt);
-        let claim = attempt.claim.clone();
+        let claim = attempt.sent_claim().clone();
         let request = Request::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
         (attempt.sent.0, attempt.listener) = (self.now, ENGINE);
         attempt.request_id =
@@ -158,15 +194,33 @@ impl Machine {
         attempt.request_id = None;
         let response: Result<Answer> = match response {
             Ok(Response::Attempt(response)) => Ok(response),
+            Ok(Response::Set(answer)) => return self.handle_set_answer(caller, attempt, answer),
             response => Err(why(response)),
         };
-        match attempt.wait_limit.decide(response, attempt.is_retry) {
+        if let Some(set) = &mut attempt.set {
+            set.is_in_doubt |= response.as_ref().is_err_and(Error::is_ambiguous);
+        }
+        let decision = attempt.wait_limit.decide(response, attempt.is_retry);
+        if let Some(mut set) = attempt.set.take_if(|_| !matches!(decision, Decision::Retry(_))) {
+            self.withdraw_followers(caller, &mut set);
+            match &decision {
+                Decision::Granted { .. } => self.stop_taking_sets(caller),
+                // The server may refuse only the set, or one of its locks, which the error must name.
+                Decision::Failed { error, withdraw } if !error.is_retryable() => {
+                    self.stop_taking_sets(caller);
+                    attempt.is_retry |= withdraw;
+                    return self.send_attempt(caller, attempt);
+                }
+                _ => {}
+            }
+        }
+        match decision {
             Decision::Granted { grant, valid_until, maybe_in_flight } => {
                 let maybe_in_flight =
                     self.end_claimed_offer(caller, claim.token) || maybe_in_flight;
                 let lease = self.create_lease(
                     &attempt.lock,
-                    claim.clone(),
+                    attempt.claim,
                     grant,
                     valid_until,
                     maybe_in_flight,
@@ -178,7 +232,7 @@ impl Machine {
             }
             Decision::Busy { withdraw } => {
                 if withdraw {
-                    self.withdraw(claim.clone(), true, self.now);
+                    self.withdraw(attempt.claim.clone(), true, self.now);
                 }
                 self.handle_busy(caller, attempt);
             }
@@ -204,14 +258,17 @@ impl Machine {
     }
 
     /// Handles a single attempt that has found its lock taken, possibly by this client itself.
-    fn handle_busy(&mut self, caller: Caller, mut attempt: Attempt) {
+    pub(super) fn handle_busy(&mut self, caller: Caller, mut attempt: Attempt) {
         let deadline = self.attempt_deadline(&attempt);
-        let (name, overtaken) =
-            (attempt.claim.name.clone(), std::mem::take(&mut attempt.overtaken));
-        if !overtaken.is_empty() && !attempt.was_held_back && self.now < deadline {
+        let (index, name, &mut Overtaken { undos, was_held_back }) = attempt.taken_lock();
+        if !undos.is_empty() && !was_held_back && self.now < deadline {
             self.attempts.insert(caller, attempt);
-            self.hold_back(caller, name, overtaken, deadline);
-        } else if overtaken.has_cancelled_acquire {
+            return self.hold_back(caller, name, undos, deadline);
+        }
+        if let Some(acquire) = self.pending_acquires.get_mut(&caller) {
+            acquire.skipped = index;
+        }
+        if undos.has_cancelled_acquire {
             // "Taken" could make the caller skip work that nobody does.
             let what = "the server did not confirm in time that an earlier acquire is cancelled";
             self.handle_lock_outcome(caller, Err(Error::unavailable(what).at(&name)));
@@ -220,17 +277,19 @@ impl Machine {
         }
     }
 
-    /// Retries a single attempt that was held back. The retry is never held back again.
+    /// Retries a single attempt that was held back. The retry is not held back for that lock again.
     pub(super) fn retry_attempt(&mut self, caller: Caller) {
-        let unconfirmed = self.stop_holding_back(caller);
-        let Some(Attempt { lock, claim, wait_limit, since, .. }) = self.attempts.remove(&caller)
-        else {
-            return;
-        };
-        let claim = self.next_token(caller).map(|token| claim.with_token(token, claim.ticket));
-        self.begin_claim(caller, &lock, claim, wait_limit, since);
-        if let Some(attempt) = self.attempts.get_mut(&caller) {
-            (attempt.overtaken, attempt.was_held_back) = (unconfirmed, true);
+        let undos = self.stop_holding_back(caller);
+        let Some(mut old) = self.attempts.remove(&caller) else { return };
+        *old.taken_lock().2 = Overtaken { undos, was_held_back: true };
+        let claim =
+            self.next_token(caller).map(|token| old.claim.with_token(token, old.claim.ticket));
+        self.begin_claim(caller, &old.lock, claim, old.wait_limit, old.since);
+        let Some(attempt) = self.attempts.get_mut(&caller) else { return };
+        for (new, old) in attempt.overtaken_by_lock().zip(old.overtaken_by_lock()) {
+            if old.was_held_back {
+                *new = *old;
+            }
         }
     }
 
@@ -249,6 +308,9 @@ impl Machine {
     }
 
     fn fail_attempt(&mut self, caller: Caller, attempt: Attempt, error: Error, withdraw: bool) {
+        if let Some(mut set) = attempt.set {
+            self.withdraw_followers(caller, &mut set);
+        }
         let effect = attempt.waiter.and_then(|waiter| self.waits.table.give_up(waiter));
         self.apply_wait_effects(effect);
         let error = error.at(&attempt.lock.name);
@@ -272,7 +334,14 @@ impl Machine {
         response: &Result<Response>,
     ) {
         let undo = Undo::Cancel(request_id);
-        if matches!(response, Ok(Response::Done | Response::Attempt(Answer::Busy { .. }))) {
+        self.handle_followers_cancelled(&claim, request_id, response);
+        if matches!(
+            response,
+            Ok(Response::Done
+                | Response::Unsent
+                | Response::Attempt(Answer::Busy { .. })
+                | Response::Set(SetAnswer::Taken(_)))
+        ) {
             return self.handle_undone(undo, &claim.name);
         }
         let begin = if may_be_queued { Withdrawal::of_waiter } else { Withdrawal::new };
@@ -283,17 +352,19 @@ impl Machine {
     /// Cancels a caller's attempt and its wait. Returns false if there was none.
     pub(super) fn give_up_attempt(&mut self, caller: Caller) -> bool {
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
-        let Attempt { claim, waiter, request_id, is_retry, .. } = attempt;
+        let sent = attempt.sent_claim().clone();
+        let Attempt { claim, waiter, request_id, is_retry, set, .. } = attempt;
+        if let Some(mut set) = set {
+            self.withdraw_followers(caller, &mut set);
+        }
         self.stop_holding_back(caller);
         if planted_bug::is_active(PlantedBug::CancelElsewhere) && request_id.is_some() {
             self.withdraw(claim, false, self.now);
         } else if let Some(request_id) = request_id {
             self.unconfirmed.add(&claim.name, Undo::Cancel(request_id));
-            let reply_to = ReplyTo::Cancel {
-                claim: claim.clone(),
-                request_id,
-                may_be_queued: waiter.is_some(),
-            };
+            self.note_followers_cancelled(&sent, request_id);
+            let reply_to =
+                ReplyTo::Cancel { claim: sent, request_id, may_be_queued: waiter.is_some() };
             self.actions.push_back(Action::Cancel { request_id, reply_to });
             if is_retry {
                 // The first request may reach the server after the cancel.

@@ -133,6 +133,11 @@ impl Lingering {
         lock.options.linger.is_some() || !self.all.is_empty()
     }
 
+    /// Whether this lock lingers, by its own options or for the client's other callers.
+    pub(super) fn applies_to(&self, lock: &Lock) -> bool {
+        lock.options.linger.is_some() || self.names.get(&lock.name).is_some()
+    }
+
     /// Finds or creates the lingering lock for a call. A call without `linger` shares an existing
     /// one, or it would wait for its own client. The TTLs must match, so that a crashed holder
     /// never blocks the lock for longer than its own TTL.

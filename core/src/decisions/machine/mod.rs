@@ -30,6 +30,7 @@ mod pending_acquires;
 mod phases;
 #[cfg(test)]
 mod retry_tests;
+mod sets;
 #[cfg(test)]
 mod timeout_tests;
 mod token_calls;
@@ -132,6 +133,8 @@ pub(crate) struct Machine {
     recovery_pause: Option<Duration>,
     /// Whether a lease ends within a TTL of its last renewal, even in an outage.
     expires_leases: bool,
+    /// How many locks one attempt may request.
+    max_set_size: usize,
     tokens: Tokens,
     /// The time that the host last reported.
     now: Moment,
@@ -173,6 +176,7 @@ impl Machine {
             default_label: Arc::default(),
             recovery_pause: None,
             expires_leases: true,
+            max_set_size: 1,
             tokens,
             now,
             pending_acquires: Numbered::default(),
@@ -207,6 +211,10 @@ impl Machine {
 
     pub(crate) fn set_expires_leases(&mut self, expires_leases: bool) {
         self.expires_leases = expires_leases;
+    }
+
+    pub(crate) fn set_max_set_size(&mut self, size: usize) {
+        self.max_set_size = size;
     }
 
     pub(crate) fn set_default_label(&mut self, label: Arc<str>) {

@@ -1,5 +1,6 @@
 //! Drives an acquire through its stages: attempt and wait (`attempts.rs`), replication, and the
-//! check for a finished job (`jobs.rs`). An acquire of several locks goes through them for one lock at a time.
+//! check for a finished job (`jobs.rs`). An acquire of several locks goes through them for each
+//! lock, or for each set of locks that one attempt gets (`sets.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,13 @@ pub(super) struct PendingAcquire {
     pub(super) supersedes: Option<Arc<str>>,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
+    /// Whether an attempt may request the next locks, too.
+    pub(super) takes_sets: bool,
+    /// How many of the last leases in `taken` were granted together with the current lock's.
+    pub(super) granted_together: usize,
+    /// How many free locks a failed attempt has left alone before the taken one, which is then the
+    /// current lock.
+    pub(super) skipped: usize,
     /// Set if the acquire is more than one attempt or one wait for each lock.
     pub(super) phases: Option<Box<Phases>>,
     pub(super) stage: AcquireStage,
@@ -99,6 +107,9 @@ impl PendingAcquire {
         Self {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             wait_limit: lock.wait_limit(params.wait_limit),
+            takes_sets: lock.count() > 1,
+            granted_together: 0,
+            skipped: 0,
             lock,
             since: params.since,
             is_try: params.is_try,
@@ -117,7 +128,7 @@ impl PendingAcquire {
 
     /// The lock that is being acquired now.
     pub(super) fn current_lock(&self) -> Arc<Lock> {
-        self.lock.get(self.lock.index_after(self.taken.len()))
+        self.lock.get(self.lock.index_after(self.taken.len() + self.skipped))
     }
 
     /// The options of the lock that is being acquired now.
@@ -210,6 +221,8 @@ impl Machine {
         match Step::after(held, count, are_held, |at| acquire.lock.index_after(at)) {
             Step::Take(index) => {
                 acquire.stage = AcquireStage::Acquiring;
+                acquire.granted_together = 0;
+                acquire.skipped = 0;
                 if acquire.phases.is_some() {
                     return self.begin_next_lock_attempt(caller);
                 }
@@ -250,14 +263,7 @@ impl Machine {
             return;
         };
         match outcome {
-            Ok(Some(lease)) if is_offer => {
-                self.leases.make_offer(lease);
-                self.note_offer(caller);
-                update_acquire(&mut self.pending_acquires, caller, |acquire| {
-                    acquire.taken.push(lease);
-                });
-                self.acquire_next(caller);
-            }
+            Ok(Some(lease)) if is_offer => self.add_lease(caller, lease),
             Ok(Some(lease)) if acquire.current_options().min_replicas > 0 => {
                 acquire.stage = AcquireStage::Replicating(lease);
                 self.request_replication(caller, lease);
@@ -318,7 +324,10 @@ impl Machine {
         let error = match counted {
             Ok(counted) if counted.until.is_none() => Error::lost(LossReason::Refused),
             Ok(counted) if counted.count >= wanted => {
-                self.leases.note_replicas(lease, counted.count);
+                let together = acquire.taken.iter().rev().take(acquire.granted_together);
+                for &lease in together.chain([&lease]) {
+                    self.leases.note_replicas(lease, counted.count);
+                }
                 return self.check_done_marker(caller, lease);
             }
             Ok(counted) => too_few_replicas(counted.count, wanted),
@@ -328,6 +337,10 @@ impl Machine {
         let retry_at =
             acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
         acquire.stage = AcquireStage::Delayed;
+        let first = acquire.taken.len() - std::mem::take(&mut acquire.granted_together);
+        for unreplicated in acquire.taken.split_off(first) {
+            self.release_unreturned(unreplicated);
+        }
         if let Caller::DoneMarker(_) = caller {
             self.keep_unreplicated_marker(caller, lease);
         } else {
@@ -358,12 +371,25 @@ impl Machine {
 
     /// Adds the current lock's lease to the acquire, and continues with the next lock.
     pub(super) fn add_lease(&mut self, caller: Caller, lease: LeaseId) {
+        self.push_lease(caller, lease);
+        self.acquire_next(caller);
+    }
+
+    /// Adds the current lock's lease or offer to the acquire.
+    pub(super) fn push_lease(&mut self, caller: Caller, lease: LeaseId) {
+        let is_offer = self.is_lease_an_offer(caller);
+        if is_offer {
+            self.leases.make_offer(lease);
+            self.note_offer(caller);
+        }
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
-        acquire.marker_retries = None;
-        let (since, wait) = (acquire.since, acquire.wait.0.take());
-        self.note_acquired(lease, since, wait);
-        self.acquire_next(caller);
+        if !is_offer {
+            acquire.marker_retries = None;
+            let since = acquire.since;
+            let wait = acquire.wait.0.take();
+            self.note_acquired(lease, since, wait);
+        }
     }
 
     /// Continues an acquire after a delay.
@@ -472,15 +498,5 @@ impl Machine {
                 self.report_outcome(caller, &acquire, Err(error));
             }
         }
-    }
-}
-
-fn update_acquire(
-    pending_acquires: &mut super::numbered::Numbered<Caller, PendingAcquire>,
-    caller: Caller,
-    change: impl FnOnce(&mut PendingAcquire),
-) {
-    if let Some(acquire) = pending_acquires.get_mut(&caller) {
-        change(acquire);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::pending_acquires::{AcquireStage, PendingAcquire};
-use super::{Machine, ONCE, ReplyTo, Request, Response, release_outcome};
+use super::{Lock, Machine, ONCE, ReplyTo, Request, Response, release_outcome};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::{ExpirySupport, OFFER, StoredToken};
@@ -97,17 +97,30 @@ impl PendingAcquire {
         }
     }
 
-    /// Takes the leases of the offers that were not claimed.
-    fn take_offers(&mut self) -> Vec<LeaseId> {
+    /// Takes the leases of the offers that were not claimed, from the lock at this position on.
+    fn take_offers(&mut self, position: usize) -> Vec<LeaseId> {
         let Some(phases) = &mut self.phases else { return Vec::new() };
-        phases.resumed.iter_mut().filter_map(|resumed| resumed.offer.take()).collect()
+        phases
+            .resumed
+            .iter_mut()
+            .skip(position)
+            .filter_map(|resumed| resumed.offer.take())
+            .collect()
     }
 }
 
 impl Machine {
     /// Releases the offers that an acquire has not claimed.
     pub(super) fn release_offers(&mut self, acquire: &mut PendingAcquire) {
-        acquire.take_offers().into_iter().for_each(|offer| self.release_unreturned(offer));
+        acquire.take_offers(0).into_iter().for_each(|offer| self.release_unreturned(offer));
+    }
+
+    /// Releases the offers of the locks after the caller's current one.
+    pub(super) fn release_later_offers(&mut self, caller: Caller) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        for offer in acquire.take_offers(acquire.taken.len() + 1) {
+            self.release_unreturned(offer);
+        }
     }
 
     /// Whether a wait for this lock ends with an offer. A session's lease can't be prolonged later.
@@ -122,7 +135,6 @@ impl Machine {
         let Some(acquire) = self.pending_acquires.get(&caller) else { return };
         let Some(phases) = &acquire.phases else { return };
         let (lock, phase) = (acquire.current_lock(), phases.phase);
-        let resumed = phases.resumed.get(acquire.taken.len()).copied().unwrap_or_default();
         let (wait_limit, since) = match (phase, acquire.limit(self.now)) {
             (Phase::Try, (wait_limit, _)) if wait_limit.waits() => (ONCE, self.now),
             // The caller has no time to wait. An acquire that replaces a holder still joins the
@@ -132,19 +144,31 @@ impl Machine {
             }
             (_, limit) => limit,
         };
+        let claim = self.claim_at(caller, &lock, acquire.taken.len());
+        self.begin_claim(caller, &lock, claim, wait_limit, since);
+    }
+
+    /// Makes the claim on the lock that an acquire takes at this position.
+    pub(super) fn claim_at(
+        &mut self,
+        caller: Caller,
+        lock: &Lock,
+        position: usize,
+    ) -> Result<Claim> {
+        let phases = self.pending_acquires.get(&caller).and_then(|of| of.phases.as_ref());
+        let phase = phases.map(|phases| phases.phase);
+        let resumed = phases.and_then(|of| of.resumed.get(position)).copied().unwrap_or_default();
         let offered = resumed.offer.filter(|&offer| self.is_held(offer, self.now));
         let token = match offered.and_then(|offer| self.token(offer)) {
-            Some(token) => Ok(token),
-            None => self.next_token(caller),
+            Some(token) => token,
+            None => self.next_token(caller)?,
         };
-        let claim = token.and_then(|token| {
-            let follows_offer = offered.is_some();
-            let claim = lock.claim(token, &self.default_label);
-            let mut claim = Claim { ticket: resumed.ticket, follows_offer, ..claim };
+        let claim = lock.claim(token, &self.default_label);
+        let mut claim = Claim { ticket: resumed.ticket, follows_offer: offered.is_some(), ..claim };
+        if let Some(phase) = phase {
             self.set_expiry(caller, &mut claim, &lock.options, phase)?;
-            Ok(claim)
-        });
-        self.begin_claim(caller, &lock, claim, wait_limit, since);
+        }
+        Ok(claim)
     }
 
     /// Makes a claim request the lock's fixed expiry, or an offer.
@@ -252,7 +276,7 @@ impl Machine {
     /// Releases the leases acquired so far, and restarts with the first lock in the given phase.
     fn begin_phase(&mut self, caller: Caller, phase: Phase, at: Moment) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        let (offers, taken) = (acquire.take_offers(), std::mem::take(&mut acquire.taken));
+        let (offers, taken) = (acquire.take_offers(0), std::mem::take(&mut acquire.taken));
         acquire.stage = AcquireStage::Delayed;
         if let Some(phases) = &mut acquire.phases {
             phases.phase = phase;

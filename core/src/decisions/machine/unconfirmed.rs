@@ -31,6 +31,8 @@ pub(super) enum Undo {
     Unreturned(LeaseId),
     /// The cancel behind the attempt with this request id.
     Cancel(u64),
+    /// The withdrawal of the follower with this index, of the attempt with this request id.
+    Follower(u64, u32),
     /// The cancel that this background job sends.
     Withdrawal(JobId),
 }

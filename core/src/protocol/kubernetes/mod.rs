@@ -100,6 +100,7 @@ impl Service for Leases {
             expiries: ExpirySupport::Lease,
             inspects_in_bulk: false,
             expires_leases: false,
+            max_set_size: 1,
             check_options,
         }
     }

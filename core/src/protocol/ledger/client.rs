@@ -53,6 +53,7 @@ pub(crate) fn capabilities(name: &'static str) -> Capabilities {
         expiries: ExpirySupport::Lease,
         inspects_in_bulk: false,
         expires_leases: true,
+        max_set_size: 1,
         check_options: |_| Ok(()),
     }
 }

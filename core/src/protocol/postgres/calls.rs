@@ -13,9 +13,9 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::MAX_TTL;
 use crate::protocol::release::Tries;
-use crate::protocol::tasks::{InFlight, now, sleep, spawn, withdraw};
+use crate::protocol::tasks::{InFlight, InFlightGuard, now, sleep, spawn, withdraw};
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Answer, Claim, Released};
+use crate::protocol::{Answer, Claim, Released, Response, SetAnswer};
 
 /// The timeout of a background call, unless the response timeout is longer.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -157,26 +157,30 @@ impl PostgresService {
         claim: &Arc<Claim>,
         queue: bool,
         deadline: Moment,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let sent = now();
         loop {
             let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
             let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);
             match (CancelOnDrop { service: self, claim, acquire: Some(acquire) }).outcome().await {
-                Ok(reply) if reply.text() == "unready" => {
-                    self.record_ttl_in_use(&self.main, claim.ttl_ms, deadline).await?;
+                // A set that waits keeps its grants, and its next request begins with the unready lock.
+                Ok(reply)
+                    if reply.text() == "unready" || !queue && reply.text().ends_with("unready") =>
+                {
+                    let ttl_ms = claim.with_followers().nth(reply.text().matches(',').count());
+                    let ttl_ms = ttl_ms.map_or(claim.ttl_ms, |unready| unready.ttl_ms);
+                    self.record_ttl_in_use(&self.main, ttl_ms, deadline).await?;
                 }
                 Ok(reply) => {
-                    if reply.is_tidying_due() {
+                    if is_first && reply.is_tidying_due() {
                         self.tidy();
                     }
-                    let answer = self.read(reply.text(), claim, sent, reply.push)?;
-                    return match answer {
-                        Answer::Granted { .. } if claim.follows_offer => {
-                            self.record_longer_ttl(claim, answer, deadline).await
-                        }
-                        answer => Ok(answer),
+                    let response = if reply.text().contains(',') {
+                        Response::Set(self.read_set(&reply, claim, queue, sent)?)
+                    } else {
+                        Response::Attempt(self.read(reply.text(), claim, sent, reply.push)?)
                     };
+                    return self.record_longer_ttls(claim, response, deadline).await;
                 }
                 Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
                 Err(failure) => return Err(failure.error),
@@ -184,20 +188,55 @@ impl PostgresService {
         }
     }
 
-    /// Renews a lease whose offer was claimed. `acquire()` moves the lease's end, but keeps the
+    /// Reads the answers for a claim that was granted, and for its followers up to the first taken
+    /// lock.
+    fn read_set(
+        &self,
+        reply: &Reply,
+        first: &Claim,
+        waits: bool,
+        sent: Moment,
+    ) -> Result<SetAnswer> {
+        let mut grants = Vec::new();
+        for (text, claim) in reply.text().split(',').zip(first.with_followers()) {
+            match read_claim_status(text, claim, sent, reply.push) {
+                Ok(Answer::Granted { grant, valid_until }) => grants.push((grant, valid_until)),
+                _ if waits && !grants.is_empty() => break,
+                answer => return answer.map(|_| SetAnswer::Taken(grants.len())),
+            }
+        }
+        for (claim, (grant, _)) in first.with_followers().zip(&grants) {
+            self.context.grants.note(claim.token, *grant, claim.ttl());
+        }
+        Ok(SetAnswer::Granted(grants))
+    }
+
+    /// Renews the leases whose offers were claimed. `acquire()` moves a lease's end, but keeps the
     /// offer's TTL. The server would take the later end for a step back of its clock, and cut it.
-    async fn record_longer_ttl(
+    async fn record_longer_ttls(
         self: &Arc<Self>,
         claim: &Arc<Claim>,
-        granted: Answer,
+        response: Response,
         deadline: Moment,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
+        let granted = match &response {
+            Response::Attempt(Answer::Granted { .. }) => 1,
+            Response::Set(SetAnswer::Granted(grants)) => grants.len(),
+            _ => 0,
+        };
+        let claims = std::iter::once(claim).chain(claim.followers()).take(granted);
+        let claimed: Vec<_> = claims.filter(|claim| claim.follows_offer).cloned().collect();
+        if claimed.is_empty() {
+            return Ok(response);
+        }
         // A copy on the spare link could return the lease while this renewal still waits. It would
         // then arrive late, and change an expiry that the holder already counts on.
-        let renewed = self.extend_on(&self.main, std::slice::from_ref(claim), deadline).await;
-        match renewed.and_then(|mut each| each.remove(0)) {
-            Ok(Some(_)) => Ok(granted),
-            Ok(None) => Ok(Answer::Gone),
+        let renewed = self.extend_on(&self.main, &claimed, deadline).await;
+        match renewed.and_then(|each| each.into_iter().collect::<Result<Option<Vec<_>>>>()) {
+            Ok(Some(_)) => Ok(response),
+            Ok(None) if granted == 1 => Ok(Response::Attempt(Answer::Gone)),
+            // The set's other locks are held, so the caller has to retry or withdraw it.
+            Ok(None) => Err(Error::unavailable("a lease ended as it was granted").maybe_done()),
             Err(error) => Err(error.maybe_done()),
         }
     }
@@ -253,6 +292,13 @@ impl PostgresService {
         self.context.grants.end(&claim.token);
         reply.map(drop)
     }
+
+    /// Cancels a claim with retries. `straggles` is true if its acquire may still reach the server.
+    async fn withdraw(&self, claim: &Claim, straggles: bool, guard: InFlightGuard) {
+        let withdrawal = Withdrawal::new(claim.ttl(), straggles, now());
+        let cancel = |deadline| Box::pin(self.cancel(claim, deadline)) as _;
+        withdraw(claim, withdrawal, guard, cancel).await;
+    }
 }
 
 /// Whether there is time for another wait for a row (500 ms), so that a retry fails with the real
@@ -302,10 +348,14 @@ impl Drop for CancelOnDrop<'_> {
                 acquire.outcome().await.is_err_and(|failure| failure.error.is_ambiguous());
             let is_cancelled = cancel.outcome().await.is_ok();
             service.context.grants.end(&claim.token);
+            // The machine withdraws the followers, but can't know that the acquire may arrive later.
+            for follower in claim.followers().iter().filter(|_| straggles).cloned() {
+                let service = service.clone();
+                let guard = service.background.guard();
+                spawn(async move { service.withdraw(&follower, true, guard).await });
+            }
             if straggles || !is_cancelled {
-                let withdrawal = Withdrawal::new(claim.ttl(), straggles, now());
-                let cancel = |deadline| Box::pin(service.cancel(&claim, deadline)) as _;
-                withdraw(&claim, withdrawal, guard, cancel).await;
+                service.withdraw(&claim, straggles, guard).await;
             }
         });
     }

@@ -52,6 +52,8 @@ const CAPABILITIES: Capabilities = Capabilities {
     expiries: ExpirySupport::Lease,
     inspects_in_bulk: true,
     expires_leases: true,
+    // Each new name takes an advisory lock until the commit, of which a server has a few thousand.
+    max_set_size: 200,
     check_options,
 };
 
@@ -121,9 +123,7 @@ impl PostgresService {
                 self.main.send(None, deadline).outcome().await.map_err(Failure::into_error)?;
                 Response::Done
             }
-            Request::Attempt { claim, queue } => {
-                Response::Attempt(self.attempt(&claim, queue, deadline).await?)
-            }
+            Request::Attempt { claim, queue } => self.attempt(&claim, queue, deadline).await?,
             Request::Poll { claims } => Response::Poll(self.poll(&claims, deadline).await?),
             Request::Withdraw { claim } => {
                 self.cancel(&claim, deadline).await?;

@@ -29,6 +29,7 @@ const FIRST_ACQUIRE: Statement = statement(
     "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7), \
     (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
 );
+const ACQUIRE_SET: Statement = statement("", include_str!("sql/acquire_set.sql"));
 const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
 const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
@@ -169,7 +170,15 @@ impl CommandBuilder {
                 AND k.until > fencelock.clock()), fencelock.acquire($1, $2, $3, $4, 0, NULL, NULL))";
             return Call::unprepared(sql, [name, text(&claim.token), ttl, label, old.to_string()]);
         }
-        let mut call = Call::new(statement, [name, text(&claim.token), ttl, label, ticket]);
+        let mut call = if claim.followers.is_some() {
+            let names = array(claim.with_followers().map(|claim| self.key(&claim.name)));
+            let tokens = array(claim.with_followers().map(|claim| text(&claim.token)));
+            let ttls = array(claim.with_followers().map(|claim| claim.ttl_ms));
+            let labels = array(claim.with_followers().map(|claim| escaped(&claim.label)));
+            Call::new(ACQUIRE_SET, [names, tokens, ttls, labels, ticket])
+        } else {
+            Call::new(statement, [name, text(&claim.token), ttl, label, ticket])
+        };
         if !queues {
             call.values.extend([None, None]);
         }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::call::{COMMAND_CAPACITY, Call, WatermarkKey};
 use super::command::Command;
+use super::correlation::CorrelationId;
 use super::scripts;
 use super::scripts::Script;
-use super::slots::tag_in_slot_of;
+use super::slots::{slot_of, tag_in_slot_of};
 use super::watermark::WatermarkScope;
 use crate::base::error::LossReason;
 use crate::base::expiry::Expiry;
@@ -104,6 +105,14 @@ pub(super) fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
         &["{", lock, "}:fl:?"]
     };
     command.args_ending_in(parts, suffixes.as_bytes());
+}
+
+/// A fixed expiry as the scripts take it: in ms, or 0 for none.
+fn expiry_ms(fixed: &Fixed) -> u64 {
+    match fixed.expiry {
+        Expiry::After(time) => whole_ms(time.max(MIN_TTL)),
+        Expiry::Never => 0,
+    }
 }
 
 impl CommandBuilder {
@@ -203,6 +212,9 @@ impl CommandBuilder {
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified
     /// of grants. Any other listener is notified by messages.
     pub fn acquire(&self, claim: &Claim, queue: bool, mode: PushMode) -> Call {
+        if claim.followers.is_some() && self.shares_server_with_followers(claim) {
+            return self.acquire_set(claim, queue, mode);
+        }
         if let Some(fixed) = &claim.fixed {
             return self.acquire_fixed(claim, fixed);
         }
@@ -217,7 +229,6 @@ impl CommandBuilder {
             call.add_owner_token(claim).number(claim.ttl_ms).arg(&**old).arg(&*claim.label);
             return self.with_retention(call, 4);
         }
-        let mode = if claim.listener == ENGINE { mode } else { self.mode };
         let mut call = match claim.token.mode() {
             Mode::Exclusive => self.granting_call(scripts::acquire(), &claim.name, EXCLUSIVE_KEYS),
             Mode::Shared | Mode::Slots(_) => {
@@ -228,10 +239,7 @@ impl CommandBuilder {
         if queue {
             // Pack four values into one argument, and omit empty trailing ones: each argument costs
             // the server time, however short it is.
-            let (client, window) = (self.listener(claim.listener), whole_ms(window(claim.ttl())));
-            let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());
-            let (window, ticket) = (digits.0.format(window), digits.1.format(claim.ticket));
-            call.command.joined_arg(&[&client, " ", mode.letter(), " ", window, " ", ticket]);
+            self.add_place(&mut call, claim, mode);
         } else if !claim.label.is_empty() {
             call.command.arg("");
         }
@@ -241,11 +249,55 @@ impl CommandBuilder {
         self.with_retention(call, 4)
     }
 
+    /// Adds the argument by which a claim joins its lock's queue.
+    fn add_place(&self, call: &mut Call, claim: &Claim, mode: PushMode) {
+        let mode = if claim.listener == ENGINE { mode } else { self.mode };
+        let (client, window) = (self.listener(claim.listener), whole_ms(window(claim.ttl())));
+        let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());
+        let (window, ticket) = (digits.0.format(window), digits.1.format(claim.ticket));
+        call.command.joined_arg(&[&client, " ", mode.letter(), " ", window, " ", ticket]);
+    }
+
+    /// Whether one script can reach the locks of a claim and its followers. That is so if they share
+    /// a watermark, which needs the same proof.
+    fn shares_server_with_followers(&self, claim: &Claim) -> bool {
+        match self.watermark {
+            WatermarkScope::None => false,
+            WatermarkScope::Server => true,
+            WatermarkScope::Slot => {
+                let slot = slot_of(&self.key_of(&claim.name));
+                claim.followers().iter().all(|other| slot_of(&self.key_of(&other.name)) == slot)
+            }
+        }
+    }
+
+    fn acquire_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
+        let script = scripts::acquire_set();
+        let count = 1 + first.followers().len();
+        let mut command = Command::with_capacity("EVALSHA", COMMAND_CAPACITY * count);
+        command.arg(&script.marked.sha1).number(4 * count as u64 + 1);
+        for claim in first.with_followers() {
+            add_keys(&mut command, &self.key_of(&claim.name), EXCLUSIVE_KEYS);
+        }
+        self.watermark.add_key(&mut command, &self.prefix, &self.key_of(&first.name));
+        for claim in first.with_followers() {
+            let fixed = claim.fixed.as_deref();
+            command.arg(claim.token.as_bytes()).number(fixed.map_or(claim.ttl_ms, expiry_ms));
+            command.arg(&*claim.label).arg(fixed.map_or(&[][..], |fixed| fixed.value.as_bytes()));
+        }
+        let mut call = Call::new(script, command);
+        call.watermark = WatermarkKey::Present;
+        call.correlation_id = CorrelationId::Owner(first.token);
+        if queue {
+            self.add_place(&mut call, first, mode);
+        } else {
+            call.command.arg(if first.fixed.is_some() { "fixed" } else { "" });
+        }
+        self.with_retention(call, 4 * count + 1)
+    }
+
     fn acquire_fixed(&self, claim: &Claim, fixed: &Fixed) -> Call {
-        let expiry = match fixed.expiry {
-            Expiry::After(time) => whole_ms(time.max(MIN_TTL)),
-            Expiry::Never => 0,
-        };
+        let expiry = expiry_ms(fixed);
         let mut call = self.granting_call(scripts::acquire_fixed(), &claim.name, EXCLUSIVE_KEYS);
         call.add_owner_token(claim).number(expiry).arg(fixed.value.as_bytes()).arg(&*claim.label);
         self.with_retention(call, 4)

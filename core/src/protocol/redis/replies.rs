@@ -13,7 +13,8 @@ use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
 use crate::protocol::{
-    Answer, Claim, Granted, Mode, Obstacle, Released, mode_conflict, queue_full, unparsable_reply,
+    Answer, Claim, Granted, Mode, Obstacle, Released, Response, SetAnswer, mode_conflict,
+    queue_full, unparsable_reply,
 };
 
 impl Reply {
@@ -156,6 +157,27 @@ impl Exchange {
     fn poll_timing(&self, rank: u64, remaining: i64, foreign: bool) -> PollTiming {
         PollTiming { rank, remaining, foreign, mode: self.mode, jitter: self.jitter }
     }
+}
+
+/// Reads the reply to an attempt, with or without its followers.
+#[inline]
+pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<Response> {
+    let count = 1 + claim.followers().len();
+    let read_grant = |pair: &[Reply]| {
+        Some((Granted::alone(pair.first()?.unsigned()?), exchange.held_until(pair.get(1)?.int()?)?))
+    };
+    let answer = match reply.list().filter(|_| count > 1) {
+        Some([word, index]) if word.text() == Some("taken") => {
+            let index = index.int().and_then(|index| usize::try_from(index).ok());
+            index.filter(|&index| index < count).map(SetAnswer::Taken)
+        }
+        Some([word, grants @ ..]) if word.text() == Some("set") => {
+            let grants: Option<Vec<_>> = grants.chunks(2).map(read_grant).collect();
+            grants.filter(|grants| (1..=count).contains(&grants.len())).map(SetAnswer::Granted)
+        }
+        _ => return read_acquire(claim, exchange, reply).map(Response::Attempt),
+    };
+    answer.map(Response::Set).ok_or_else(|| unparsable_reply("acquire").maybe_done())
 }
 
 /// Reads the reply to an acquire.

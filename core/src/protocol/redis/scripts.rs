@@ -111,6 +111,10 @@ script! {
     acquire_fixed, OWNER_ID
 }
 script! {
+    /// Takes several exclusive locks in one step.
+    acquire_set, OWNER_ID
+}
+script! {
     /// Takes a detached lease over.
     adopt, OWNER_ID
 }

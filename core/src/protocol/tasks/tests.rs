@@ -27,6 +27,7 @@ impl Service for Scripted {
             expiries: ExpirySupport::Lease,
             inspects_in_bulk: false,
             expires_leases: true,
+            max_set_size: 1,
             check_options: |_| Ok(()),
         }
     }

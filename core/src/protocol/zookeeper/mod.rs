@@ -51,6 +51,7 @@ impl Service for EnsembleClient {
             expiries: ExpirySupport::Session,
             inspects_in_bulk: false,
             expires_leases: false,
+            max_set_size: 1,
             check_options,
         }
     }

@@ -7,7 +7,7 @@ use crate::protocol::redis::inspection::{read_inspect, read_waiters};
 use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::renewal::{is_exclusive_lease, renewal_call};
 use crate::protocol::redis::replies::{
-    Exchange, read_acquire, read_expire, read_fence_refresh, read_poll, read_release,
+    Exchange, read_attempt, read_expire, read_fence_refresh, read_poll, read_release,
     read_release_limit,
 };
 use crate::protocol::redis::resp::Reply;
@@ -56,7 +56,7 @@ pub(super) fn read_response(
     reply: &Reply,
 ) -> Result<Response> {
     Ok(match request {
-        Request::Attempt { claim, .. } => Response::Attempt(read_acquire(claim, exchange, reply)?),
+        Request::Attempt { claim, .. } => read_attempt(claim, exchange, reply)?,
         Request::Poll { claims } => Response::Poll(read_poll(claims, exchange, reply)?),
         Request::FenceRefresh { .. } => {
             let connection = exchange.connection;

@@ -24,6 +24,8 @@ impl Protocol for RedisProtocol {
             expiries: ExpirySupport::Stored,
             inspects_in_bulk: false,
             expires_leases: true,
+            // A script with this many locks blocks the server for about 10 ms.
+            max_set_size: 500,
             check_options: |_| Ok(()),
         }
     }

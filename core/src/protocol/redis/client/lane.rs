@@ -19,7 +19,7 @@ use crate::protocol::redis::connection::{
 };
 use crate::protocol::redis::errors::taken_over;
 use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
-use crate::protocol::redis::replies::{Exchange, read_acquire, read_release};
+use crate::protocol::redis::replies::{Exchange, read_attempt, read_release};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{
     Answer, Claim, ConnectionId, Dial, ENGINE, Failure, Request, RequestId, Response, Signal,
@@ -78,11 +78,13 @@ impl RedisLane {
             }
             Sent::Attempt { id, claim, sent, .. } => {
                 let exchange = Exchange::new(sent, now, self.mode, sent.nanos());
-                let answer = reply.and_then(|reply| read_acquire(&claim, exchange, &reply));
-                if self.is_cluster_node && matches!(answer, Ok(Answer::Queued { .. })) {
+                let answer = reply.and_then(|reply| read_attempt(&claim, exchange, &reply));
+                if self.is_cluster_node
+                    && matches!(answer, Ok(Response::Attempt(Answer::Queued { .. })))
+                {
                     self.report(LaneReport::Waiting(claim.name.clone()));
                 }
-                LaneEvent::Response(id, answer.map(Response::Attempt))
+                LaneEvent::Response(id, answer)
             }
             Sent::Release { id, claim } => match reply {
                 Err(error) if error.is_ambiguous() => {

@@ -52,7 +52,7 @@ use crate::base::ids::ServerId;
 use crate::base::numbered::Numbered;
 use crate::protocol::release::Tries;
 use crate::protocol::{
-    Answer, Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, Signal,
+    Answer, Claim, ConnectionId, Event, Replicated, Request, RequestId, Response, SetAnswer, Signal,
 };
 
 /// Only the native client reports on servers and waiters. The constant keeps that code out of the
@@ -437,6 +437,7 @@ impl RedisProtocol {
                 let response = self.read(id, &pending, connection, reply, now);
                 let is_grant = match &response {
                     Ok(Response::Attempt(answer)) => matches!(answer, Answer::Granted { .. }),
+                    Ok(Response::Set(answer)) => matches!(answer, SetAnswer::Granted(_)),
                     Ok(Response::Poll(answers)) => {
                         matches!(answers.first(), Some(Answer::Granted { .. }))
                     }

@@ -20,7 +20,7 @@ impl RedisProtocol {
                 | Request::Withdraw { claim }
                 | Request::Release { claim }
                 | Request::RetryRelease { claim },
-            ) => claim.token == *token,
+            ) => claim.with_followers().any(|claim| claim.token == *token),
             _ => false,
         })
     }

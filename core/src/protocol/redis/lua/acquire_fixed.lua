@@ -31,21 +31,7 @@ if not holder then
   holder, fence, refusal = grant_to_next_waiter({})
   if refusal then return refusal end
 end
-if holder == token then
-  -- Start with a write that a full server allows: it then allows the others, too.
-  call('ZREM', Q, token)
-elseif holder or call('EXISTS', Q) == 1 then
-  return {'busy', cap_and_read_ttl(holder)}
-end
+if holder ~= token and (holder or call('EXISTS', Q) == 1) then return {'busy', cap_and_read_ttl(holder)} end
 
-fence, refusal = next_fence()
-if refusal then return refusal end
-local grant = {fence = fence, ttl = tonumber(expiry), label = label}
-local remaining = expiry == '0' and -1 or grant.ttl
-record_fixed(grant, value, token, '', remaining)
--- One millisecond less makes the expiry differ from that of every later SET with the same TTL.
-if is_chosen_value(value) and grant.ttl > 1 then expiry = format_integer(grant.ttl - 1) end
-if expiry == '0' then call('SET', L, value) else call('SET', L, value, 'PX', expiry) end
-if is_chosen_value(value) then record_fixed(grant, value, token, expiry_stamp() or '', remaining) end
-pcall(wake_first_waiter)
-return {'fixed', fence, call('PTTL', L)}
+fence, refusal = grant_fixed(token, expiry, value, label, holder)
+return refusal or {'fixed', fence, call('PTTL', L)}

@@ -44,3 +44,20 @@ local function wake_first_waiter()
   local head = first_live_waiter(8, {}, {})
   if head and PUSH[head.mode] then call(PUSH[head.mode][1], 'fl:c:' .. head.client, 'P ' .. L) end
 end
+
+-- Grants a lock that is free, or is offered to this token. Returns the fence, or nil and an error.
+local function grant_fixed(token, expiry, value, label, is_offered)
+  -- Start with a write that a full server allows: it then allows the others, too.
+  if is_offered then call('ZREM', Q, token) end
+  local fence, refusal = next_fence()
+  if refusal then return nil, refusal end
+  local grant = {fence = fence, ttl = tonumber(expiry), label = label}
+  local remaining = expiry == '0' and -1 or grant.ttl
+  record_fixed(grant, value, token, '', remaining)
+  -- One millisecond less makes the expiry differ from that of every later SET with the same TTL.
+  if is_chosen_value(value) and grant.ttl > 1 then expiry = format_integer(grant.ttl - 1) end
+  if expiry == '0' then call('SET', L, value) else call('SET', L, value, 'PX', expiry) end
+  if is_chosen_value(value) then record_fixed(grant, value, token, expiry_stamp() or '', remaining) end
+  pcall(wake_first_waiter)
+  return fence
+end
