@@ -252,3 +252,11 @@ mod ci {
         });
     }
 }
+
+#[test]
+fn no_set_is_granted_in_the_pause() {
+    let stage = Stage::new();
+    let error = crate::several::set(&connect(&stage.url()), "a b").try_acquire().unwrap_err();
+    assert!(names_pause(&error), "{error}");
+    assert_eq!(stage.query::<u32>("EXISTS a b"), 0);
+}

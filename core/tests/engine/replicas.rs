@@ -104,3 +104,16 @@ fn a_wait_for_replicas_is_retried_after_a_mismatched_reply() {
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     assert_eq!(client.lock("a").min_replicas(1).acquire().unwrap().replicas(), 1);
 }
+
+#[test]
+fn a_set_counts_only_when_a_replica_has_all_its_locks() {
+    let (primary, replica) = primary_with_replica();
+    let client = Client::connect(&primary.url()).unwrap();
+    let locks = client.lock_all(["a", "b", "c"].map(|name| client.lock(name).min_replicas(1)));
+    replica.pause();
+    await_too_few_replicas("0 of 1", || Ok(locks.try_acquire()?.is_some()));
+    replica.resume();
+    let leases = locks.acquire().unwrap();
+    assert!(leases.iter().all(|lease| lease.replicas() == 1));
+    assert_eq!(query::<u32>(&replica, "EXISTS a b c"), 3);
+}

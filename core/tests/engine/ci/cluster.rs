@@ -8,6 +8,7 @@ use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, eventually};
+use crate::several;
 
 fn connect(url: &str) -> Client {
     Client::connect(url).unwrap()
@@ -409,4 +410,19 @@ fn a_client_connects_only_to_the_servers_of_its_locks() {
     eventually("nobody else is connected to", || {
         cluster.servers().iter().all(|server| (connected(server) > 0) == (server.port() == owner))
     });
+}
+
+#[test]
+fn a_set_is_atomic_in_one_slot_and_works_across_slots() {
+    let cluster = TestCluster::start(3, 0);
+    several::assert_waits_in_name_order(&format!("{}?prefix=%7Bp%7D", cluster.url()));
+    let client = connect(&cluster.url());
+    let _taken = take(&client, "{t}b");
+    assert!(several::set(&client, "{t}a {t}b").try_acquire().unwrap().is_none());
+    let mut owner = cluster.owner_of(cluster.slot_of("t")).connection();
+    let recorded: Vec<String> = redis::Cmd::keys("*:flt:f").query(&mut owner).unwrap();
+    assert!(recorded.contains(&"{t}b:flt:f".into()) && !recorded.contains(&"{t}a:flt:f".into()));
+
+    let _leases = several::set(&client, "a b c d {t}a").acquire().unwrap();
+    assert_eq!(several::held(&client, "a b c d {t}a"), "a b c d {t}a");
 }

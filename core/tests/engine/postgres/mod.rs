@@ -17,6 +17,7 @@ mod older_schema;
 mod poolers;
 mod repair;
 mod schema;
+mod sets;
 mod unfit;
 
 use std::ops::Range;

@@ -45,6 +45,7 @@ fn assert_app_can_work(stage: &Stage) {
     lease.renew().unwrap();
     lease.release().unwrap();
     waiter.join().unwrap().release().unwrap();
+    crate::several::assert_waits_in_name_order(&stage.url_for("app"));
 }
 
 #[test]
