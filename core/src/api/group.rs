@@ -27,8 +27,11 @@ impl Group {
     /// Runs the steps of the group's acquire. A lease is released by dropping it.
     async fn run(mut self) -> Result<Option<Lease>> {
         let mut leases: Vec<Option<Lease>> = all(&self.first).map(|_| None).collect();
+        let mut taken = 0;
         loop {
-            match self.steps.step(leases.iter().flatten().all(Lease::is_held), Moment::now()) {
+            // A loss matters only at the end, and a check at each step would take quadratic time.
+            let are_held = taken < leases.len() || leases.iter().flatten().all(Lease::is_held);
+            match self.steps.step(are_held, Moment::now()) {
                 Step::Take(at) => {
                     let lock = at.checked_sub(1).map_or(&self.first, |at| &self.first.others[at]);
                     let lease = lock.acquire_alone(self.steps.params()).await;
@@ -36,8 +39,12 @@ impl Group {
                     if leases[at].is_none() {
                         return Ok(None);
                     }
+                    taken += 1;
                 }
-                Step::Release => leases.fill_with(|| None),
+                Step::Release => {
+                    leases.fill_with(|| None);
+                    taken = 0;
+                }
                 Step::Done => break,
             }
         }

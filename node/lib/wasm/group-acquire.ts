@@ -86,7 +86,8 @@ export class GroupAcquire {
 
     #step(): void {
         const { runner, number } = this.group;
-        const areHeld = this.#areHeld();
+        // A loss matters only at the end, and a check at each step would take quadratic time.
+        const areHeld = this.#held.size < this.locks.length ? 1 : this.#areHeld();
         const next = runner.query((wasm, now) => {
             const at = wasm.group_step(number, areHeld, now);
             const view = runner.instance.viewRecord(at);
