@@ -29,6 +29,7 @@ pub mod leader_watch;
 pub mod lease;
 pub mod listing;
 pub mod lock;
+mod lock_list;
 pub mod log;
 pub mod measurements;
 pub mod options;

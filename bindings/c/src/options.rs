@@ -13,6 +13,7 @@ use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
 use crate::error::{Failure, fencelock_error};
 use crate::handle::{self, Kind, Registry};
+use crate::lock_list::LockList;
 
 /// Options of a lock. An option that is not set has its default.
 #[derive(Debug)]
@@ -28,7 +29,7 @@ pub struct Settings {
     /// As [`blocking::Lock::once`]: the tick, and for how long it is remembered.
     pub(crate) once: Option<(String, Option<Duration>)>,
     /// The locks to acquire together with this one: see [`blocking::Lock::and`].
-    pub(crate) others: Vec<blocking::Lock>,
+    pub(crate) others: LockList,
     pub(crate) try_within: Option<Duration>,
     pub(crate) cancel: Option<Arc<Cancel>>,
 }
@@ -56,7 +57,7 @@ impl Settings {
         if let Some((tick, keep)) = &self.once {
             lock = lock.once(tick, *keep);
         }
-        if self.others.is_empty() { lock } else { lock.and(self.others.iter().cloned()) }
+        if self.others.is_empty() { lock } else { lock.and(self.others.to_vec()) }
     }
 }
 
@@ -445,9 +446,12 @@ pub unsafe extern "C" fn fencelock_options_set_adopt(
 }
 
 /// Adds a lock that is acquired together with the one of the call: both or none. Further calls add
-/// more, up to 100 locks. `other` has the options of this lock, or is NULL for the defaults; both
+/// more, up to 10,000 locks. `other` has the options of this lock, or is NULL for the defaults; both
 /// are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
 /// can't deadlock, whatever the order in which they name the locks. Any thread.
+///
+/// To send the releases together, end each lease by `fencelock_lease_free`, or by
+/// `fencelock_begin_release` to get its result. `fencelock_release` waits for each response.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
 #[unsafe(no_mangle)]

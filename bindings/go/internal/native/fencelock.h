@@ -2113,9 +2113,12 @@ int32_t fencelock_options_set_adopt(fencelock_options *options,
 
 /**
  * Adds a lock that is acquired together with the one of the call: both or none. Further calls add
- * more, up to 100 locks. `other` has the options of this lock, or is NULL for the defaults; both
+ * more, up to 10,000 locks. `other` has the options of this lock, or is NULL for the defaults; both
  * are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
  * can't deadlock, whatever the order in which they name the locks. Any thread.
+ *
+ * To send the releases together, end each lease by `fencelock_lease_free`, or by
+ * `fencelock_begin_release` to get its result. `fencelock_release` waits for each response.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
  */
