@@ -18,7 +18,7 @@ use crate::port::{Custom, Operation, Port, begin_operation};
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct Lease {
-    inner: blocking::Lease,
+    pub(crate) inner: blocking::Lease,
     /// Whether the lease has reached the caller. If not, as after Ctrl-C, dropping it releases the
     /// lock.
     has_reached_caller: AtomicBool,

@@ -111,6 +111,12 @@ impl Port {
 #[derive(Debug)]
 pub(crate) struct Operation(Mutex<Option<completion::Operation>>);
 
+impl From<completion::Operation> for Operation {
+    fn from(operation: completion::Operation) -> Self {
+        Self(Mutex::new(Some(operation)))
+    }
+}
+
 #[pymethods]
 impl Operation {
     /// Cancels the operation. A lease that is already on the queue is released.
@@ -128,6 +134,5 @@ pub(crate) fn begin_operation(
     begin: impl FnOnce() -> Result<completion::Operation, Error>,
 ) -> PyResult<Operation> {
     check_running(py)?;
-    let operation = begin().map_err(|error| to_exception(py, &error))?;
-    Ok(Operation(Mutex::new(Some(operation))))
+    begin().map(Operation::from).map_err(|error| to_exception(py, &error))
 }

@@ -14,7 +14,9 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, cast
@@ -331,6 +333,23 @@ logging.getLogger("fencelock").addHandler(logging.NullHandler())
 
 # Python 3.12 and later warn of a fork in a process with threads, which these tests do on purpose.
 FORK_IS_MEANT = "ignore:This process:DeprecationWarning"
+
+
+@contextmanager
+def paused_until_ended(server: Server, leases: Sequence[Any]) -> Iterator[None]:
+    """Holds back the server's responses to scripts until the release of each lease has begun."""
+
+    def resume() -> None:
+        try:
+            eventually(lambda: not any(lease.is_held() for lease in leases), "all releases")
+        finally:
+            admin.client_unpause()
+
+    with redis.Redis.from_url(server.url) as admin, ThreadPoolExecutor() as pool:
+        admin.client_pause(int(5000 * HANG_LIMIT), all=False)
+        resumed = pool.submit(resume)
+        yield
+        resumed.result()
 
 
 def restore_sigint() -> None:

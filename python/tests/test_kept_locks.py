@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextvars
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
 from django.db import transaction
 
 import fencelock
-from conftest import HANG_LIMIT, eventually
+from conftest import HANG_LIMIT, Server, eventually, paused_until_ended
 from django_project import committed as committed
 from django_project import database as database
 from django_project import is_taken, pay_with_lease
@@ -277,3 +278,13 @@ def test_a_second_call_outlasts_the_first_ones_max_hold(
         later = client.lock(f"{name}-later", max_hold=3).acquire()
         eventually(lambda: not client.inspect(later.name).holders)
         lease.renew()
+
+
+def test_a_commit_releases_its_locks_together(own_server: Server) -> None:
+    with fencelock.connect(own_server.url, response_timeout=5 * HANG_LIMIT) as client:
+        with ExitStack() as pause, transaction.atomic():
+            kept = [keep(client, name) for name in "abcdefghijklmnop"]
+            client.lock_all(client.lock(name) for name in "abz").acquire().release()
+            assert all(lease.is_held() for lease in kept)
+            pause.enter_context(paused_until_ended(own_server, kept))
+        assert client.list() == []

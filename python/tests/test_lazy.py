@@ -54,5 +54,5 @@ def test_invalid_options_are_rejected_at_once(connect: Callable[..., object]) ->
 
 def test_lock_all_rejects_an_infinite_iterable() -> None:
     client = fencelock.connect("memory:", lazy=True)
-    with pytest.raises(fencelock.InvalidArgumentError, match="100"):
+    with pytest.raises(fencelock.InvalidArgumentError, match="10,000"):
         client.lock_all(client.lock(f"{number}") for number in itertools.count())

@@ -12,7 +12,7 @@ use super::group::Group;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::sync::Mutex;
 use crate::client::{Client, Command};
-use crate::native::{Call, Caller, LeaseHandle, Outcome};
+use crate::native::{Call, Caller, LeaseHandle};
 use crate::process::event_loop::EventLoop;
 use crate::process::fork;
 use crate::process::interrupt::Interrupt;
@@ -309,7 +309,7 @@ impl Lease {
     }
 
     /// Handles the outcome of a release.
-    pub(crate) fn end_release(&self, outcome: Result<Outcome>) -> Result<()> {
+    pub(crate) fn end_release<T>(&self, outcome: Result<T>) -> Result<()> {
         outcome.map_err(|error| error.at(self.name()))?;
         self.handle.set_over();
         Ok(())

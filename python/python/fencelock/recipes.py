@@ -34,7 +34,7 @@ from fencelock._scopes._tracking import (
     current_caller,
 )
 from fencelock.errors import InvalidArgumentError, LockLostError
-from fencelock.lease import Lease, exit_scope
+from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
 from fencelock.lock import Lock
 
 if TYPE_CHECKING:
@@ -51,9 +51,8 @@ class LocksBase(Generic[LockT]):
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
         """Not for direct use: call `Client.lock_all`."""
-        # The iterable may be infinite. 101 items are enough for the engine to reject it as too
-        # long.
-        self._locks = tuple(islice(locks, 101))
+        # The iterable may be infinite. One lock above the limit makes the engine reject it.
+        self._locks = tuple(islice(locks, 10_001))
         for lock in self._locks:
             if not isinstance(lock, kind):
                 raise InvalidArgumentError(
@@ -104,22 +103,25 @@ class Leases(tuple[Lease, ...]):
         return all(lease.is_held() for lease in self)
 
     def release(self) -> None:
-        """Releases all leases.
+        """Releases all leases together. If some fail, the first one's error is raised at the end.
 
         Raises:
             LockLostError: A lease was lost before.
             NotHeldError: A lease was released before.
             UnavailableError: The server did not confirm a release.
         """
-        with ExitStack() as stack:
-            for lease in self:
-                stack.callback(lease.release)
+        if len(self) == 1:
+            # A single release is faster on the thread's own connection.
+            self[0].release()
+        elif failures := _release_all(self, is_scope_end=False):
+            raise next(iter(failures.values()))
 
     def _release_at_scope_end(self) -> None:
         """Releases all leases at the end of their scope."""
-        with ExitStack() as stack:
-            for lease in self:
-                stack.callback(exit_scope, lease._release_at_scope_end, None)
+        if len(self) == 1:
+            exit_scope(self[0]._release_at_scope_end, None)
+        elif losses := _find_losses(_release_all(self, is_scope_end=True).values()):
+            raise losses[0]
 
     @_native.Entering
     def __enter__(self) -> Self:

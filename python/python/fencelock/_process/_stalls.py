@@ -112,11 +112,12 @@ def _find_blocker(wanted: LockBase[Any], held: Collection[LeaseBase]) -> LeaseBa
 
     Returns None if the leases in `held` are not enough to block any of these locks.
     """
+    by_key: dict[object, list[LeaseBase]] = {}
+    for lease in held:
+        by_key.setdefault(lease._lock._key, []).append(lease)
     for lock in (wanted, *wanted._others):
         conflicting = [
-            lease
-            for lease in held
-            if lease._lock._key == lock._key and not (lock.shared and lease._lock.shared)
+            lease for lease in by_key.get(lock._key, ()) if not (lock.shared and lease._lock.shared)
         ]
         taken = sum(1 if lease._lock.slots else lock.slots or 1 for lease in conflicting)
         if taken >= (lock.slots or 1):

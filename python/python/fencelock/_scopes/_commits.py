@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import importlib
 import sys
+from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Self, cast
 from weakref import WeakKeyDictionary
 
+from fencelock import _native
+from fencelock._process import _greenlets
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 
@@ -86,6 +89,14 @@ def confirm(lease: Lease) -> None:
     if lease._lock.renew and lease.is_held():
         with suppress(FencelockError):
             lease.renew()
+
+
+def confirm_all(leases: Iterable[Lease]) -> None:
+    """Like `confirm` for each lease, but sends the requests together."""
+    if natives := [lease._native for lease in leases if lease._lock.renew and lease.is_held()]:
+        batch = _native.Batch(natives)
+        with suppress(FencelockError):
+            _greenlets.call(batch.renew, batch.begin_renew)
 
 
 def check_not_lost(lease: LeaseBase) -> None:

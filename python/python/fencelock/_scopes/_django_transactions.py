@@ -23,8 +23,14 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
-from fencelock._scopes._commits import before_commit, confirm, is_in_pinned_call, note_transaction
-from fencelock._scopes._holds import Hold, Loan
+from fencelock._scopes._commits import (
+    before_commit,
+    confirm,
+    confirm_all,
+    is_in_pinned_call,
+    note_transaction,
+)
+from fencelock._scopes._holds import Hold, Loan, leave_transaction
 from fencelock._scopes._stalled_waits import SHORT_TIMEOUT, StallWatch
 from fencelock._scopes._tracking import CallerId, deadlock_error
 from fencelock.errors import FencelockError, LockLostError, LossReason
@@ -74,8 +80,8 @@ class _Journal:
 
     def truncate(self, length: int) -> None:
         """Drops the newest of `holds`, and releases those that nothing else needs."""
-        while len(self.holds) > length:
-            self.holds.popitem()[0].leave_transaction()
+        if len(self.holds) > length:
+            leave_transaction([self.holds.popitem()[0] for _ in range(len(self.holds) - length)])
         if not length:
             self.savepoints = {}
             if not self.pinned:
@@ -83,8 +89,11 @@ class _Journal:
 
     def clear(self) -> None:
         """Drops all holds, at the end of the transaction."""
-        while self.pinned:
-            self.pinned.popitem()[0].leave_transaction()
+        if self.pinned:
+            holds = [*self.pinned, *self.holds]
+            self.pinned.clear()
+            self.holds.clear()
+            leave_transaction(holds)
         self.truncate(0)
 
 
@@ -332,7 +341,7 @@ def _commit(method: Any, connection: Any) -> None:
             # A limit must not end during the COMMIT, which could no longer be rolled back.
             with suppress(FencelockError):
                 hold.restart_limits(hold.lease._lock)
-            confirm(hold.lease)
+        confirm_all(hold.lease for hold in journal.pinned)
         for hold in journal.pinned | journal.holds:
             hold.check()
             reason = hold.lease.lost_reason()

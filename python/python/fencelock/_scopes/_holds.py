@@ -11,7 +11,7 @@ from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller, end_scope
 from fencelock.errors import LockLostError, LossReason, NotHeldError, UnsupportedError
-from fencelock.lease import Lease, exit_scope
+from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
 
 if TYPE_CHECKING:
     from fencelock import _native
@@ -113,21 +113,20 @@ class Hold:
             end_scope(self.lease)
             self.has_scope = False
 
-    def leave_transaction(self) -> None:
-        """Releases the lease, unless another transaction, a call or a loan needs it."""
+    def leave_transaction(self) -> bool:
+        """Returns whether to release the lease, as no other transaction, call or loan needs it."""
         self.open_count -= 1
         self.update_scope()
         if self.open_count or self.call_count:
-            return
-        if not self.borrowers:
-            self._release()
-        elif self.lease.is_held() and not all(map(self._has_limits_of, self.borrowers)):
+            return False
+        if self.lease.is_held() and not all(map(self._has_limits_of, self.borrowers)):
             logger.warning(
                 "lock %r: an acquire has shared the lease that its transaction kept, and now holds "
                 "it without its own max_hold, ttl or renew; acquire it after the commit",
                 self.lease.name,
                 extra=log_extra(self.lease.name, fence=self.lease.fence),
             )
+        return not self.borrowers
 
     def release_early(self) -> None:
         """Releases a kept lease before the commit, with a warning."""
@@ -158,6 +157,19 @@ class Hold:
         logger.warning(text, self.lease.name, why, advice, extra=extra)
 
 
+def leave_transaction(holds: list[Hold]) -> None:
+    """Takes holds out of a transaction, and releases together those that nothing else needs."""
+    unused = [hold for hold in holds if hold.leave_transaction()]
+    if len(unused) == 1:
+        # A single release is faster on the thread's own connection.
+        unused[0]._release()
+    elif unused:
+        by_lease = {hold.lease: hold for hold in unused}
+        for lease, error in _release_all(list(by_lease), is_scope_end=False).items():
+            for loss in _find_losses([error]):
+                by_lease[lease].loss = loss
+
+
 class Loan(Lease):
     """A kept lease that a plain acquire shares. Its release leaves the lock to the transaction."""
 
@@ -176,20 +188,32 @@ class Loan(Lease):
         hold.update_scope()
 
     def release(self) -> None:
+        try:
+            if (kept := self._outlasting_lease()) is not None:
+                confirm(kept)
+        finally:
+            has_ended = self._end_at_once(is_scope_end=False)
+        if not has_ended:
+            super().release()
+
+    def _outlasting_lease(self) -> Lease | None:
+        hold = self._hold
+        if hold is not None and (hold.open_count or hold.call_count or len(hold.borrowers) > 1):
+            return hold.lease
+        return None
+
+    def _end_at_once(self, *, is_scope_end: bool) -> bool:
         hold, self._hold = self._hold, None
         if hold is None:
             # This raises, as the loan is lost or returned.
             self.check()
-            return
+            return True
         hold.borrowers.remove(self._borrower)
-        is_needed = hold.open_count or hold.call_count or hold.borrowers
-        if is_needed:
-            confirm(hold.lease)
-        if is_needed and self.is_held():
-            self._callbacks.clear()
-            self._native = cast("_native.Lease", _ReturnedLease(self._native))
-        else:
-            super().release()
+        if not ((hold.open_count or hold.call_count or hold.borrowers) and self.is_held()):
+            return False
+        self._callbacks.clear()
+        self._native = cast("_native.Lease", _ReturnedLease(self._native))
+        return True
 
     def _release_at_scope_end(self) -> None:
         self.release()

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from fencelock.aio._port import get_port
+from fencelock.aio._port import get_port, running_loop
 
 if TYPE_CHECKING:
     from fencelock import _native
@@ -33,6 +34,13 @@ class CancelOnLoss:
         self._receivers, self._operation_id = port.receivers, next(port.operation_ids)
         self._receivers[self._operation_id] = self
         lease.watch_loss(port.native, self._operation_id)
+
+    def also_watch(self, leases: Iterable[_native.Lease]) -> None:
+        """Makes the loss of any of these leases cancel the block, if a lease is watched."""
+        if self._receivers is not None:
+            port = get_port(running_loop())
+            for lease in leases:
+                lease.watch_loss(port.native, self._operation_id)
 
     def done(self) -> bool:
         """Always False: `end` unregisters this receiver instead."""

@@ -313,7 +313,7 @@ class Client(ClientBase):
         deadlock, in whatever order they name the locks.
 
         Args:
-            locks: 1 to 100 different locks, also of other clients.
+            locks: 1 to 10,000 different locks, also of other clients.
 
         Raises:
             InvalidArgumentError: A lock is named twice, or there are no locks, or too many.

@@ -5,10 +5,11 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from fencelock._api._releases import Releases
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
@@ -19,12 +20,19 @@ from fencelock._scopes._tracking import (
     begin_scope,
     current_caller,
 )
+from fencelock.aio import lease as _lease
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import current_task, run_operation
+from fencelock.aio._port import (
+    current_task,
+    release_without_waiting,
+    run_operation,
+    run_uncancellable,
+)
 from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import FencelockError
+from fencelock.lease import _find_losses, note_loss
 from fencelock.recipes import LocksBase, _warn_of_silent_exit, job_arguments
 
 if TYPE_CHECKING:
@@ -46,16 +54,29 @@ class Leases(tuple[Lease, ...]):
         return all(lease.is_held() for lease in self)
 
     async def release(self) -> None:
-        """Releases all leases.
+        """Releases all leases together. If some fail, the first one's error is raised at the end.
 
         Raises:
             LockLostError: A lease was lost before.
             NotHeldError: A lease was released before.
             UnavailableError: The server did not confirm a release.
         """
-        async with AsyncExitStack() as stack:
-            for lease in self:
-                stack.push_async_callback(lease.release)
+        releases = Releases(self, lambda _: False)
+        try:
+            await run_operation(releases.batch.begin_release, None)
+        finally:
+            failures = releases.failures()
+        if failures:
+            raise next(iter(failures.values()))
+
+    def _cancelling(self) -> list[Lease]:
+        """Returns the leases whose loss cancels the block. The first has the canceller of all."""
+        return [lease for lease in self if lease._lock._on_loss == "cancel"]
+
+    def _cancel_block_on_loss(self, task: object) -> None:
+        if leases := self._cancelling():
+            leases[0]._cancel_block_on_loss(task)
+            leases[0]._cancellers[-1].also_watch(lease._native for lease in leases[1:])
 
     async def __aenter__(self) -> Self:
         """Returns the leases themselves, if they are held.
@@ -70,7 +91,7 @@ class Leases(tuple[Lease, ...]):
         task = current_task()
         for lease in self:
             begin_scope(lease, current_caller(task))
-            lease._cancel_block_on_loss(task)
+        self._cancel_block_on_loss(task)
         return self
 
     async def __aexit__(
@@ -84,10 +105,35 @@ class Leases(tuple[Lease, ...]):
         Raises:
             LockLostError: A lease was lost, and the block raised no other exception.
         """
-        stack = AsyncExitStack()
-        for lease in self:
-            stack.push_async_exit(lease)
-        await stack.__aexit__(exc_type, exc, traceback)
+        cancelling = self._cancelling()
+        try:
+            cancelled_by_loss = bool(cancelling) and cancelling[0]._cancellers.pop().end(exc)
+        except BaseException as other:
+            # Closing trio's cancel scope raised a new exception. Release the leases anyway.
+            await self._leave(other, cancelled_by_loss=False)
+            raise
+        await self._leave(exc, cancelled_by_loss=cancelled_by_loss)
+
+    async def _leave(self, exc: BaseException | None, *, cancelled_by_loss: bool) -> None:
+        """Releases the leases at the end of a block that raised `exc`, and reports their losses."""
+        releases = Releases(self, _leave_at_once)
+        try:
+            if releases.needs_response():
+                await run_uncancellable(releases.batch.begin_release, _lease.RELEASE_LIMIT)
+        except BaseException as cancelled:
+            for error in releases.failures().values():
+                cancelled.add_note(f"fencelock: {error}")
+            raise
+        if losses := _find_losses(releases.failures().values()):
+            reported = losses[-1] if exc is None or cancelled_by_loss else exc
+            for loss in losses:
+                note_loss(reported, loss)
+            if reported is not exc:
+                raise reported from exc
+
+
+def _leave_at_once(lease: Lease) -> bool:
+    return not lease._lock._options.confirm_release and release_without_waiting(lease._native)
 
 
 class Locks(LocksBase[Lock]):
@@ -154,8 +200,7 @@ class Locks(LocksBase[Lock]):
         frame, task = find_with_frame(sys._getframe().f_back), current_task()
         caller_id = current_caller(task)
         leases = await self._acquire(None, caller_id)
-        for lease in leases:
-            lease._cancel_block_on_loss(task)
+        leases._cancel_block_on_loss(task)
         key, inside = id(leases), self._entries
         site = inside.index(key, frame, caller_id) if inside else None
         inside[key] = frame, leases, FrameInfo(frame) if NO_GIL else None, caller_id, site
