@@ -241,7 +241,7 @@ export class Client implements AsyncDisposable {
      * Combines locks that are acquired together: all of them, or none. Callers can't deadlock, in whatever order they list the
      * locks. Nothing is sent to the server until they are acquired.
      *
-     * @param locks 1 to 100 different locks, also of other clients.
+     * @param locks 1 to 10,000 different locks, also of other clients.
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
      */
     lockAll(locks: Iterable<Lock>): Locks;

@@ -2,7 +2,7 @@
 
 import { InvalidArgumentError } from "../base/error.js";
 import type { Holder } from "../base/holder.js";
-import type { Body } from "../scopes/scope.js";
+import { type Body, runBodyWithAll } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import {
@@ -15,7 +15,7 @@ import {
 } from "./options.js";
 
 /** How many locks are read from the iterable: more than the engine accepts, even for a drop-in's semaphore with 1,024 permits. */
-const MAX_LOCKS_READ = 2000;
+const MAX_LOCKS_READ = 12_000;
 
 /** Several locks that are acquired together: all or none. `Client.lockAll` creates it. */
 export class Locks {
@@ -46,7 +46,7 @@ export class Locks {
      * Acquires all locks, and waits in the queue of each that is taken.
      *
      * @param options The timeout for all locks together (ms; default no limit), and a signal that cancels the wait.
-     * @returns The leases, in the order of the locks. Release each.
+     * @returns The leases, in the order of the locks. Release each; with `Promise.allSettled`, the requests are sent together.
      * @throws The errors of {@link Lock.acquire}. The error names the lock that was taken, and no lock is held.
      */
     acquire(options?: AcquireOptions): Promise<Lease[]>;
@@ -74,7 +74,7 @@ export class Locks {
     }
 
     /**
-     * Acquires all locks, runs a function with their leases, and releases them.
+     * Acquires all locks, runs a function with their leases, and releases them together.
      *
      * If a lease is lost, the call rejects with a `LockLostError` at once, as {@link Lock.using} does.
      *
@@ -104,10 +104,7 @@ export class Locks {
         if (typeof body !== "function") {
             throw new InvalidArgumentError("using() has no function to run; give it last: using(async ([a, b]) => …)");
         }
-        const leases = await this.acquire(options);
-        const run = ([lease, ...others]: Lease[]): T | PromiseLike<T> =>
-            lease === undefined ? body(leases) : lease.lock.run(lease, () => run(others));
-        return run(leases);
+        return await runBodyWithAll(await this.acquire(options), body);
     }
 }
 

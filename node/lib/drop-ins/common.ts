@@ -6,6 +6,7 @@
 import type { Client, DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { InvalidArgumentError, LockLostError, UnsupportedError } from "../base/error.js";
+import { inReleaseOrder } from "../base/release-order.js";
 
 /** The type of a value that the replaced libraries declare in different ways, or by a package that fencelock can't import. */
 // biome-ignore lint/suspicious/noExplicitAny: no other type fits the code that was written for each of those declarations.
@@ -66,6 +67,13 @@ export function tokensOf(leases: readonly Lease[]): string {
     return tokens.length === 1 ? (tokens[0] as string) : [...new Set(tokens)].join(",");
 }
 
+/** Pairs each name with its token, in the order in which to release them. `tokens` is as for {@link actByTokens}. @internal */
+export function withTokens(names: readonly string[], tokens: string): readonly { name: string; token: string }[] {
+    const value = String(tokens);
+    const each = value.startsWith(TOKEN_PREFIX) ? value.split(",") : [];
+    return inReleaseOrder(names.map((name, at) => ({ name, token: each[at] ?? value })));
+}
+
 /**
  * Acts on locks by their tokens, as `Client.tokenAction` does.
  *
@@ -81,16 +89,16 @@ export async function actByTokens(
     outage: number,
     time = 0,
 ): Promise<number[]> {
-    const value = String(tokens);
-    const each = value.startsWith(TOKEN_PREFIX) ? value.split(",") : [];
     const expiry = Math.max(time, MIN_TTL);
-    const calls = names.map((name, at) => client.tokenAction(name, each[at] ?? value, action, expiry, outage));
+    const calls = withTokens(names, tokens).map(({ name, token }) =>
+        client.tokenAction(name, token, action, expiry, outage),
+    );
     return (await Promise.all(calls)).filter((safe) => safe !== false);
 }
 
 /** Releases leases, and returns how many were still held. @internal */
 export async function releaseAll(leases: readonly Lease[]): Promise<number> {
-    const held = await Promise.all(leases.map(releaseOne));
+    const held = await Promise.all(inReleaseOrder(leases).map(releaseOne));
     return held.filter(Boolean).length;
 }
 

@@ -6,7 +6,7 @@ import type { Lease } from "../api/lease.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import type { AnyClient } from "./clients.js";
 import { closeSignalOf } from "./closing.js";
-import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
+import { actByTokens, checkExpiry, storesTokens, UNLIMITED_WAIT_MS, withTokens } from "./common.js";
 import { type Caller, checkWrappers } from "./wrappers.js";
 
 /** @internal */
@@ -19,6 +19,9 @@ export interface Timing {
 
 /** @internal */
 export const DEFAULTS = { driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100 };
+
+/** The shortest expiry in ms that is set before all resources are known to be held. A shorter one might end before it is undone. */
+const MIN_UNDOABLE_MS = 1000;
 
 /** Returns the defaults, each replaced by the given setting if that is a number. @internal */
 export function withNumbers<T extends object>(defaults: T, given: object | null | undefined): T {
@@ -101,7 +104,7 @@ export async function acquireAll(
 }
 
 /**
- * Sets the expiry of all resources. As in redlock, none is changed if one is lost.
+ * Sets the expiry of all resources. As in redlock, none keeps the new expiry if one is lost.
  *
  * @returns For how many ms from the start of the call all are certainly held; `false` if one is not held.
  * @internal
@@ -117,6 +120,10 @@ export async function extendAll(
 ): Promise<number | false> {
     checkExpiry(duration);
     closed?.throwIfAborted();
+    // Only Redis can shorten an expiry again.
+    if (names.length > 1 && action === TokenAction.SET && duration >= MIN_UNDOABLE_MS && storesTokens(client)) {
+        return await extendOrUndo(client, names, value, duration, outage);
+    }
     if (
         names.length > 1 &&
         (await actByTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length
@@ -125,6 +132,35 @@ export async function extendAll(
     }
     const held = await actByTokens(client, names, value, action, outage, duration);
     return held.length === names.length && Math.min(...held);
+}
+
+/** Reads and sets each expiry in one round trip. If a resource is lost, a second one restores the expiries of the others. */
+async function extendOrUndo(
+    client: Client,
+    names: string[],
+    value: string,
+    duration: number,
+    outage: number,
+): Promise<number | false> {
+    const start = Date.now();
+    const changes = await Promise.all(
+        withTokens(names, value).map(async ({ name, token }) => {
+            const act = (action: TokenAction, time: number) => client.tokenAction(name, token, action, time, outage);
+            const [before, after] = await Promise.all([
+                act(TokenAction.CHECK, duration),
+                act(TokenAction.SET, duration),
+            ]);
+            return { act, before, after };
+        }),
+    );
+    const held = changes.map(({ after }) => after).filter((safe) => safe !== false);
+    if (held.length === names.length) {
+        return Math.min(...held);
+    }
+    // The engine's time allows for drift, and the server's does not.
+    const left = (safe: number) => Math.max(Math.ceil(safe / (1 - DEFAULTS.driftFactor)) - (Date.now() - start), 1);
+    await Promise.allSettled(changes.map(({ act, before }) => before !== false && act(TokenAction.SET, left(before))));
+    return false;
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */

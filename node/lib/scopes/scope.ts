@@ -4,6 +4,7 @@ import { inspect } from "node:util";
 import type { Lease } from "../api/lease.js";
 import type { Lock } from "../api/lock.js";
 import { LockLostError, lossWithCause } from "../base/error.js";
+import { inReleaseOrder } from "../base/release-order.js";
 import { warn } from "../engine/log.js";
 import { awaitingFunctions } from "./async-stack.js";
 
@@ -16,6 +17,8 @@ interface Scope {
     readonly run: <T>(body: Body<T>, lease: Lease) => Promise<T>;
     /** The running body's lease. A body that only waits for the loss would otherwise be garbage-collected with its lease. */
     lease: Lease | undefined;
+    /** The further leases of a body that holds several locks. */
+    others: readonly Lease[] | undefined;
 }
 
 /** How many scopes are kept for reuse, as V8 is slow to make a function with a computed name. */
@@ -34,7 +37,7 @@ function createScope(): Scope {
     const name = `fencelock-using-${shared[LAST_SCOPE]}`;
     // The `await` puts the function on the async stack.
     const { [name]: run } = { [name]: async <T>(body: Body<T>, lease: Lease) => await body(lease) };
-    const scope = { name, run: run as Scope["run"], lease: undefined };
+    const scope = { name, run: run as Scope["run"], lease: undefined, others: undefined };
     scopesByName.set(name, scope);
     return scope;
 }
@@ -55,11 +58,11 @@ function enterScope(lease: Lease): Scope {
     return scope;
 }
 
-function leaveScope(scope: Scope, lease: Lease): void {
+function leaveScope(scope: Scope, lease: Lease, isLost = lease.loss !== undefined): void {
     scope.lease = undefined;
     countBodies(lease.lock, -1);
     // After a loss the body may still run under the scope's name, and would pass for the scope's next body.
-    if (lease.loss === undefined && idleScopes.length < MAX_IDLE_SCOPES) {
+    if (!isLost && idleScopes.length < MAX_IDLE_SCOPES) {
         idleScopes.push(scope);
     } else {
         scopesByName.delete(scope.name);
@@ -86,12 +89,7 @@ export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
         if (loss === undefined) {
             throw error;
         }
-        work?.catch((late) => late !== error && logLateError(lease, late));
-        if (error === lease.loss) {
-            // `loss` was created in this call, so its stack shows the caller. The stack of `lease.loss` does not.
-            throw loss;
-        }
-        throw isLossOf(error, lease) ? error : lossWithCause(loss, error);
+        throw errorAfterLoss(lease, loss, error, work);
     }
     leaveScope(scope, lease);
     const loss = await lease.end();
@@ -99,6 +97,83 @@ export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
         throw loss;
     }
     return outcome;
+}
+
+/** Like `runBody` for one or more leases, whose releases are sent together. @internal */
+export async function runBodyWithAll<T>(given: Lease[], body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T> {
+    // The body may change its array.
+    const leases = [...given];
+    const first = leases[0] as Lease;
+    const scope = enterScopeOfAll(leases);
+    let work: Promise<T> | undefined;
+    let outcome: T;
+    try {
+        outcome = await new Promise<T>((resolve, reject) => {
+            for (const lease of leases) {
+                lease.check();
+                lease.onLost(reject);
+            }
+            work = scope.run(() => body(given), first);
+            work.then(resolve, reject);
+        });
+    } catch (error) {
+        leaveScopeOfAll(scope, leases);
+        // After a loss the body may still run. As in nested scopes, it keeps the locks after the lost one until it ends.
+        const lostAt = leases.findIndex(({ loss }) => loss !== undefined && loss === error);
+        if (work !== undefined && lostAt >= 0) {
+            const kept = leases.splice(lostAt + 1);
+            work.finally(() => endAll(kept)).catch(() => undefined);
+        }
+        const lost = await endAll(leases);
+        throw lost === undefined ? error : errorAfterLoss(lost.lease, lost.loss, error, work);
+    }
+    leaveScopeOfAll(scope, leases);
+    const lost = await endAll(leases);
+    if (lost !== undefined) {
+        throw lost.loss;
+    }
+    return outcome;
+}
+
+function enterScopeOfAll(leases: readonly Lease[]): Scope {
+    const scope = enterScope(leases[0] as Lease);
+    scope.others = leases.slice(1);
+    for (const { lock } of scope.others) {
+        countBodies(lock, 1);
+    }
+    return scope;
+}
+
+function leaveScopeOfAll(scope: Scope, leases: readonly Lease[]): void {
+    for (const { lock } of scope.others ?? []) {
+        countBodies(lock, -1);
+    }
+    scope.others = undefined;
+    const isLost = leases.some(({ loss }) => loss !== undefined);
+    leaveScope(scope, leases[0] as Lease, isLost);
+}
+
+/** Ends the leases together. Returns the first that was lost, with its error. */
+async function endAll(leases: readonly Lease[]): Promise<{ lease: Lease; loss: LockLostError } | undefined> {
+    const ends = inReleaseOrder(leases).map(async (lease) => [lease, await lease.end()] as const);
+    const losses = new Map(await Promise.all(ends));
+    const lease = leases.find((one) => losses.get(one) !== undefined);
+    return lease && { lease, loss: losses.get(lease) as LockLostError };
+}
+
+/** Returns what a `using` throws if it has ended with `error`, and its release has found `loss`. */
+function errorAfterLoss(
+    lease: Lease,
+    loss: LockLostError,
+    error: unknown,
+    work: Promise<unknown> | undefined,
+): unknown {
+    work?.catch((late) => late !== error && logLateError(lease, late));
+    if (error === lease.loss) {
+        // `loss` was created in the `using`, so its stack shows the caller. The stack of `lease.loss` does not.
+        return loss;
+    }
+    return isLossOf(error, lease) ? error : lossWithCause(loss, error);
 }
 
 function isLossOf(error: unknown, { name }: Lease): boolean {
@@ -123,7 +198,7 @@ export function isHeldByAnyBody(locks: readonly Lock[]): boolean {
 /** Returns the locks that are held by the bodies that await the running function. @internal */
 export function locksOfAwaitingBodies(): Lock[] {
     return awaitingFunctions().flatMap((name) => {
-        const lease = scopesByName.get(name)?.lease;
-        return lease?.isHeld() ? [lease.lock] : [];
+        const { lease, others = [] } = scopesByName.get(name) ?? {};
+        return [lease, ...others].flatMap((one) => (one?.isHeld() ? [one.lock] : []));
     });
 }
