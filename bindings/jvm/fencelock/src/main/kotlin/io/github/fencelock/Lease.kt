@@ -144,10 +144,21 @@ public class Lease internal constructor(
         try {
             awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true))
         } catch (unconfirmed: UnavailableException) {
-            val fields = mapOf("lock" to name, "fence" to fence)
-            // The engine warns of this, and combines the warnings of an outage.
-            writeLog(System.Logger.Level.DEBUG, "a scope's release failed: ${unconfirmed.message}", fields)
+            logUnconfirmed(unconfirmed)
         }
+    }
+
+    /** Starts [close] without blocking. The future's value is the error of the release, or null. */
+    internal fun beginClose(): CompletableFuture<Throwable?> {
+        val begun = runCatching { if (state.handle == 0L) null else beginRelease(false, isScopeEnd = true) }
+        val callId = begun.getOrNull() ?: return CompletableFuture.completedFuture(begun.exceptionOrNull())
+        return client.events.outcome(callId).thenApply { it.failure }
+    }
+
+    internal fun logUnconfirmed(failure: UnavailableException) {
+        val fields = mapOf("lock" to name, "fence" to fence)
+        // The engine warns of this, and combines the warnings of an outage.
+        writeLog(System.Logger.Level.DEBUG, "a scope's release failed: ${failure.message}", fields)
     }
 
     /**

@@ -2,16 +2,24 @@ package io.github.fencelock
 
 import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.NonCancellable
+import kotlinx.coroutines.cancel
+import kotlinx.coroutines.coroutineScope
+import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.flow
+import kotlinx.coroutines.future.await
+import kotlinx.coroutines.isActive
 import kotlinx.coroutines.runInterruptible
+import kotlinx.coroutines.withContext
 import java.time.Duration
 import java.util.Optional
+import java.util.concurrent.CompletableFuture
 import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
 
 /**
- * Several locks that are held together: all or none. [Client.lockAll] makes it.
+ * Up to 10,000 locks that are held together: all or none. [Client.lockAll] makes it.
  *
  * In Kotlin, the functions suspend, and those that end in `Blocking` block. In Java, the blocking ones have the names
  * without `Blocking`.
@@ -43,9 +51,19 @@ public class Locks internal constructor(private val locks: List<Lock>) {
         action: suspend (List<Lease>) -> T,
     ): T {
         val leases = acquire(timeout)
-        suspend fun runFrom(from: Int): T =
-            if (from == leases.size) action(leases) else locks[from].runWithLease(leases[from]) { runFrom(from + 1) }
-        return runFrom(0)
+        val result = runCatching {
+            coroutineScope {
+                leases.forEach { it.addLossListener { cancel("the lock was lost") } }
+                action(leases)
+            }
+        }
+        val failure = result.exceptionOrNull()
+        val shouldReportLoss =
+            failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
+        val errors = withContext(NonCancellable) { leases.beginClose().map { it.await() } }
+        // Throwing for an unconfirmed release would make the caller repeat work that has succeeded.
+        if (shouldReportLoss) errors.findLast { it is LockLostException }?.let { throw it }
+        return result.getOrThrow()
     }
 
     /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
@@ -68,16 +86,29 @@ public class Locks internal constructor(private val locks: List<Lock>) {
     override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
 }
 
-/** The leases of several locks, in the order of the locks. Closing this list releases each. */
+/** The leases of several locks, in the order of the locks. Closing this list releases them together. */
 public class Leases internal constructor(private val leases: List<Lease>) :
     List<Lease> by leases,
     AutoCloseable {
     /** Releases all leases that were not released before. Errors are thrown after the last release. */
     override fun close() {
-        val failures = leases.mapNotNull { runCatching(it::close).exceptionOrNull() }
+        // A single release is faster on the thread's own connection.
+        if (size == 1) return leases[0].close()
+        val failures = leases.zip(beginClose()).mapNotNull { (lease, release) ->
+            val failure = release.join()
+            if (failure is UnavailableException) lease.logUnconfirmed(failure)
+            failure.takeUnless { it is UnavailableException }
+        }
         val first = failures.firstOrNull() ?: return
         failures.drop(1).forEach(first::addSuppressed)
         throw first
+    }
+
+    /** Starts every release, and returns the results of [Lease.beginClose] in the order of the leases. */
+    internal fun beginClose(): List<CompletableFuture<Throwable?>> {
+        // A waiting set queues at its first name. If that comes last, it finds the others free.
+        val releases = leases.sortedByDescending { it.name }.associateWith { it.beginClose() }
+        return leases.map(releases::getValue)
     }
 
     override fun toString(): String = leases.toString()

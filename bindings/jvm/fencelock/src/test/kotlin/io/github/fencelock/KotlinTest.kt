@@ -72,6 +72,23 @@ class KotlinTest {
     }
 
     @Test
+    fun `a loss cancels the action of the largest set, and the other locks are released`() {
+        Fencelock.connectBlocking("memory:").use { memory ->
+            val locks = memory.lockAll(List(10_000) { memory.lock("set-$it").ttl(5.minutes) })
+            val loss = assertThrows(LockLostException::class.java) {
+                runBlocking {
+                    locks.withLocks {
+                        memory.forceRelease("set-5000")
+                        awaitCancellation()
+                    }
+                }
+            }
+            assertTrue("set-5000" in loss.message.orEmpty())
+            locks.tryAcquireBlocking().get().close()
+        }
+    }
+
+    @Test
     fun `combining locks does not change other locks with the same options`() = runBlocking<Unit> {
         client.lockAll(client.lock("a"), client.lock("b")).withLocks {}
         client.lock("a").withLock { assertTrue(client.inspect("b").holders.isEmpty()) }
