@@ -195,6 +195,17 @@ class TestFencelock < Minitest::Test
     assert_equal :max_hold, assert_raises(Fencelock::LockLostError) { lease.release }.reason
   end
 
+  def test_a_failed_release_of_a_set_hides_no_loss_and_stops_no_other
+    all = @client.lock_all(%w[a b c d].map { |name| @client.lock(name, ttl: 600) })
+    assert_raises(Fencelock::LockLostError) do
+      all.synchronize do |_, second|
+        second.release
+        @client.force_release("c")
+      end
+    end
+    assert_empty(%w[a b c d].flat_map { |name| @client.inspect_lock(name).holders })
+  end
+
   def test_break_does_not_hide_a_loss
     {"a" => lock, "b" => @client.lock_all(lock, @client.lock("b"))}.each do |name, scope|
       assert_raises(Fencelock::LockLostError) do

@@ -178,6 +178,16 @@ module Fencelock
     # @api private
     def leave = finish(:fencelock_leave_or_begin)
 
+    # Starts {#leave} without blocking. Returns a lambda that waits for its end, and returns its error or nil.
+    # @api private
+    def begin_leave
+      number = begin_release(:fencelock_leave_or_begin, 0)
+      -> { number && note_failure(@client.events.await_call(number).failure) }
+    rescue Error => e
+      note_failure(e)
+      -> { e }
+    end
+
     # Releases the lock without waiting for the server's response. It does nothing if the lease was released.
     # @api private
     def release_nowait
@@ -208,8 +218,13 @@ module Fencelock
 
     def released_before = Error.of(FencelockCalls.released_before(@name))
 
+    def note_failure(failure)
+      @loss_report&.finish(failure.reason) if failure.is_a?(LockLostError)
+      failure
+    end
+
     def finish(function)
-      number = begin_release(function) or return
+      number = begin_release(function, 1) or return
       failure = @client.events.await_call(number).failure
       raise failure if failure
     rescue LockLostError => e
@@ -224,7 +239,7 @@ module Fencelock
     end
 
     # Starts a release. Returns the number of the call to wait for, or nil if the release is already complete.
-    def begin_release(function)
+    def begin_release(function, may_block)
       # An asynchronous exception must not arrive between taking the handle and freeing it.
       Thread.handle_interrupt(UNINTERRUPTED) do
         raise released_before unless @handle_box.first
@@ -236,7 +251,7 @@ module Fencelock
         ObjectSpace.undefine_finalizer(self) unless frozen?
         stop_watching
         results = Native.results
-        status = Native.public_send(function, handle, 1, number, results.done, results.error)
+        status = Native.public_send(function, handle, may_block, number, results.done, results.error)
         @lost_reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?
         Native.fencelock_lease_free(handle)
         raise Fencelock.take_error(results.error) unless status.zero?

@@ -111,6 +111,19 @@ module Fencelock
 
     def inspect = "#<Fencelock::Lock #{@name.inspect}>"
 
+    # Acquires the lock, and appends the lease to `leases`. A return value could be lost to an asynchronous exception,
+    # but the caller's `ensure` always finds the array.
+    # @api private
+    def acquire_into(leases, timeout)
+      return acquire_untraced(leases, timeout) unless Spans.wanted?
+
+      acquire = lambda do
+        acquire_untraced(leases, timeout)
+        leases.first
+      end
+      Spans.around(@name, @options.group, !TRY.equal?(timeout) && millis(timeout).positive?, acquire)
+    end
+
     protected
 
     # @api private
@@ -138,18 +151,6 @@ module Fencelock
       lease.leave
     rescue UnavailableError
       # Raising for an unconfirmed release would make the caller repeat work that has succeeded.
-    end
-
-    # Acquires the lock, and appends the lease to `leases`. A return value could be lost to an asynchronous exception,
-    # but the caller's `ensure` always finds the array.
-    def acquire_into(leases, timeout)
-      return acquire_untraced(leases, timeout) unless Spans.wanted?
-
-      acquire = lambda do
-        acquire_untraced(leases, timeout)
-        leases.first
-      end
-      Spans.around(@name, @options.group, !TRY.equal?(timeout) && millis(timeout).positive?, acquire)
     end
 
     def acquire_untraced(leases, timeout)

@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Several locks that are held together: all or none. {Client#lock_all} makes it.
+  # Up to 10,000 locks that are held together: all or none. {Client#lock_all} makes it.
   class Locks
     # @api private
     def initialize(locks)
@@ -19,17 +19,15 @@ module Fencelock
     # `timeout` is the longest wait for all locks together, in seconds. The errors are those of {Lock#synchronize}. They
     # name the lock that was unavailable, and no lock is held afterwards.
     def synchronize(timeout: nil)
-      @first.synchronize(timeout:) do |first|
-        others = []
-        begin
-          collect_other_leases(first, others)
-          result = Fencelock.checking_early_exit(others) { yield(first, *others) }
-          others.each(&:leave)
-          result
-        ensure
-          others.each(&:release_nowait)
-        end
-      end
+      leases = []
+      @first.acquire_into(leases, timeout)
+      collect_other_leases(leases.first, leases)
+      result = Fencelock.checking_early_exit(leases) { yield(*leases) }
+      leave_all(leases)
+      result
+    ensure
+      # This only releases if the block was left early.
+      Thread.handle_interrupt(UNINTERRUPTED) { in_release_order(leases).each(&:release_nowait) } if leases
     end
 
     # Acquires all locks, and waits in the queue of each that is taken. Returns the leases, and the caller must release
@@ -42,6 +40,17 @@ module Fencelock
     def inspect = "#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>"
 
     private
+
+    # Sends the releases together, and raises only after the last response. No other error may hide a loss.
+    def leave_all(leases)
+      waits = in_release_order(leases).to_h { |lease| [lease, lease.begin_leave] }
+      # Raising for an unconfirmed release would make the caller repeat work that has succeeded.
+      failures = leases.filter_map { |lease| waits[lease].call }.grep_v(UnavailableError)
+      raise failures.grep(LockLostError).first || failures.first unless failures.empty?
+    end
+
+    # A waiting set queues at its first name. If that comes last, it finds the others free.
+    def in_release_order(leases) = leases.sort_by(&:name).reverse
 
     def all_leases(first) = [first].tap { |leases| collect_other_leases(first, leases) }
 
