@@ -176,6 +176,10 @@ func (c *Client) releaseLate(overdue *engine.Overdue) {
 
 // anyOf lists the locks' names for an error message.
 func anyOf(locks []engine.Lock) string {
+	const maxListed = 100
+	if len(locks) > maxListed {
+		return fmt.Sprintf("%s or one of %d more", anyOf(locks[:maxListed]), len(locks)-maxListed)
+	}
 	names := make([]string, len(locks))
 	for i, lock := range locks {
 		names[i] = strconv.Quote(lock.Name)

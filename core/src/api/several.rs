@@ -14,7 +14,7 @@ use crate::base::error::Result;
 
 impl Client {
     /// Describes several locks that are held together: all of them, or none. They may be of any
-    /// kind, and of several clients.
+    /// kind, and of several clients. The limit is 10,000 locks.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -27,7 +27,8 @@ impl Client {
     /// ```
     ///
     /// Callers of `lock_all` can't deadlock, as each acquires the locks in the order of their
-    /// names. Each lease is released or lost by itself.
+    /// names. Each lease is released or lost by itself. Dropping the `Vec` sends all releases
+    /// together, without waiting for their responses.
     pub fn lock_all(&self, locks: impl IntoIterator<Item = Lock>) -> Locks {
         let mut locks = locks.into_iter();
         Locks(locks.next().map(|first| first.and(locks)))
