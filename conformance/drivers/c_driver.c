@@ -189,6 +189,31 @@ static int32_t acquire(const struct request *request, struct text *out, fenceloc
   return status;
 }
 
+static int32_t set_section(const struct request *request, struct text *out,
+                           fencelock_error **error) {
+  fencelock_client *client = get(&clients, value(request, "client"), 0);
+  fencelock_options *all = build_options(request), *each = build_options(request);
+  fencelock_lease *first = NULL, *other = NULL;
+  char name[256];
+  for (unsigned at = 1; at < number(request, "n"); at++) {
+    snprintf(name, sizeof name, "%s%u", value(request, "name"), at);
+    fencelock_options_add_lock(all, client, name, strlen(name), each, NULL);
+  }
+  snprintf(name, sizeof name, "%s0", value(request, "name"));
+  int32_t status =
+      fencelock_acquire(client, name, strlen(name), FENCELOCK_FOREVER, all, &first, error);
+  fencelock_options_free(each);
+  fencelock_options_free(all);
+  if (status == FENCELOCK_OK) {
+    while (fencelock_lease_next(first, &other, NULL) == FENCELOCK_OK && other != NULL) {
+      fencelock_lease_free(other);
+    }
+    fencelock_lease_free(first);
+    append(out, "ok");
+  }
+  return status;
+}
+
 static int32_t together(const struct request *request, struct text *out, fencelock_error **error) {
   const struct field *name = field(request, "name"), *with = field(request, "with");
   fencelock_client *client = get(&clients, value(request, "client"), 0);
@@ -558,6 +583,8 @@ static void execute(const struct request *request, struct text *out) {
   } else if (strcmp(op, "acquire") == 0 || strcmp(op, "try") == 0 || strcmp(op, "adopt") == 0 ||
              strcmp(op, "campaign") == 0) {
     status = acquire(request, out, &error);
+  } else if (strcmp(op, "set_section") == 0) {
+    status = set_section(request, out, &error);
   } else if (strcmp(op, "together") == 0) {
     status = together(request, out, &error);
   } else if (strcmp(op, "once") == 0) {

@@ -172,6 +172,11 @@ const OPERATIONS = {
         storeLease(args.other, other);
         return ok({ waited: waited(lease) });
     },
+    async set_section(args) {
+        const locks = Array.from({ length: Number(args.n) }, (_, at) => buildLock({ ...args, name: args.name + at }));
+        const all = clients.get(args.client).lockAll(locks);
+        return await all.using(() => ok());
+    },
     async once({ client, name, tick, every, ttl, timeout, lease: number }) {
         const job = async ({ fence }) => {
             const failed = await new Promise((end) => {

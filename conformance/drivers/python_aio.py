@@ -153,6 +153,13 @@ async def together(args: Fields) -> str:
     return ok(waited=waited(leases[args["lease"]]))
 
 
+async def set_section(args: Fields) -> str:
+    locks = (build_lock(args | {"name": f"{args['name']}{at}"}) for at in range(int(args["n"])))
+    held = await clients[args["client"]].lock_all(locks).acquire()
+    await held.release()
+    return ok()
+
+
 async def once(args: Fields) -> str:
     number = args["lease"]
 
@@ -386,7 +393,7 @@ OPERATIONS: dict[str, Operation] = {
         operation.__name__: operation
         for operation in [
             *(hello, connect, close, acquire, cancel, held, check, renew, release, leave, drop),
-            *(inspect, force_release, sections, block, fork, together, once, finish),
+            *(inspect, force_release, sections, block, fork, together, set_section, once, finish),
             *(measure, measurements),
             *(detach, adopt, campaign, watch, changed),
             *(fenced, open_file, read_file, replace_file),

@@ -165,6 +165,12 @@ def together(args: Fields) -> str:
     return ok(waited=waited(leases[args["lease"]]))
 
 
+def set_section(args: Fields) -> str:
+    locks = (build_lock(args | {"name": f"{args['name']}{at}"}) for at in range(int(args["n"])))
+    with clients[args["client"]].lock_all(locks):
+        return ok()
+
+
 def once(args: Fields) -> str:
     number = args["lease"]
 
@@ -402,7 +408,7 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
         for operation in [
             *(connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, read_files, fork, in_child),
-            *(together, once, finish),
+            *(together, set_section, once, finish),
             *(measure, measurements),
             *(detach, adopt, campaign, watch, changed),
             *(fenced, open_file, read_file, replace_file),

@@ -124,6 +124,11 @@ class Request
     nil
   end
 
+  def set_section
+    locks = Array.new(Integer(@args[:n])) { |at| client.lock("#{@args[:name]}#{at}", ttl: seconds(:ttl)) }
+    client.lock_all(locks).synchronize { nil }
+  end
+
   def once
     number = @args[:lease]
     job = lambda do |lease|

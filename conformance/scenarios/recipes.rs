@@ -2,6 +2,7 @@
 
 use fencelock::ErrorKind;
 use fencelock_conformance::backend::Backend;
+use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 
@@ -14,6 +15,12 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("opposite_lock_orders_do_not_deadlock", opposite_lock_orders_do_not_deadlock)
         .also_in_memory(),
     Scenario::solo("one_lock_twice_is_refused", one_lock_twice_is_refused).also_in_memory(),
+    Scenario::solo("a_set_costs_two_round_trips", a_set_costs_two_round_trips)
+        .not_for(&["last-release"])
+        .on(Backend::Redis),
+    Scenario::solo("a_set_has_up_to_10_000_locks", a_set_has_up_to_10_000_locks)
+        .not_for(&["last-release"])
+        .on(Backend::Redis),
     Scenario::pair("a_job_runs_once", a_job_runs_once).also_in_memory().not_on(Backend::ZooKeeper),
     Scenario::pair("a_job_that_fails_runs_elsewhere", a_job_that_fails_runs_elsewhere)
         .also_in_memory()
@@ -68,6 +75,45 @@ fn both_locks_or_none(stage: &Stage) {
     }
     stage.await_free("x");
     stage.await_free("y");
+}
+
+/// Waits until exactly `taken` locks of a set of `size` are taken.
+#[track_caller]
+fn await_taken(stage: &Stage, stem: &str, size: usize, taken: usize) {
+    let names: Vec<_> = (0..size).map(|at| format!("{stem}{at}")).collect();
+    let command: Vec<_> = ["EXISTS"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    eventually(&format!("{taken} of {size} locks are taken"), || {
+        (stage.redis::<usize>(&command) == taken).then_some(())
+    });
+}
+
+/// All locks are taken before the first reply arrives, and all are free before the second one does.
+fn a_set_costs_two_round_trips(stage: &Stage) {
+    const SIZE: usize = 10;
+    let proxy = Proxy::start(stage.server.port());
+    let party = stage.party_at(0, &proxy.url());
+    party.acquire("{set}warm").start_set_section(SIZE)().unwrap();
+    await_taken(stage, "{set}warm", SIZE, 0);
+
+    let grant = proxy.hold_replies("{set}x");
+    let outcome = party.acquire("{set}x").start_set_section(SIZE);
+    grant.await_caught();
+    await_taken(stage, "{set}x", SIZE, SIZE);
+    let releases = proxy.hold_replies("{set}x");
+    grant.forward();
+    await_taken(stage, "{set}x", SIZE, 0);
+    releases.forward();
+    outcome().unwrap();
+}
+
+fn a_set_has_up_to_10_000_locks(stage: &Stage) {
+    const LIMIT: usize = 10_000;
+    let party = stage.party(0);
+    party.acquire("x").start_set_section(LIMIT)().unwrap();
+    await_taken(stage, "x", LIMIT, 0);
+    let error = party.acquire("x").start_set_section(LIMIT + 1)().unwrap_err();
+    assert_error(&error, ErrorKind::InvalidArgument);
+    assert!(error.message().contains("10,000"), "{error:?}");
 }
 
 fn opposite_lock_orders_do_not_deadlock(stage: &Stage) {

@@ -272,6 +272,13 @@ impl AcquireBuilder {
         PendingAcquireBoth { party: self.party, locks: [self.lock, other.to_owned()], ids, request }
     }
 
+    /// Starts to acquire and release a set of `n` locks, named as this one with a number from 0 on.
+    /// Returns a function that waits for the result.
+    pub fn start_set_section(self, n: usize) -> impl FnOnce() -> Result<(), DriverError> {
+        let request = self.party.driver.send("set_section", &self.to_fields().with("n", n));
+        move || self.party.driver.response(request).map(drop)
+    }
+
     /// Starts a job that runs once per tick, named after the lock.
     pub fn once(self, tick: &str) -> OnceCall {
         self.with("tick", tick).start_job()

@@ -109,7 +109,7 @@ impl Conditions {
     }
 }
 
-/// A one-time fault that is triggered by a request containing a text.
+/// A fault that is triggered by a request containing a text.
 #[derive(Clone, Debug)]
 pub struct Rule {
     text: Vec<u8>,
@@ -121,6 +121,7 @@ pub struct Rule {
 enum Action {
     Hold,
     HoldReply,
+    HoldReplies,
     CutReply,
     RepeatReply,
     StrayReply,
@@ -143,10 +144,14 @@ impl Rule {
         self.progress.1.notify_all();
     }
 
-    /// Blocks the connection until the scenario releases the rule.
+    /// Blocks the connection until the scenario releases the rule, unless it has already done so.
     fn hold(&self) {
-        self.set(Progress::Caught);
-        drop(self.progress.1.wait_while(self.progress(), |now| *now != Progress::Done));
+        let mut progress = self.progress();
+        if *progress == Progress::Armed {
+            *progress = Progress::Caught;
+            self.progress.1.notify_all();
+        }
+        drop(self.progress.1.wait_while(progress, |now| *now != Progress::Done));
     }
 
     fn wait(&self, until: Progress) {
@@ -214,6 +219,12 @@ impl Proxy {
     /// Lets the next request that contains this text reach the server, and holds the reply back.
     pub fn hold_reply(&self, text: &str) -> Rule {
         self.arm(text, Action::HoldReply)
+    }
+
+    /// As [`hold_reply`](Self::hold_reply), for every such request until the rule is forwarded. So a
+    /// retry on another connection gets no reply either.
+    pub fn hold_replies(&self, text: &str) -> Rule {
+        self.arm(text, Action::HoldReplies)
     }
 
     /// Lets the next request that contains this text reach the server, and cuts the connection
@@ -333,12 +344,14 @@ impl Proxy {
     }
 }
 
-/// Removes and returns the first rule that matches this chunk.
+/// Returns the first rule that matches this chunk, and removes it if it applies only once.
 fn take_rule(rules: &Mutex<Vec<Rule>>, chunk: &[u8]) -> Option<Rule> {
     let mut rules = lock_mutex(rules);
+    rules.retain(|rule| rule.action != Action::HoldReplies || *rule.progress() != Progress::Done);
     let is_match = |rule: &Rule| chunk.windows(rule.text.len()).any(|part| part == rule.text);
     let index = rules.iter().position(is_match)?;
-    Some(rules.remove(index))
+    let repeats = rules[index].action == Action::HoldReplies;
+    Some(if repeats { rules[index].clone() } else { rules.remove(index) })
 }
 
 /// Removes the messages about grants from a chunk. They are small and written in one call, so none
@@ -438,11 +451,11 @@ fn serve(
             let chunk = kept;
             let Some(rule) = lock_mutex(&reply_rule).take() else { return Some(chunk) };
             match rule.action {
-                Action::Hold | Action::HoldReply => rule.hold(),
+                Action::Hold | Action::HoldReply | Action::HoldReplies => rule.hold(),
                 _ => rule.set(Progress::Done),
             }
             match rule.action {
-                Action::Hold | Action::HoldReply => Some(chunk),
+                Action::Hold | Action::HoldReply | Action::HoldReplies => Some(chunk),
                 Action::CutReply => None,
                 Action::RepeatReply => Some(chunk.repeat(2)),
                 Action::StrayReply => Some([b"+OK\r\n", &chunk[..]].concat()),

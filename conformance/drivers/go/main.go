@@ -208,6 +208,34 @@ func (r request) together() (string, error) {
 	return r.storeLease(both[0], "lease"), nil
 }
 
+func (r request) setSection() error {
+	count, err := strconv.Atoi(r.args["n"])
+	if err != nil {
+		return err
+	}
+	names := make([]string, count)
+	for i := range names {
+		names[i] = r.args["name"] + strconv.Itoa(i)
+	}
+	held, err := r.client().LockAll(r.ctx, names, r.options()...)
+	results := make(chan error, len(held))
+	// With the C library, each concurrent call may take a thread.
+	running := make(chan struct{}, 64)
+	for _, lease := range held {
+		running <- struct{}{}
+		go func() {
+			results <- lease.Unlock(r.ctx)
+			<-running
+		}()
+	}
+	for range held {
+		if failure := <-results; failure != nil {
+			err = failure
+		}
+	}
+	return err
+}
+
 func (r request) once() (string, error) {
 	job := func(_ context.Context, lease *fencelock.Lease) error {
 		end := make(chan bool)
@@ -280,6 +308,8 @@ func (r request) execute() (string, error) {
 		return r.fenced()
 	case "open_file", "read_file", "replace_file":
 		return r.onFile()
+	case "set_section":
+		return "", r.setSection()
 	case "together":
 		return r.together()
 	case "once":

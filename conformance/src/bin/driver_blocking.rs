@@ -132,6 +132,7 @@ impl Driver {
                     lease.map(|lease| move |path: &str| lease.fenced_file(path)),
                 )
             }
+            "set_section" => self.set_section(fields),
             "together" => self.together(fields),
             "once" => self.once(fields),
             "finish" => {
@@ -235,6 +236,19 @@ impl Driver {
         for (id, lease) in ["lease", "other"].iter().zip(leases.map_err(|e| to_driver_error(&e))?) {
             self.store_lease(required_text(fields, id)?, lease);
         }
+        Ok(Fields::default())
+    }
+
+    fn set_section(&self, fields: &Fields) -> Response {
+        let mut args = AcquireArgs::read(fields)?;
+        let stem = args.name.clone();
+        let mut locks = Vec::new();
+        for at in 0..fields.number("n").map_err(DriverError::usage)? {
+            args.name = format!("{stem}{at}");
+            locks.push(self.lock(&args)?);
+        }
+        let all = self.client(&args.client)?.lock_all(locks);
+        drop(all.acquire().map_err(|e| to_driver_error(&e))?);
         Ok(Fields::default())
     }
 

@@ -211,6 +211,14 @@ final class Driver {
     storeLease(leases.get(1), args.get("other"));
   }
 
+  private void setSection() throws InterruptedException {
+    Lock[] locks = new Lock[Integer.parseInt(args.get("n"))];
+    for (int at = 0; at < locks.length; at++) {
+      locks[at] = client().lock(args.get("name") + at).ttl(millis("ttl", 0));
+    }
+    client().lockAll(locks).acquire().close();
+  }
+
   private String once() throws Exception {
     String name = args.get("lease");
     Job job =
@@ -270,6 +278,9 @@ final class Driver {
         return taken.map(this::storeLease).orElse("busy=1");
       case "together":
         together();
+        return "";
+      case "set_section":
+        setSection();
         return "";
       case "once":
         return once();
