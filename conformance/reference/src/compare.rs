@@ -106,63 +106,96 @@ fn take_fences(response: &mut Response, notifications: &mut [Notification]) -> V
 /// # Errors
 /// Fails at the first response that differs.
 pub fn compare(backend: &mut impl LockBackend, ops: &[Op]) -> Result<(), Disagreement> {
-    let features = backend.features();
-    let mut oracle = Oracle::new(START_US, features);
+    let mut comparison = Comparison::new(backend.features());
     backend.set_clock(START_US);
-    let mut known = FenceMap::default();
-    let mut trace = String::new();
-    for (number, op) in ops.iter().enumerate() {
-        let to = match op {
-            Op::Clock(by) => Some(oracle.now_us() + by),
-            Op::ToExpiry(by) => oracle.next_expiry().map(|at| at + by),
+    ops.iter().try_for_each(|op| comparison.apply(backend, op)).map_err(Disagreement)
+}
+
+/// The comparison of one lock with its oracle.
+pub(crate) struct Comparison {
+    oracle: Oracle,
+    features: Features,
+    known: FenceMap,
+    trace: String,
+}
+
+impl Comparison {
+    pub(crate) fn new(features: Features) -> Self {
+        let oracle = Oracle::new(START_US, features);
+        Self { oracle, features, known: FenceMap::default(), trace: String::new() }
+    }
+
+    /// By how many µs an operation moves the clock; `None` if it is not about the clock.
+    pub(crate) fn clock_step(&self, op: &Op) -> Option<i64> {
+        match op {
+            Op::Clock(by) => Some(*by),
+            Op::ToExpiry(by) => {
+                Some(self.oracle.next_expiry().map_or(0, |at| at + by - self.oracle.now_us()))
+            }
             _ => None,
-        };
-        if let Some(now_us) = to.filter(|&to| features.clock_steps_back || to > oracle.now_us()) {
-            oracle.set_clock(now_us);
-            backend.set_clock(now_us);
         }
+    }
+
+    /// Updates the bounds for the next fence, and returns the oracle for the next step.
+    pub(crate) fn begin_step(&mut self) -> &mut Oracle {
         // Once the last grant is forgotten, it no longer constrains the next fence.
-        if !oracle.has_record() {
-            known.by_oracle_fence.clear();
-            known.last = 0;
+        if !self.oracle.has_record() {
+            self.known.by_oracle_fence.clear();
+            self.known.last = 0;
         }
-        known.peak_us = known.peak_us.max(oracle.now_us());
-        if matches!(op, Op::Clock(_) | Op::ToExpiry(_)) {
-            let at = oracle.now_us() - START_US;
-            let _ = writeln!(trace, "{number:3}. {op:?}: it is {at} µs");
-            continue;
+        self.known.peak_us = self.known.peak_us.max(self.oracle.now_us());
+        &mut self.oracle
+    }
+
+    pub(crate) fn apply(&mut self, backend: &mut impl LockBackend, op: &Op) -> Result<(), String> {
+        if let Some(by) = self.clock_step(op) {
+            if self.features.clock_steps_back || by > 0 {
+                self.oracle.set_clock(self.oracle.now_us() + by);
+                backend.set_clock(self.oracle.now_us());
+            }
+            let at = self.begin_step().now_us() - START_US;
+            let _ = writeln!(self.trace, "{op:?}: it is {at} µs");
+            return Ok(());
         }
-        let (mut expected, mut expected_notifications) = oracle.step(op);
-        let (mut response, mut notifications) = backend.step(op);
-        let _ = writeln!(
-            trace,
-            "{number:3}. {op:?}\n       -> {expected:?} {expected_notifications:?}"
-        );
-        let shown = format!("{response:?} {notifications:?}");
+        let expected = self.begin_step().step(op);
         if matches!(op, Op::Forget | Op::ForgetRecord) {
-            known = FenceMap::default();
+            self.known = FenceMap::default();
         }
-        let expected_fences = take_fences(&mut expected, &mut expected_notifications);
-        let actual_fences = take_fences(&mut response, &mut notifications);
-        if (&response, &notifications) != (&expected, &expected_notifications) {
-            return Err(Disagreement(format!("{trace}       but {shown}")));
+        self.check(op, expected, backend.step(op))?;
+        // An acquire that leaves the lock free may have recorded an abandoned grant. That shows
+        // only if a foreign client takes the lock with the old record's value, so drop the record.
+        if matches!(op, Op::Acquire(_)) && self.oracle.is_free_after_fixed_expiry() {
+            self.oracle.step(&Op::ForgetRecord);
+            backend.step(&Op::ForgetRecord);
+            self.known = FenceMap::default();
+        }
+        Ok(())
+    }
+
+    /// Compares the oracle's result of a step with the backend's.
+    pub(crate) fn check(
+        &mut self,
+        step: &dyn fmt::Debug,
+        mut expected: (Response, Vec<Notification>),
+        mut actual: (Response, Vec<Notification>),
+    ) -> Result<(), String> {
+        let Self { oracle, features, known, trace } = self;
+        let _ = writeln!(trace, "{step:?}\n    -> {expected:?}");
+        let shown = format!("{actual:?}");
+        let expected_fences = take_fences(&mut expected.0, &mut expected.1);
+        let actual_fences = take_fences(&mut actual.0, &mut actual.1);
+        if actual != expected {
+            return Err(format!("{trace}    but {shown}"));
         }
         for (&oracle_fence, actual) in expected_fences.iter().zip(actual_fences) {
             let problem =
                 known.check_pair(oracle_fence, actual, oracle.now_us(), features.exact_fences);
             if let Some(problem) = problem {
-                return Err(Disagreement(format!("{trace}       but {shown}\n{problem}")));
+                return Err(format!("{trace}    but {shown}\n{problem}"));
             }
         }
-        // An acquire that leaves the lock free may have recorded an abandoned grant. That shows
-        // only if a foreign client takes the lock with the old record's value, so drop the record.
-        if matches!(op, Op::Acquire(_)) && oracle.is_free_after_fixed_expiry() {
-            oracle.step(&Op::ForgetRecord);
-            backend.step(&Op::ForgetRecord);
-            known = FenceMap::default();
-        }
+        Ok(())
     }
-    Ok(())
 }
 
 fn token() -> impl Strategy<Value = Token> {
@@ -186,7 +219,7 @@ fn window() -> impl Strategy<Value = i64> {
     select(vec![3000, 10_000, 30_000])
 }
 
-fn acquire(features: Features) -> impl Strategy<Value = Op> {
+pub(crate) fn acquire_params(features: Features) -> impl Strategy<Value = AcquireParams> {
     let notified_share = if features.polling_waiters { 0.8 } else { 1.0 };
     let params = (
         (token(), ttl(), prop::bool::weighted(0.8), window()),
@@ -200,7 +233,7 @@ fn acquire(features: Features) -> impl Strategy<Value = Op> {
         let client = client_of(token);
         // Shrinking can produce `false` even with a weight of 1.0.
         let is_notified = is_notified || !features.polling_waiters;
-        Op::Acquire(AcquireParams { token, client, ttl, wait, window, ticket, is_notified, label })
+        AcquireParams { token, client, ttl, wait, window, ticket, is_notified, label }
     })
 }
 
@@ -240,6 +273,10 @@ fn fixed_expiry() -> impl Strategy<Value = Op> {
 
 /// Generates random sequences of the operations that a backend supports.
 pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
+    vec(operation(features), 1..100)
+}
+
+pub(crate) fn operation(features: Features) -> impl Strategy<Value = Op> {
     let clock = prop_oneof![
         4 => (0_i64..3000).prop_map(Op::Clock),
         3 => (0_i64..20_000_000).prop_map(Op::Clock),
@@ -259,8 +296,8 @@ pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
     let or_inspect = |known: bool, op: BoxedStrategy<Op>| {
         if known { op } else { Just(Op::Inspect).boxed() }
     };
-    let op = prop_oneof![
-        12 => acquire(features),
+    prop_oneof![
+        12 => acquire_params(features).prop_map(Op::Acquire),
         5 => poll(),
         8 => token().prop_map(Op::Release),
         1 => Just(Op::ForceRelease),
@@ -273,8 +310,7 @@ pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
         1 => or_inspect(features.eviction, evict.boxed()),
         2 => or_inspect(features.foreign_clients, foreign.boxed()),
         12 => or_inspect(features.fixed_expiries, fixed_expiry().boxed()),
-    ];
-    vec(op, 1..100)
+    ]
 }
 
 /// Returns `cases`, or ten times as many if `FENCELOCK_LONG` is set.

@@ -14,6 +14,7 @@ pub mod locks;
 pub mod lua;
 pub mod oracle;
 pub mod scripted;
+pub mod sets;
 pub mod sharing;
 
 pub use embedded::Embedded;

@@ -166,6 +166,8 @@ pub enum Response {
     OtherKind,
     /// The lock is taken, and the caller did not want to wait.
     Busy(HolderState),
+    /// This lock is the first taken one of a set, whose caller did not want to wait.
+    Taken,
     /// The caller is in the queue.
     Queued {
         /// The number of waiters ahead of the caller.

@@ -2,6 +2,7 @@
 //! match.
 
 mod fixed;
+mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,10 +11,18 @@ use crate::locks::{
     Response, Token, TokenStatus,
 };
 use crate::lua::Scripts;
+use crate::sets::SetParams;
 
 /// The lock's key, then its side keys.
 pub const KEYS: [&str; 6] =
     ["lock", "{lock}:fl:f", "{lock}:fl:q", "{lock}:fl:w", "{lock}:fl:h", "{lock}:fl:i"];
+
+/// The keys of each lock that a set can have.
+pub const LOCKS: [[&str; 6]; 3] = [
+    KEYS,
+    ["m", "{m}:fl:f", "{m}:fl:q", "{m}:fl:w", "{m}:fl:h", "{m}:fl:i"],
+    ["n", "{n}:fl:f", "{n}:fl:q", "{n}:fl:w", "{n}:fl:h", "{n}:fl:i"],
+];
 
 const FOREIGN: &str = "foreign";
 
@@ -84,6 +92,8 @@ impl Server for FakeServer {
 pub struct Scripted<S> {
     /// The server that runs the scripts.
     pub server: S,
+    /// The index in [`LOCKS`] of the lock that operations apply to.
+    pub(crate) lock: usize,
     slots: BTreeMap<Token, u16>,
 }
 
@@ -127,21 +137,29 @@ impl Owner {
 impl<S> Scripted<S> {
     /// Creates the lock on a server.
     pub fn new(server: S) -> Self {
-        Self { server, slots: BTreeMap::new() }
+        Self { server, lock: 0, slots: BTreeMap::new() }
+    }
+
+    fn keys(&self) -> [&'static str; 6] {
+        LOCKS[self.lock]
     }
 }
 
 impl<S: Server> Scripted<S> {
     fn script(&mut self, name: &str, args: &[String]) -> Value {
-        let all = KEYS.to_vec();
+        let all = self.keys().to_vec();
         let keys = match name {
             "extend" => all[..2].to_vec(),
-            "extend_shared" => vec![KEYS[0], KEYS[1], KEYS[4], KEYS[5]],
+            "extend_shared" => vec![self.keys()[0], self.keys()[1], self.keys()[4], self.keys()[5]],
             "acquire" | "acquire_fixed" | "expire" | "release" => all[..4].to_vec(),
             _ => all,
         };
+        self.run(name, &keys, args)
+    }
+
+    fn run(&mut self, name: &str, keys: &[&str], args: &[String]) -> Value {
         let sha1 = model::scripts().into_iter().find(|script| script.name == name);
-        self.server.run(sha1.map_or("", |script| script.sha1), &keys, args)
+        self.server.run(sha1.map_or("", |script| script.sha1), keys, args)
     }
 
     fn code(&mut self, name: &str, args: &[String]) -> i64 {
@@ -149,9 +167,7 @@ impl<S: Server> Scripted<S> {
     }
 
     fn acquire(&mut self, params: &AcquireParams) -> Response {
-        let mode = if params.is_notified { "P" } else { "-" };
-        let place = format!("{:?} {mode} {} {}", params.client, params.window, params.ticket);
-        let place = if params.wait { place } else { String::new() };
+        let place = place(params);
         let mut args =
             vec![params.token.text(), params.ttl.to_string(), place, params.label.to_owned()];
         // Like the real client, omit trailing empty arguments.
@@ -170,11 +186,7 @@ impl<S: Server> Scripted<S> {
             }
             "kind" => Response::OtherKind,
             "busy" => Response::Busy(holder_state(&parts[1..])),
-            "queued" => Response::Queued {
-                rank: number(&parts[1]),
-                holder_state: holder_state(&parts[2..]),
-                ticket: number(&parts[4]),
-            },
+            "queued" => queued(&parts),
             other => panic!("acquire answered {other}"),
         }
     }
@@ -188,6 +200,44 @@ impl<S: Server> Scripted<S> {
             "busy" => Response::Busy(holder_state(&parts[1..])),
             other => panic!("acquire_fixed answered {other}"),
         }
+    }
+
+    /// Returns the response and the notifications of each lock of the set.
+    pub(crate) fn acquire_set(&mut self, set: &SetParams) -> Vec<(Response, Vec<Notification>)> {
+        let mut keys = Vec::new();
+        let mut args = Vec::new();
+        for (lock, claim) in &set.claims {
+            keys.extend_from_slice(&LOCKS[*lock][..4]);
+            let (ttl, label, value) = match set.fixed {
+                Some((value, expiry)) => (expiry.unwrap_or(0), "", value.text()),
+                None => (claim.ttl, claim.label, String::new()),
+            };
+            args.extend([claim.token.text(), ttl.to_string(), label.to_owned(), value]);
+        }
+        args.push(if set.fixed.is_some() { "fixed".to_owned() } else { place(&set.claims[0].1) });
+        let reply = self.run("acquire_set", &keys, &args);
+        let Value::Array(parts) = reply else { panic!("acquire_set answered {reply:?}") };
+        let received = self.server.received();
+        let mut results = Vec::new();
+        for (index, (lock, claim)) in set.claims.iter().enumerate() {
+            let response = match (&text(&parts[0])[..], parts.get(2 * index + 1..2 * index + 3)) {
+                ("set", Some([grant, left])) if set.fixed.is_some() => {
+                    Response::Fixed(fence(grant), number(left))
+                }
+                ("set", Some([grant, left])) => {
+                    assert_eq!(number(left), claim.ttl);
+                    Response::Held(fence(grant))
+                }
+                ("taken", _) if usize::try_from(number(&parts[1])) == Ok(index) => Response::Taken,
+                ("queued", _) if index == 0 => queued(&parts),
+                _ => Response::Nothing,
+            };
+            self.lock = *lock;
+            let name = self.keys()[0].as_bytes();
+            let own = received.iter().filter(|(_, message)| message.ends_with(name));
+            results.push((response, self.notifications(own.cloned().collect())));
+        }
+        results
     }
 
     fn cancel(&mut self, token: Token, more: &[&str]) -> Response {
@@ -259,7 +309,7 @@ impl<S: Server> Scripted<S> {
 
     fn foreign_take(&mut self, ttl: Option<i64>) -> bool {
         let ttl = ttl.map(|ttl| ttl.to_string());
-        let mut words = vec!["SET", KEYS[0], FOREIGN, "NX"];
+        let mut words = vec!["SET", self.keys()[0], FOREIGN, "NX"];
         if let Some(ttl) = &ttl {
             words.extend(["PX", ttl]);
         }
@@ -268,10 +318,9 @@ impl<S: Server> Scripted<S> {
 
     /// Collects the grant notifications. Like a real client, runs `admit` if more waiters may
     /// enter.
-    fn notifications(&mut self) -> Vec<Notification> {
+    fn notifications(&mut self, mut received: Vec<(u32, Vec<u8>)>) -> Vec<Notification> {
         let mut notifications = Vec::new();
         loop {
-            let received = self.server.received();
             if received.is_empty() {
                 return notifications;
             }
@@ -279,14 +328,14 @@ impl<S: Server> Scripted<S> {
                 let payload = String::from_utf8_lossy(&payload).into_owned();
                 let (token, fence, ttl, slot, more) = match payload.split(' ').collect::<Vec<_>>()[..]
                 {
-                    ["G", token, fence, ttl, lock] if lock == KEYS[0] => {
+                    ["G", token, fence, ttl, lock] if lock == self.keys()[0] => {
                         (token, fence, ttl, 0, Token::parse(token).mode() != Mode::Exclusive)
                     }
-                    ["S", token, fence, ttl, slot, more, lock] if lock == KEYS[0] => {
+                    ["S", token, fence, ttl, slot, more, lock] if lock == self.keys()[0] => {
                         (token, fence, ttl, parse(slot), more == "1")
                     }
                     // This message only makes the first waiter poll.
-                    ["P", lock] if lock == KEYS[0] => continue,
+                    ["P", lock] if lock == self.keys()[0] => continue,
                     _ => panic!("the message {payload:?}"),
                 };
                 let token = Token::parse(token);
@@ -301,6 +350,7 @@ impl<S: Server> Scripted<S> {
                     self.script("admit", &[]);
                 }
             }
+            received = self.server.received();
         }
     }
 }
@@ -339,9 +389,9 @@ impl<S: Server> LockBackend for Scripted<S> {
             Op::Inspect => self.inspect(),
             Op::ForeignTake(ttl) => Response::Foreign(self.foreign_take(*ttl)),
             Op::ForeignRelease => {
-                let ours = self.server.command(&["GET", KEYS[0]]);
+                let ours = self.server.command(&["GET", self.keys()[0]]);
                 let ours = ours == Value::BulkString(FOREIGN.as_bytes().to_vec());
-                Response::Foreign(ours && self.delete(KEYS[0]))
+                Response::Foreign(ours && self.delete(self.keys()[0]))
             }
             Op::Listen(client, listens) => {
                 let channel = model::channel(&format!("{client:?}"));
@@ -353,11 +403,12 @@ impl<S: Server> LockBackend for Scripted<S> {
                 Response::Nothing
             }
             Op::ForgetRecord | Op::Delete => {
-                self.delete(if *op == Op::Delete { KEYS[0] } else { KEYS[1] });
+                self.delete(if *op == Op::Delete { self.keys()[0] } else { self.keys()[1] });
                 Response::Nothing
             }
         };
-        (response, self.notifications())
+        let received = self.server.received();
+        (response, self.notifications(received))
     }
 
     fn slot(&self, token: Token) -> u16 {
@@ -368,6 +419,21 @@ impl<S: Server> LockBackend for Scripted<S> {
 impl<S: Server> Scripted<S> {
     fn delete(&mut self, key: &str) -> bool {
         self.server.command(&["DEL", key]) == Value::Int(1)
+    }
+}
+
+/// The argument by which an acquire joins the queue.
+fn place(params: &AcquireParams) -> String {
+    let mode = if params.is_notified { "P" } else { "-" };
+    let place = format!("{:?} {mode} {} {}", params.client, params.window, params.ticket);
+    if params.wait { place } else { String::new() }
+}
+
+fn queued(parts: &[Value]) -> Response {
+    Response::Queued {
+        rank: number(&parts[1]),
+        holder_state: holder_state(&parts[2..]),
+        ticket: number(&parts[4]),
     }
 }
 

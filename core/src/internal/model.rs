@@ -92,11 +92,12 @@ pub struct Script {
 }
 
 /// Returns the scripts that the model checker runs.
-pub fn scripts() -> [Script; 17] {
+pub fn scripts() -> [Script; 18] {
     [
         ("acquire", scripts::acquire()),
         ("acquire_shared", scripts::acquire_shared()),
         ("acquire_fixed", scripts::acquire_fixed()),
+        ("acquire_set", scripts::acquire_set()),
         ("expire", scripts::expire()),
         ("admit", scripts::admit()),
         ("poll", scripts::poll()),

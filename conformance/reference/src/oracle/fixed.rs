@@ -37,7 +37,7 @@ impl Oracle {
     }
 
     /// Returns the record, if the current lock is known to be the one that this attempt took.
-    fn taken_by(&self, attempt: Token, is_release: bool) -> Option<Record> {
+    pub(super) fn taken_by(&self, attempt: Token, is_release: bool) -> Option<Record> {
         let record = self.fixed_record()?;
         let (fixed, last) = (record.fixed?, self.holder.as_ref()?.last);
         let is_same = fixed.value != Owner::Foreign

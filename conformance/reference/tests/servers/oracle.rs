@@ -4,7 +4,8 @@ use std::cell::RefCell;
 
 use fencelock_reference::compare::{START_US, cases, check, compare, sequence};
 use fencelock_reference::locks::Features;
-use fencelock_reference::scripted::KEYS;
+use fencelock_reference::scripted::{KEYS, LOCKS};
+use fencelock_reference::sets::{compare_sets, set_steps};
 use fencelock_reference::sharing::{check_sharing_steps, steps};
 use fencelock_reference::{FakeServer, Keyspace, Scripted, Scripts};
 
@@ -57,7 +58,7 @@ const BUGS: [(&str, &str, &str); 12] = [
     ("", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1000,", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1,"),
     ("poll", "if read_client_entry(client) then record_heartbeat(client, window, 0) end", ""),
     ("", "stamp == expiry_stamp() and ", ""),
-    ("acquire_fixed", "elseif holder or call('EXISTS', Q) == 1", "elseif holder"),
+    ("acquire_fixed", "(holder or call('EXISTS', Q) == 1)", "holder"),
     ("expire", "if last_client == client and", "if false and"),
 ];
 
@@ -75,5 +76,53 @@ fn a_planted_bug_in_a_script_is_found() {
             compare(&mut locks, &ops.new_tree(&mut runner).unwrap().current()).err()
         });
         assert!(seen.is_some(), "nobody sees it: {bug:?} for {text:?}");
+    }
+}
+
+#[test]
+fn sets_match_the_oracle() {
+    let locks = RefCell::new(Scripted::new(FakeServer::new(Scripts::new())));
+    check(cases(1000), &set_steps(), |steps| {
+        let locks = &mut *locks.borrow_mut();
+        locks.server.keyspace = Keyspace::new(START_US);
+        compare_sets(locks, &steps)
+    });
+}
+
+#[test]
+fn sets_match_the_oracle_on_a_real_server() {
+    let keys: Vec<_> = LOCKS.iter().flatten().map(|key| key.as_bytes().to_vec()).collect();
+    let locks = RefCell::new(Scripted::new(RealServer::start(&keys)));
+    check(cases(40), &set_steps(), |steps| {
+        let locks = &mut *locks.borrow_mut();
+        locks.server.reset(START_US);
+        compare_sets(locks, &steps)
+    });
+}
+
+/// Planted bugs in `acquire_set`: a text in it, and its replacement.
+const SET_BUGS: [(&str, &str); 6] = [
+    ("if not client then", "if not client and i == 1 then"),
+    ("call('EXISTS', L, Q) > 0", "call('EXISTS', L) > 0"),
+    ("elseif holder or call('EXISTS', Q) == 1", "elseif holder"),
+    ("if holder == token or fences[i] then", "if holder == token then"),
+    ("if holder == token or fences[i] then", "if fences[i] then"),
+    ("holders[i] and confirm_sole_holder or grant_lock", "grant_lock"),
+];
+
+#[test]
+fn a_planted_bug_in_the_script_for_sets_is_found() {
+    for (text, bug) in SET_BUGS {
+        let scripts = Scripts::with(|script, source| {
+            if script == "acquire_set" { source.replace(text, bug) } else { source.to_owned() }
+        });
+        let mut locks = Scripted::new(FakeServer::new(scripts));
+        let mut runner = TestRunner::deterministic();
+        let steps = set_steps();
+        let is_seen = (0..10_000).any(|_| {
+            locks.server.keyspace = Keyspace::new(START_US);
+            compare_sets(&mut locks, &steps.new_tree(&mut runner).unwrap().current()).is_err()
+        });
+        assert!(is_seen, "nobody sees it: {bug:?} for {text:?}");
     }
 }
