@@ -49,6 +49,8 @@ pub enum Rule {
     ShortOffer,
     /// No acquire returns a lease that has ended.
     NoEndedLease,
+    /// A request for several locks gets all or none, or those before a taken one if it waits.
+    AllOrNone,
 }
 
 /// A broken rule.
@@ -119,13 +121,19 @@ pub enum Seen {
     Resumed,
     /// A call by token that found its lock.
     ByToken,
+    /// A request that got three locks.
+    SetGranted,
+    /// A request that got the locks before a taken one.
+    SetBegun,
+    /// A try of several locks that got none.
+    SetRefused,
     /// A path that was run to quiescence, and left nothing behind.
     Drained,
 }
 
 impl Seen {
     /// All observations.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 29] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -151,6 +159,9 @@ impl Seen {
         Self::Offer,
         Self::Resumed,
         Self::ByToken,
+        Self::SetGranted,
+        Self::SetBegun,
+        Self::SetRefused,
         Self::Drained,
     ];
 }

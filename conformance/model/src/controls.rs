@@ -9,6 +9,7 @@ use crate::clients::Clients;
 use crate::context::{Bug, Rule};
 use crate::fixed_expiry_controls::fixed_expiry_bugs;
 use crate::search::Report;
+use crate::sets::set_bugs;
 use crate::setting::{Fault, Setting};
 use crate::sharer_controls::{linger_bugs, sharer_bugs};
 use crate::suite::named;
@@ -139,6 +140,7 @@ pub fn controls() -> Vec<Control> {
     controls.extend(sharer_bugs());
     controls.extend(linger_bugs());
     controls.extend(fixed_expiry_bugs());
+    controls.extend(set_bugs());
     controls
 }
 

@@ -35,7 +35,7 @@ fn late_change_applied(_: &str, text: &str) -> String {
 }
 
 fn lapsed_offer_claimed(name: &str, text: &str) -> String {
-    replace_in("acquire_fixed", name, text, "\nif holder == token then\n", "\nif holder then\n")
+    replace_in("acquire_fixed", name, text, "if holder ~= token and (", "if not holder and (")
 }
 
 fn delivered_lock_cancelled(_: &str, text: &str) -> String {

@@ -1,5 +1,7 @@
 //! The history of a path that the rules need.
 
+use std::collections::BTreeSet;
+
 use fencelock::model::{Moment, Token};
 
 /// The history of a path that the rules need.
@@ -38,6 +40,8 @@ pub(crate) struct Ledger {
     pub(crate) wanted: Option<Moment>,
     /// How many waiters of a dead client were added to the queue.
     pub(crate) ghosts: u8,
+    /// The tokens that have claimed a companion (`sets.rs`).
+    pub(crate) companions: BTreeSet<Token>,
 }
 
 /// A grant that the server made.

@@ -20,6 +20,7 @@ mod migration;
 mod rules;
 mod search;
 mod server;
+mod sets;
 mod setting;
 mod sharer_controls;
 mod suite;

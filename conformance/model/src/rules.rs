@@ -8,7 +8,8 @@ use fencelock::model::{Mode, Moment, Reply, Token, valid_until};
 use crate::context::{Rule, RunContext, Seen};
 use crate::holders::may_hold_together;
 use crate::ledger::Grant;
-use crate::server::Server;
+use crate::server::{L, Server};
+use crate::sets::granted_count;
 use crate::setting::{ClientConfig, Fault, LINGER};
 use crate::tokens::token_number;
 use crate::user::Held;
@@ -46,6 +47,10 @@ impl World {
         reply: &Reply,
         ctx: &mut RunContext,
     ) {
+        self.check_set(before, call, reply, ctx);
+        if !call.keys.iter().any(|key| key == L) {
+            return;
+        }
         self.record_grants(before, ctx);
         self.check_same_token(call, reply, ctx);
         for token in reported_holders(call, reply) {
@@ -224,7 +229,9 @@ impl World {
             for Held { token, until, slot } in self.held(c).into_iter().chain(client.kept(self.now))
             {
                 let name = token_name(&token);
-                if self.now < until {
+                if self.now < until && self.ledger.companions.contains(&token) {
+                    self.check_companion(token, ctx);
+                } else if self.now < until {
                     believed.push((token.mode(), slot));
                     if !self.ledger.outside_guarantee && !self.server.is_held_by(&token) {
                         ctx.violate(
@@ -302,6 +309,12 @@ impl World {
                 format!("{} holds the lock, but belongs to no caller", token_name(token)),
             );
         }
+        for token in self.companion_holders().filter(|token| !self.has_owner(token)) {
+            ctx.violate(
+                Rule::NothingLeftBehind,
+                format!("{} holds a companion, but belongs to no caller", token_name(&token)),
+            );
+        }
         let strays = self.server.queue().into_iter().filter_map(|entry| entry.token);
         for token in strays.filter(|token| !self.has_owner(token)) {
             ctx.violate(
@@ -369,6 +382,13 @@ fn reported_holders(call: &ScriptCall, reply: &Reply) -> Vec<Token> {
             token(0).into_iter().collect()
         }
         ("acquire", held) if says_held(held) => token(0).into_iter().collect(),
+        ("acquire_set", _) => {
+            call.claims().take(granted_count(reply)).map(|(_, token)| token).collect()
+        }
+        ("extend", Reply::List(parts)) => {
+            let renewed = parts.iter().enumerate().filter(|(_, part)| **part == Reply::Int(1));
+            renewed.filter_map(|(at, _)| token(2 * at)).collect()
+        }
         ("poll", Reply::List(parts)) => {
             let held = parts.iter().skip(2).enumerate().filter(|(_, state)| says_held(state));
             held.filter_map(|(at, _)| token(2 + 2 * at)).collect()

@@ -102,7 +102,11 @@ impl Server {
 
     /// The moment at which the lock will have expired.
     pub(crate) fn lapses(&self) -> Option<Moment> {
-        let expires = self.keyspace.entry(L)?.expires?;
+        self.expiry_of(L)
+    }
+
+    pub(crate) fn expiry_of(&self, key: &[u8]) -> Option<Moment> {
+        let expires = self.keyspace.entry(key)?.expires?;
         Some(self.moment((expires + 1) * 1000))
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct ClientConfig {
     pub(crate) expiry: Option<Expiry>,
     /// Whether callers choose the token of their fixed-expiry locks.
     pub(crate) chooses: bool,
+    /// Whether callers acquire the lock with its companions (`sets.rs`). They must run late.
+    pub(crate) takes_sets: bool,
 }
 
 /// A client with the default configuration.
@@ -45,6 +47,7 @@ pub(crate) const DEFAULT_CLIENT: ClientConfig = ClientConfig {
     runs_late: false,
     expiry: None,
     chooses: false,
+    takes_sets: false,
 };
 /// A client that takes shared locks.
 pub(crate) const READER: ClientConfig = ClientConfig { wants: &[Mode::Shared], ..DEFAULT_CLIENT };
@@ -66,6 +69,12 @@ pub(crate) const FIXED: ClientConfig = ClientConfig {
 };
 /// A client whose locks have no expiry.
 pub(crate) const ENDLESS: ClientConfig = ClientConfig { expiry: Some(Expiry::Never), ..FIXED };
+
+/// A client that takes sets of leases.
+pub(crate) const SETS: ClientConfig =
+    ClientConfig { takes_sets: true, runs_late: true, renew: false, ..DEFAULT_CLIENT };
+/// A client that takes sets with a fixed expiry.
+pub(crate) const FIXED_SETS: ClientConfig = ClientConfig { takes_sets: true, ..FIXED };
 
 /// The `linger` of the clients that have one.
 pub(crate) const LINGER: Duration = Duration::from_millis(20);
@@ -178,7 +187,8 @@ impl Setting {
     /// Whether all clients are identical, so that it does not matter which one starts.
     pub(crate) fn is_symmetric(&self) -> bool {
         let like = |a: &ClientConfig, b: &ClientConfig| {
-            (a.runs_late, a.expiry, a.chooses) == (b.runs_late, b.expiry, b.chooses)
+            (a.runs_late, a.expiry, a.chooses, a.takes_sets)
+                == (b.runs_late, b.expiry, b.chooses, b.takes_sets)
                 && (
                     a.callers,
                     a.renew,

@@ -7,8 +7,8 @@ use fencelock::model::{Mode, WaitLimit};
 
 use crate::clients::Clients;
 use crate::setting::{
-    BRIEF_EXPIRY, ClientConfig, DEFAULT_CLIENT, ENDLESS, FIXED, Fault, NO_PUSH, ONE_OF_TWO, READER,
-    Setting, UNCONFIRMED,
+    BRIEF_EXPIRY, ClientConfig, DEFAULT_CLIENT, ENDLESS, FIXED, FIXED_SETS, Fault, NO_PUSH,
+    ONE_OF_TWO, READER, SETS, Setting, UNCONFIRMED,
 };
 
 use Fault::{
@@ -159,6 +159,7 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         .chain(linger_settings())
         .chain(unconfirmed_release_settings())
         .chain(fixed_expiry_settings())
+        .chain(set_settings())
         .map(Arc::new)
         .collect()
 }
@@ -393,7 +394,8 @@ fn watermark_settings() -> Vec<Setting> {
 
 /// The names of the walks that have what the simulator lacks: other libraries on the same key,
 /// messages that are lost or repeated, and locks without an expiry.
-pub(crate) const BEYOND_SIMULATOR: [&str; 4] = [
+pub(crate) const BEYOND_SIMULATOR: [&str; 5] = [
+    "sets on a bad network",
     "two clients, all faults within the guarantee",
     "two callers with their own subscriptions, all faults",
     "fixed expiries, all faults within the guarantee",
@@ -401,6 +403,7 @@ pub(crate) const BEYOND_SIMULATOR: [&str; 4] = [
 ];
 
 /// The settings that are walked at random.
+#[expect(clippy::too_many_lines, reason = "it is a table")]
 pub(crate) fn walked() -> Vec<Arc<Setting>> {
     let both = ClientConfig { callers: 2, ..DEFAULT_CLIENT };
     let settings = vec![
@@ -470,6 +473,7 @@ pub(crate) fn walked() -> Vec<Arc<Setting>> {
         .into_iter()
         .chain(sharer_walk_settings())
         .chain(fixed_expiry_walk_settings())
+        .chain(set_walk_settings())
         .map(Arc::new)
         .collect()
 }
@@ -569,6 +573,37 @@ fn fixed_expiry_walk_settings() -> Vec<Setting> {
             vec![chooses, chooses],
             OUTSIDE_GUARANTEE,
         )),
+    ]
+}
+
+/// The settings in which callers acquire three locks together.
+fn set_settings() -> Vec<Setting> {
+    let of_sets = |name, configs| Setting {
+        wait_limits: ONCE_OR_FOREVER,
+        ..setting(name, configs, &[Reset, GiveUp, Restart])
+    };
+    vec![
+        Setting { budget: 2, ..of_sets("two sets", vec![SETS, SETS]) },
+        of_sets("a set beside single locks", vec![ClientConfig { callers: 2, ..NO_PUSH }, SETS]),
+        Setting {
+            ttl_ms: BRIEF_EXPIRY,
+            ..of_sets("a set with a fixed expiry", vec![FIXED_SETS, DEFAULT_CLIENT])
+        },
+    ]
+}
+
+/// The settings for walks with sets, which reach the claims of their offers.
+fn set_walk_settings() -> Vec<Setting> {
+    let long = |name, faults| Setting {
+        wait_limits: ANY,
+        rounds: 4,
+        budget: 6,
+        ttl_ms: BRIEF_EXPIRY,
+        ..setting(name, vec![FIXED_SETS, SETS, DEFAULT_CLIENT], faults)
+    };
+    vec![
+        long("sets on a bad network", &[Slow, Drop, Twice, Cut, Reset, GiveUp]),
+        long("sets on a server that loses data", &[Slow, Reset, GiveUp, Flush, Restart]),
     ]
 }
 

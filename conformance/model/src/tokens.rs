@@ -1,8 +1,8 @@
-//! The one lock's name, and tokens that are numbers.
+//! The lock's name, and tokens that are numbers.
 
 use fencelock::model::Token;
 
-/// The name of the only lock.
+/// The name of the lock that every caller wants.
 pub(crate) const LOCK: &str = "a";
 
 /// A client's token.

@@ -94,9 +94,9 @@ pub(crate) struct ScriptCall {
 
 impl Hash for ScriptCall {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // There is only one lock, so the keys add nothing.
         self.name.hash(state);
-        // The keys differ only in whether the watermark is among them.
+        // The first key, the number of keys and the tokens imply the other keys.
+        self.keys.first().hash(state);
         self.keys.len().hash(state);
         self.args.hash(state);
     }

@@ -72,6 +72,7 @@ impl World {
             host.client.resume(lease, call, now);
             CallerState::Wants { call, waits }
         } else if is_fixed {
+            host.release_companions(lease, now);
             let value = Token::parse(host.client.owner_token(lease).as_bytes());
             host.client.discard(lease, now);
             if self.server.holder() == Some(seen.token)
@@ -90,6 +91,7 @@ impl World {
                 is_unsure: false,
             })
         } else {
+            host.release_companions(lease, now);
             CallerState::Holds { lease }
         };
         if now >= seen.until && !matches!(state, CallerState::Wants { .. }) {

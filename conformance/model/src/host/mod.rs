@@ -18,6 +18,7 @@ use self::resp::{commands, encode, push};
 use crate::context::{RunContext, Seen};
 use crate::event::CallerId;
 use crate::fingerprint::fingerprint;
+use crate::sets::COMPANIONS;
 use crate::setting::{ClientConfig, LINGER, Setting};
 use crate::tokens::LOCK;
 use crate::user::Held;
@@ -99,6 +100,15 @@ impl ClientHost {
         self.calls
     }
 
+    /// Releases the leases that were acquired together with this one.
+    fn release_companions(&mut self, lease: u32, now: Moment) {
+        while let Some(companion) = self.client.next(lease) {
+            let call = self.next_call();
+            self.client.release(companion, call, None, now);
+            self.client.discard(companion, now);
+        }
+    }
+
     /// The caller that made this call.
     fn caller_of(&mut self, call: u32) -> Option<&mut Caller> {
         self.callers.iter_mut().find(|caller| match caller.state {
@@ -129,13 +139,21 @@ fn settings(setting: &Setting, who: CallerId) -> LockSettings {
 impl World {
     fn acquire(&mut self, who: CallerId, wait_limit: WaitLimit) {
         let (now, settings) = (self.now, settings(&self.setting, who));
+        let takes_sets = self.setting.configs[who.client].takes_sets;
         let host = self.client(who.client);
         let call = host.next_call();
         let caller = &mut host.callers[usize::from(who.caller)];
         caller.rounds -= 1;
         caller.state = CallerState::Wants { call, waits: wait_limit == WaitLimit::Forever };
         let Ok(lock) = host.client.lock(LOCK, &settings) else { return };
-        let lock = Arc::new(lock);
+        let mut lock = Arc::new(lock);
+        if takes_sets {
+            let others = COMPANIONS.iter().flat_map(|name| host.client.lock(name, &settings));
+            let Ok(set) = host.client.several(&lock, others.map(Arc::new).collect()) else {
+                unreachable!("the locks have the same options")
+            };
+            lock = Arc::new(set);
+        }
         match wait_limit {
             WaitLimit::Once(_) => host.client.try_acquire(call, &lock, None, now),
             WaitLimit::For(time) => host.client.acquire(call, &lock, Some(time), now),
@@ -309,7 +327,8 @@ impl World {
     /// The leases of a client that it has to confirm. An offer is checked by its claim instead.
     pub(crate) fn watched(&self, c: usize) -> impl Iterator<Item = Token> {
         let held = self.clients[c].client.held_leases();
-        held.filter(|lease| !lease.is_offer).map(|lease| lease.token)
+        held.filter(|lease| !lease.is_offer && !self.ledger.companions.contains(&lease.token))
+            .map(|lease| lease.token)
     }
 
     /// The leases that a client considers held, including those whose expiry it has not noticed.
