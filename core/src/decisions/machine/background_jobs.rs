@@ -65,16 +65,17 @@ pub(super) struct BackgroundJobs {
     due: BTreeSet<(Moment, u64)>,
     /// The tokens of the `Withdraw` jobs.
     withdrawn: BTreeSet<(Token, JobId)>,
-    /// The grants with a fixed expiry that a `Withdraw` job spares: their fences by owner token.
-    kept_fences: BTreeMap<Token, u64>,
+    /// The grants with a fixed expiry that a `Withdraw` job spares: their fences by owner token
+    /// and lock. All locks of one acquire have the same owner token.
+    kept_fences: BTreeMap<(Token, Arc<str>), u64>,
     last_id: JobId,
 }
 
-/// The owner token and the fence of the grant that a claim's cancel spares. A token that the program
+/// The key and the fence of the grant that a claim's cancel spares. A token that the program
 /// chose is left out, as a later holder may have it, too.
-fn kept_grant(claim: &Claim) -> Option<(Token, u64)> {
+fn kept_grant(claim: &Claim) -> Option<((Token, Arc<str>), u64)> {
     let fixed = claim.fixed.as_ref().filter(|fixed| fixed.kept_fence > 0)?;
-    Some((Token::parse(fixed.value.as_bytes())?, fixed.kept_fence))
+    Some(((Token::parse(fixed.value.as_bytes())?, claim.name.clone()), fixed.kept_fence))
 }
 
 impl BackgroundJobs {
@@ -117,8 +118,8 @@ impl BackgroundJobs {
         let job = self.all.remove(&id)?;
         if let BackgroundJob::Withdraw { claim, .. } = &job {
             self.withdrawn.remove(&(claim.token, id));
-            if let Some((owner, _)) = kept_grant(claim) {
-                self.kept_fences.remove(&owner);
+            if let Some((key, _)) = kept_grant(claim) {
+                self.kept_fences.remove(&key);
             }
         }
         Some(job)
@@ -181,8 +182,8 @@ impl BackgroundJobs {
     }
 
     /// The fence of this owner token's grant, if a withdrawal would free any other grant to it.
-    pub(super) fn kept_fence(&self, owner: Token) -> Option<u64> {
-        self.kept_fences.get(&owner).copied()
+    pub(super) fn kept_fence(&self, owner: Token, name: &Arc<str>) -> Option<u64> {
+        self.kept_fences.get(&(owner, name.clone())).copied()
     }
 
     /// Whether any job has a request that the server has not confirmed yet.

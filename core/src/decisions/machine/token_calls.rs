@@ -295,7 +295,7 @@ impl Machine {
             // The server keeps no receipt for the number 0.
             (TokenAction::Add(ms), _) => Change::Add { ms, number: self.last_request_id + 1 },
         };
-        let limit = match lease.map(|token| self.background_jobs.kept_fence(token)) {
+        let limit = match lease.map(|token| self.background_jobs.kept_fence(token, name)) {
             // Unlike a lease's token, a chosen one can be the next holder's, too.
             None if change != Change::Check => Limit::Read { age_ms: 0 },
             // After the expiry, a late copy of the acquire can take the lock again. The holder must
