@@ -9,6 +9,7 @@ use crate::network::{Direction, Hold, HoldKind, Network, NodeId, Packet, Payload
 use crate::passwords::{self, Passwords};
 use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
+use crate::tally::Tally;
 use crate::timeline::Timeline;
 use crate::violation::{Rule, Violation};
 
@@ -35,6 +36,8 @@ pub struct Io {
     /// text. `None` in a run without watches.
     pub(crate) leaders: Option<Vec<(Duration, String)>>,
     pub(crate) defect: Option<Defect>,
+    /// The cases that only the servers see.
+    pub(crate) tally: Tally,
 }
 
 impl Io {
@@ -51,6 +54,7 @@ impl Io {
             secrets: Vec::new(),
             leaders: None,
             defect: None,
+            tally: Tally::default(),
         }
     }
 

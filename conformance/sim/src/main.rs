@@ -21,6 +21,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
 --periodic    runs only the seeds with a periodic job
 --pause       runs only the seeds with recovery_pause
+--sets        runs only the seeds in which most acquires have several locks
 --load NAME   tests flow control: PileUp has a crowd on slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
 --bug NAME    plants a bug in the client";
@@ -83,6 +84,7 @@ fn parse() -> Result<Options, String> {
             "--extras" => options.needs_extras = true,
             "--periodic" => options.needed_feature = Some(Feature::Periodic),
             "--pause" => options.needed_feature = Some(Feature::RecoveryPause),
+            "--sets" => options.needed_feature = Some(Feature::Sets),
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),
         }

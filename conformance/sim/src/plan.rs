@@ -65,6 +65,8 @@ pub enum Feature {
     Slots,
     /// Several locks in one acquire.
     SeveralLocks,
+    /// Many such acquires, of locks in one slot of a cluster, and also with a fixed expiry.
+    Sets,
     /// Locks with a fixed expiry, which their token extends and releases.
     FixedExpiry,
     /// Such locks with a token that the caller chose.
@@ -238,6 +240,16 @@ impl Plan {
         .with_periodic_job(profile.unsupported)
         .with_connection_faults()
         .with_recovery_pause()
+        .with_sets()
+    }
+
+    /// Gives sets to a sixth of the plans for Redis and PostgreSQL.
+    fn with_sets(mut self) -> Self {
+        let is_supported = !matches!(self.backend.name, "zookeeper" | "kubernetes");
+        if is_supported && self.has(Feature::SeveralLocks) && Rng::new(self.seed, 12).one_in(3) {
+            self.features.push(Feature::Sets);
+        }
+        self
     }
 
     /// Changes a seed's plan for this load.

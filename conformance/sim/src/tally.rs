@@ -1,4 +1,4 @@
-//! Counts how often the rules about jobs have applied, and how often a fault has excused them.
+//! Counts how often the rules about jobs and sets have applied, and how often a fault has excused them.
 
 use std::collections::BTreeMap;
 use std::fmt;

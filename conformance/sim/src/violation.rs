@@ -21,6 +21,8 @@ pub enum Rule {
     JobIsRecorded,
     /// Waiters are served first come, first served.
     Order,
+    /// A request for several locks gets all or none, or those before a taken one if it waits.
+    AllOrNone,
     /// An acquire returns no lease that has ended.
     LeaseIsHeld,
     /// The servers have a lease for as long as its holder relies on it, and no longer than its TTL.
@@ -61,6 +63,7 @@ impl Rule {
         use Rule::{Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash};
         [Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash]
             .contains(&self)
+            || self == Self::AllOrNone
     }
 }
 

@@ -14,6 +14,9 @@ use crate::rng::Rng;
 use crate::timers::{JOB, Timer};
 
 pub(crate) const EXCLUSIVE_LOCKS: [&str; 3] = ["alpha", "beta", "gamma"];
+/// The locks of [`Feature::Sets`], which share a slot. Faults aim at `alpha`, the second by name.
+pub(crate) const SET_LOCKS: [&str; 5] =
+    ["alpha", "aisle{alpha}", "box{alpha}", "row{alpha}", "seat{alpha}"];
 pub(crate) const ELECTION: &str = "leader";
 /// How the names of all locks begin.
 pub(crate) const LOCK_NAMES: [&str; 11] = [
@@ -167,6 +170,10 @@ impl Task {
             let longest = rng.pick(&[2, 20, 2_000]);
             task.cancel_after = Some(rng.millis(0..longest));
         }
+        let is_set = plan.has(Feature::Sets) && !rng.one_in(3);
+        if is_set {
+            task.choose_set(rng);
+        }
         if uses(rng, Feature::FixedExpiry, 4) {
             task.settings = LockSettings { expiry: Some(Expiry::After(ttl)), ..Default::default() };
             task.extends = rng.one_in(2);
@@ -177,7 +184,10 @@ impl Task {
         }
         // A stale queue gives a holder another slot only if the semaphore is crowded.
         let slots_one_in = if plan.is_crowded && plan.has(Feature::OlderClient) { 1 } else { 4 };
-        if uses(rng, Feature::Readers, 4) {
+        if is_set {
+            // Short holds leave the locks of a set free often enough.
+            task.hold /= 4;
+        } else if uses(rng, Feature::Readers, 4) {
             (task.names[0], task.settings.shared) = ("catalog".into(), !rng.one_in(3));
         } else if uses(rng, Feature::Slots, slots_one_in) {
             (task.names[0], task.settings.slots) = ("pool".into(), Some(SLOTS.into()));
@@ -202,6 +212,17 @@ impl Task {
         }
         task.abandons = plan.has(Feature::Abandon) && rng.one_in(10);
         task
+    }
+
+    /// Makes the task take one or more of the [`SET_LOCKS`].
+    fn choose_set(&mut self, rng: &mut Rng) {
+        self.names = SET_LOCKS.map(Rc::from).into();
+        for _ in 0..rng.index(SET_LOCKS.len()) {
+            self.names.remove(rng.index(self.names.len()));
+        }
+        if rng.one_in(3) {
+            self.wait = Wait::Try;
+        }
     }
 
     /// How the task holds its lock, if a semaphore gives it this slot.

@@ -131,6 +131,7 @@ impl<'a> World<'a> {
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
             self.io.fail(Rule::NoCrash, None, format!("panic: {text}"));
         }
+        self.history.tally.add(&self.io.tally);
         Outcome {
             violation: self.io.violation.take(),
             digest: self.io.timeline.digest(),

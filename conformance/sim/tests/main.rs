@@ -12,6 +12,7 @@ mod postgres;
 mod redis;
 mod releases;
 mod renewals;
+mod sets;
 mod slowness;
 mod waits;
 mod zookeeper;
@@ -139,6 +140,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("sentinel", 919_055_810, "the checks missed that a lock began to linger during a lock_all"),
     ("sentinel", 2_244_665_536, "the checks missed a force_release of a try's second lock"),
     ("redis", 2_906_108_932, "the checks expected a close to release a lease that had expired"),
+    ("sentinel", 35, "a call by token was limited by the fence of another lock of its set"),
 ];
 
 #[test]
@@ -251,7 +253,7 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> (Plan, Vio
 #[test]
 fn finds_a_client_that_is_dead_after_loading() {
     let rules = [Rule::Recovery, Rule::ErrorHasCause, Rule::NothingLeft, Rule::Progress];
-    find(PlantedBug::OpenedDespiteLoading, "redis", 60, &rules);
+    find(PlantedBug::OpenedDespiteLoading, "redis", 131, &rules);
 }
 
 #[test]
@@ -290,7 +292,7 @@ fn finds_records_that_expire_without_a_watermark() {
 fn finds_a_lease_whose_attempt_is_withdrawn_under_its_holder() {
     // A quick holder finds its lease gone at the release, before a rule has looked.
     let rules = [Rule::LeaseIsBacked, Rule::Exclusion, Rule::ErrorHasCause];
-    find(PlantedBug::WithdrawnAttemptLeased, "redis", 396, &rules);
+    find(PlantedBug::WithdrawnAttemptLeased, "redis", 412, &rules);
 }
 
 #[test]

@@ -92,6 +92,9 @@ impl Postgres {
                     if *call.function == *"inspect" && call.values[0].as_deref() == Some(ELECTION) {
                         io.observe_leader(|| call.inspected_holder());
                     }
+                    if *call.function == *"acquire_set" {
+                        count_set(&call, io);
+                    }
                     if *call.function == *"use" {
                         self.report_pause(io);
                     }
@@ -99,6 +102,14 @@ impl Postgres {
             }
         }
     }
+}
+
+fn count_set(call: &Call, io: &mut Io) {
+    let Some(rows) = &call.rows else { return };
+    let size = call.values[0].as_deref().unwrap_or_default().split(',').count();
+    let answers = rows[0][0].as_deref().unwrap_or_default().split(',');
+    let granted = answers.filter_map(functions::granted_fence).count();
+    crate::rules::sets::count(size, granted, call.values[5].is_some(), io);
 }
 
 /// A database whose last holder died two hours ago, so that its clean-up is due.

@@ -49,6 +49,9 @@ impl Statement {
         if sql.starts_with("SELECT CASE WHEN fencelock.reclaim(") {
             return Self::Function("release_before_reclaim".into());
         }
+        if sql.contains("WITH RECURSIVE walk ") {
+            return Self::Function("acquire_set".into());
+        }
         let call = sql.strip_prefix("SELECT fencelock.");
         let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));
         if let Some((function, _)) = call.and_then(|call| call.split_once('(')) {

@@ -13,6 +13,7 @@ use crate::ms;
 use crate::network::NodeId;
 use crate::plan::Fault;
 use crate::rng::Rng;
+use crate::workload::SET_LOCKS;
 
 /// Each topology has a range of these faults. One that is listed twice is chosen more often.
 const NAMES: [&str; 19] = [
@@ -275,6 +276,14 @@ impl Redis {
         self.timers.push((until, Timer::EndMove));
         // Any request may wait for the new map. Only exclusive leases are renewed during the move.
         io.disturb(Disturbance { outage: ms(300), ..Disturbance::outage(now, length) });
+        let moved = if lock == SET_LOCKS[0] { &SET_LOCKS[..] } else { &[lock] };
+        for lock in moved {
+            self.disturb_moved_lock(io, lock, length);
+        }
+    }
+
+    fn disturb_moved_lock(&self, io: &mut Io, lock: &str, length: Duration) {
+        let now = io.now;
         // The slot's new server makes no pause for the leases that the old one has forgotten.
         if self.pause.as_ref().is_some_and(|pause| pause.has_forgotten_leases(now)) {
             let (lock, outage) = (Some(lock.to_owned()), Duration::ZERO);

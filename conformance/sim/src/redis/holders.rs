@@ -22,6 +22,14 @@ fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
 
+fn side_key(lock: &str, suffix: &str) -> String {
+    if lock.contains('{') {
+        format!("{lock}:flt:{suffix}")
+    } else {
+        format!("{{{lock}}}:fl:{suffix}")
+    }
+}
+
 impl Redis {
     /// A lock, as the primaries of its slot have it.
     pub(super) fn state_of(&self, lock: &str, now: Duration) -> LockState {
@@ -41,7 +49,7 @@ impl Redis {
                 nodes.find_map(|at| self.servers[self.shards[at].primary].keyspace.entry(key))?;
             Some((&found.data, found.expires.map_or(Some(Duration::MAX), end)?))
         };
-        let part = |suffix: &str| get(&format!("{{{lock}}}:fl:{suffix}")).map(|(data, _)| data);
+        let part = |suffix: &str| get(&side_key(lock, suffix)).map(|(data, _)| data);
         let field = |hash: Option<&Data>, token: &[u8], words| match hash {
             Some(Data::Hash(hash)) => {
                 hash.get(token).map(|it| label_after(words, text(it)).to_owned())

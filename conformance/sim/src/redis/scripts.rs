@@ -9,8 +9,10 @@ use fencelock_reference::Scripts;
 use super::Redis;
 use super::resp::{Reply, abbreviate, number};
 use crate::defect::Defect;
+use crate::deployment::LockState;
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
+use crate::rules::sets::{self, Member};
 use crate::workload::ELECTION;
 
 thread_local! {
@@ -71,6 +73,24 @@ impl Redis {
         self.publish(io, node, published);
     }
 
+    /// Reads the locks of an `acquire_set` that is about to run.
+    fn read_set(&self, keys: &[&[u8]], arguments: &[&[u8]], io: &Io) -> Vec<Member> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let read = |index: usize| {
+            let name = text(keys[4 * index]);
+            let token = arguments[4 * index];
+            let value = arguments[4 * index + 3];
+            Member {
+                before: self.state_of(&name, io.now),
+                after: LockState::default(),
+                name,
+                token: text(token),
+                value: text(if value.is_empty() { token } else { value }),
+            }
+        };
+        (0..keys.len() / 4).map(read).collect()
+    }
+
     /// Executes `EVAL` or `EVALSHA` on a server.
     pub(super) fn run_script(
         &mut self,
@@ -101,15 +121,22 @@ impl Redis {
                 let info = self.info(node, now);
                 self.servers[node].keyspace.set_info(&info);
             }
-            "acquire" => self.check_one_server(io, id, node),
+            "acquire" | "acquire_set" => self.check_one_server(io, id, node),
             _ => {}
         }
         let holder = keys.first().and_then(|key| self.servers[node].keyspace.get(key));
+        let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
         let is_primary = self.servers[node].is_primary;
         let keyspace = self.keyspace(node, io.now);
         keyspace.set_read_only(!is_primary);
         let (reply, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
+        if let Some(mut members) = set {
+            for member in &mut members {
+                member.after = self.state_of(&member.name, now);
+            }
+            sets::check(&members, arguments[4 * members.len()].contains(&b' '), io);
+        }
         // The scripts for a fixed expiry know nothing of a recovery pause.
         let ends_fixed_expiry = &*name == "expire" || &*name == "cancel" && arguments.len() > 2;
         if ends_fixed_expiry && !published.is_empty() {
@@ -148,7 +175,8 @@ pub(super) fn describe(words: &[Vec<u8>]) -> String {
         _ => return shown(words),
     };
     let (keys, arguments) = rest.split_at(number(count));
-    let is_lock = |key: &&Vec<u8>| !key.starts_with(b"{") && !key.starts_with(b"watermark");
+    let is_lock =
+        |key: &&Vec<u8>| !key.starts_with(b"{") && !key.windows(3).any(|part| part == b":fl");
     let locks: Vec<_> = keys.iter().filter(is_lock).cloned().collect();
     format!("{name} {} {}", shown(&locks), shown(arguments))
 }

@@ -7,6 +7,7 @@ mod bounds;
 mod leftovers;
 pub(crate) mod periodic;
 mod progress;
+pub(crate) mod sets;
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -17,6 +17,10 @@ const STEPS: usize = 400;
 /// Results are compared after each step. Comparing all rows takes longer than a step.
 const STEPS_PER_DUMP: usize = 4;
 const NAMES: [&str; 2] = ["a", "b"];
+/// The locks of sets, in their order. Those that only sets use are often free.
+const SET_NAMES: [&str; 5] = ["0", "1", "a", "b", "c"];
+const ACQUIRE_SET: &str =
+    include_str!("../../../../core/src/protocol/postgres/sql/acquire_set.sql");
 /// The client id of each session. The last session polls, and the others listen.
 const CLIENTS: [&str; 3] = ["c0", "c1", "c2"];
 const LOGGED_TABLES: [&str; 6] = ["lock", "sharer", "waiter", "client", "used", "tidying"];
@@ -57,6 +61,10 @@ struct Pair {
     rng: Rng,
     /// Decides on adoptions, beside the other steps.
     adoptions: Rng,
+    /// Whether the current seed also acquires sets.
+    has_sets: bool,
+    /// The claims of the last set.
+    set: Vec<Claim>,
     /// The suffixes of the tokens that the current seed uses.
     modes: &'static [&'static str],
     claims: Vec<Claim>,
@@ -108,6 +116,9 @@ impl Pair {
             exchange(&mut connection, &frame(b"", "\0\x03\0\0user\0postgres\0\0")).expect("login");
             let listen = "LISTEN fl_c0; LISTEN fl_c1; LISTEN fl_c2; LISTEN fl_forced";
             query(&mut connection, listen).expect("the session listens");
+            let prepare =
+                format!("PREPARE acquire_set AS {}", ACQUIRE_SET.replace("'500ms'", "'5ms'"));
+            query(&mut connection, &prepare).expect("the statement is valid");
             connection
         };
         Self {
@@ -119,6 +130,8 @@ impl Pair {
             now: START,
             rng: Rng::new(0, 0),
             adoptions: Rng::new(0, 1),
+            has_sets: false,
+            set: Vec::new(),
             modes: &[],
             claims: Vec::new(),
             log: Vec::new(),
@@ -131,6 +144,7 @@ impl Pair {
         (self.rng, self.adoptions) = (Rng::new(seed, 0), Rng::new(seed, 1));
         self.modes = MODES[usize::try_from(seed % 4).expect("the number is small")];
         (self.claims, self.log) = (Vec::new(), vec![format!("seed {seed}")]);
+        self.set.clear();
         self.end_transactions();
         let tables = LOGGED_TABLES.map(|table| format!("fencelock.{table}")).join(", ");
         self.control.run(&format!("TRUNCATE {tables}, fencelock.boot, fencelock.shortcut"));
@@ -184,6 +198,9 @@ impl Pair {
         if self.adoptions.one_in(10) {
             self.adopt(session);
         }
+        if self.has_sets && self.rng.one_in(3) {
+            self.acquire_set(session);
+        }
         self.note_grants();
     }
 
@@ -233,6 +250,39 @@ impl Pair {
         self.call(session, "acquire", &[name, token, ttl, &"label", ticket, &client, &push]);
     }
 
+    /// Repeats the last set, or requests a new one. Before that, it mostly cancels the last one.
+    fn acquire_set(&mut self, session: usize) {
+        if self.set.is_empty() || !self.rng.one_in(3) {
+            for Claim { name, token, .. } in std::mem::take(&mut self.set) {
+                if !self.rng.one_in(8) {
+                    self.call(session, "cancel", &[&name, &token]);
+                }
+            }
+            for name in SET_NAMES {
+                let token = format!("fl1-{:022}", self.rng.bits());
+                let ttl = if self.rng.one_in(8) { 35_000 } else { self.rng.pick(&[600, 2_000]) };
+                self.set.push(Claim { name, token, ttl, fence: 0, slot: 0, ticket: 0 });
+            }
+            for _ in 0..self.rng.index(4) {
+                self.set.remove(self.rng.index(self.set.len()));
+            }
+            self.claims.extend_from_slice(&self.set);
+        }
+        let names = array(&self.set, |it| it.name);
+        let tokens = array(&self.set, |it| it.token.clone());
+        let ttls = array(&self.set, |it| it.ttl);
+        let labels = array(&self.set, |it| format!("of-{}", it.name));
+        let ticket = self.rng.pick(&[0, 0, 0, START]);
+        let push = (session < 2).to_string();
+        let (client, push) =
+            if self.rng.one_in(2) { ("null", "null") } else { (CLIENTS[session], &*push) };
+        self.call(
+            session,
+            "acquire_set",
+            &[&names, &tokens, &ttls, &labels, &ticket, &client, &push],
+        );
+    }
+
     /// Adopts the last exclusive lease, at times with a wrong fence, under an open transaction, or
     /// twice.
     fn adopt(&mut self, session: usize) {
@@ -276,10 +326,11 @@ impl Pair {
         let quoted =
             texts.iter().map(|text| text.as_ref().map_or("null".into(), |it| format!("'{it}'")));
         let clock = if function == "inspect" { ", fencelock.clock()" } else { "" };
-        let sql = format!(
-            "SELECT *{clock} FROM fencelock.{function}({})",
-            quoted.collect::<Vec<_>>().join(", ")
-        );
+        let call = format!("{function}({})", quoted.collect::<Vec<_>>().join(", "));
+        let sql = match function {
+            "acquire_set" => format!("EXECUTE {call}"),
+            _ => format!("SELECT *{clock} FROM fencelock.{call}"),
+        };
         let real = query(&mut self.clients[session], &format!("{sql}; SHOW synchronous_commit"));
         let real = real.map(|mut commit| {
             let setting = commit.rows.pop().and_then(|mut row| row.pop()?);
@@ -301,8 +352,10 @@ impl Pair {
         if (function, &*result) == ("use", "t") {
             self.call(session, "tidy", &[]);
         }
-        if result == "unready" && !self.rng.one_in(8) {
+        if result.ends_with("unready") && !self.rng.one_in(8) {
             let ttl = self.claims.last().map_or(600, |claim| claim.ttl);
+            let set = self.set.iter().filter(|_| function == "acquire_set");
+            let ttl = set.map(|claim| claim.ttl).max().unwrap_or(ttl);
             self.call(session, "use", &[&ttl]);
             if self.rng.one_in(2) {
                 self.call(session, function, values);
@@ -317,6 +370,13 @@ impl Pair {
                 commit.notifications.iter().map(|(_, text)| format!("notify {}", &text[..1])),
             );
             self.seen.extend(commit.is_durable.then(|| format!("{function} durable")));
+            if let ("acquire_set", [Some(answers), _, Some(undone), _]) =
+                (function, &commit.rows[0][..])
+            {
+                let grants =
+                    answers.split(',').filter(|it| it.starts_with(char::is_numeric)).count();
+                self.seen.insert(format!("set grants {grants} undoes {undone}"));
+            }
             commit.rows[0][0].clone().unwrap_or_default()
         });
         let text = text.unwrap_or_else(|code| code);
@@ -421,13 +481,17 @@ fn the_restated_functions_match_the_sql() {
     pair.control.run(&format!("CREATE SCHEMA saved; {}", LOGGED_TABLES.map(copy).concat()));
     let seeds = number_from_env("FENCELOCK_SQL_SEEDS").unwrap_or(8);
     (0..seeds).for_each(|seed| pair.run_seed(seed));
+    pair.has_sets = true;
+    (seeds..seeds + seeds / 4).for_each(|seed| pair.run_seed(seed));
 
     let expected = "acquire granted, acquire queued, acquire busy, acquire paused, acquire gone, \
         acquire kind, acquire unready, acquire durable, acquire 55P03, poll granted, poll queued, \
         poll gone, release 0, release 1, release 2, extend 0, extend 1, extend 2, extend 3, \
         extend 55P03, \
         reclaim 0, reclaim 1, force_release t, use t, check true, check false, notify G, notify L, \
-        notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable";
+        notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable, \
+        acquire_set queued, acquire_set busy, acquire_set paused, acquire_set unready, \
+        acquire_set durable, acquire_set 55P03, set grants 3 undoes 0, set grants 2 undoes 2";
     let missing: Vec<_> = expected.split(", ").filter(|kind| !pair.seen.contains(*kind)).collect();
     assert!(missing.is_empty(), "no call had these results: {missing:?}");
 }

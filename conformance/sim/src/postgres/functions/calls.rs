@@ -8,7 +8,7 @@ use crate::postgres::database::Abort;
 use crate::postgres::tables::{Lock, Waiter};
 
 /// A connection's client id, and whether the connection listens.
-type Requester<'a> = (&'a str, bool);
+pub(super) type Requester<'a> = (&'a str, bool);
 
 impl Transaction<'_> {
     pub(super) fn acquire(

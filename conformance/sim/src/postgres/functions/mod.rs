@@ -6,10 +6,12 @@
 mod calls;
 mod pause;
 mod queue;
+mod sets;
 mod upkeep;
 
 use fencelock::model::postgres::Row;
 
+pub(super) use self::sets::granted_fence;
 pub(super) use self::upkeep::holder_id;
 use super::database::{Abort, Database, Pid};
 use super::tables::{Boot, Tables, Text};
@@ -71,6 +73,17 @@ impl<'a> Transaction<'a> {
                 let mut rows = self.run("acquire", values)?;
                 rows[0].push(is_due);
                 return Ok(rows);
+            }
+            "acquire_set" => {
+                let leases = parse_array(text(1)).into_iter().zip(integers(2));
+                let claims = leases.zip(parse_array(text(3))).map(|((token, ttl), label)| Claim {
+                    token: token.into(),
+                    ttl,
+                    label: label.into(),
+                });
+                let claims: Vec<_> = parse_array(text(0)).into_iter().zip(claims).collect();
+                let client = values[5].as_deref().map(|id| (id, truth(6)));
+                return Ok(vec![self.acquire_set(&claims, integer(4), client)?]);
             }
             "adopt" => self.adopt(text(0), &claim(2, 3), text(4), integer(5))?,
             "poll" => {
