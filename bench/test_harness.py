@@ -6,16 +6,18 @@ import json
 import random
 import shutil
 import sys
+import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
 import incident
 import pytest
 import run
+import sets
 from harness import overview, pinned, slow_relay
-from harness.adapter_process import AdapterProcess
+from harness.adapter_process import AdapterProcess, ContenderError
 from harness.connection import Connection, encode_command
 from harness.contenders import CONTENDERS, Contender
 from harness.measure import Measure, Results, RoundLimits
@@ -25,6 +27,7 @@ from harness.measures.pair import Pair
 from harness.measures.renewal import Load, Renewal
 from harness.measures.scope import Scope
 from harness.participant import Participant
+from harness.proxy import Proxy
 from harness.server import Server
 
 # Has one connection. While it keeps its leases, the server loses all subscribers.
@@ -300,3 +303,37 @@ def test_the_relay_breaks_connections_and_accepts_new_ones() -> None:
                 assert client.request("PING") == "PONG"
                 relay.request("break 1000")
                 assert client.socket.recv(1) == b""
+
+
+def test_sets_are_compared_over_the_rounds_that_both_libraries_ran() -> None:
+    def make_turn(*moments_ms: int) -> sets.Turn:
+        return sets.parse_turn([str(ms * 10**6) for ms in moments_ms])
+
+    turns = [make_turn(0, 5, 5, 10), make_turn(0, 50, 50, 100)]
+    baseline = sets.Case("free", 2, sets.RIVALS[0], turns)
+    ours = sets.Case("free", 2, sets.OURS[0], [make_turn(0, 12, 12, 20)])
+    assert sets.format_figures(ours, baseline) == ["20.0", "2.00 (2.00 to 2.00)", "12.0", "8.0"]
+    with pytest.raises(ContenderError, match="overlapped"):
+        make_turn(0, 5, 7, 12, 0, 6, 8, 13)
+
+
+@pytest.mark.parametrize(
+    ("action", "turn_s", "run_s", "shown"),
+    [("exit", 60, 60, "failed"), ("read _", 0.2, 60, "timed out"), ("read _", 60, 0.2, "of time")],
+)
+def test_a_row_of_sets_says_why_it_has_no_figures(
+    action: str, turn_s: float, run_s: float, shown: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sets, "TURN_LIMIT_S", turn_s)
+    library = Contender("broken", "", ["sh", "-c", f"read _; echo ok; read _; {action}"])
+    case = sets.Case("free", 2, library)
+    core = min(pinned.ALLOWED)
+    with ExitStack() as stack, suppress(sets.OutOfTimeError):
+        server = Server("redis-server", core)
+        stack.callback(server.stop)
+        proxy = Proxy(server, core)
+        stack.callback(proxy.stop)
+        runner = sets.Runner(proxy, core, time.monotonic() + run_s)
+        stack.callback(runner.stop, library.name)
+        runner.measure(case)
+    assert shown in sets.format_figures(case, None)[0]

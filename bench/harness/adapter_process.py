@@ -18,6 +18,10 @@ class ContenderError(Exception):
     """A contender failed or replied wrongly. The run continues with the others."""
 
 
+class ContenderTimeoutError(ContenderError):
+    """A contender did not reply in time."""
+
+
 class AdapterProcess:
     def __init__(self, command: Sequence[str], core: int, limit_s: float = 60.0) -> None:
         self._limit_s = limit_s
@@ -115,7 +119,7 @@ class AdapterProcess:
         deadline = time.monotonic() + limit_s
         while b"\n" not in self._buffer:
             if not self._selector.select(deadline - time.monotonic()):
-                raise self._failure(f"gave no answer within {limit_s:.0f} s")
+                raise self._failure(f"gave no answer within {limit_s:.0f} s", ContenderTimeoutError)
             data = os.read(self._output.fileno(), 1 << 16)
             if not data:
                 raise self._failure("ended")
@@ -123,6 +127,6 @@ class AdapterProcess:
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line.decode()
 
-    def _failure(self, what: str) -> ContenderError:
+    def _failure(self, what: str, kind: type[ContenderError] = ContenderError) -> ContenderError:
         tail = self.read_stderr().strip()[-2000:]
-        return ContenderError(f"{what}; its stderr ends with: {tail}" if tail else what)
+        return kind(f"{what}; its stderr ends with: {tail}" if tail else what)

@@ -18,6 +18,8 @@ ROOT = BENCH.parent
 OUT = BENCH / "out"
 NODE = BENCH / "adapters/node"
 VENV_PYTHON = os.environ.get("FENCELOCK_BENCH_PYTHON", str(ROOT / ".venv/bin/python"))
+PYTHON_STAMP = Path(VENV_PYTHON).parent.parent / ".package-stamp"
+NODE_STAMP = ROOT / "node/build/.native-stamp"
 CARGO_TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 
 FLOOR = "floor"
@@ -304,6 +306,11 @@ CONTENDERS = [
     *_old_and_drop_in(_python_side, "filelock-aio", "filelock's AsyncFileLock"),
     _on_file("portalocker", "portalocker's Lock: flock", python("", "", "portalocker_py.py")),
 ]
+
+
+def read_profile(stamp: Path) -> str:
+    """Returns cargo's profile, as a package's build script recorded it."""
+    return stamp.read_text().split()[0] if stamp.exists() else "profile unknown"
 
 
 def find_missing_toolchains(selected: list[Contender]) -> dict[str, str]:

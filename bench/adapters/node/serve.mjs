@@ -3,7 +3,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 
-const now = () => process.hrtime.bigint();
+export const now = () => process.hrtime.bigint();
 
 /** The processor time of all threads of this process, in ns. */
 function processorTime() {
@@ -18,13 +18,13 @@ function sleep(ms) {
 
 const AT_ONCE = 1000;
 
-const say = (answer) => process.stdout.write(`${answer}\n`);
+export const say = (answer) => process.stdout.write(`${answer}\n`);
 
 /** The work of a scope. */
 export async function nothing() {}
 
 /** Answers each line of stdin by the function that its first word names. */
-async function answer(requests) {
+export async function answer(requests) {
     for await (const line of createInterface({ input: process.stdin })) {
         const [request, ...words] = line.trim().split(" ");
         if (Object.hasOwn(requests, request)) {

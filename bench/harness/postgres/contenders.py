@@ -14,9 +14,11 @@ from harness.contenders import (
     CARGO_TARGET,
     DISK_WARM_PAIRS,
     OUT,
+    PYTHON_STAMP,
     RUBY_WARM_PAIRS,
     VENV_PYTHON,
     Contender,
+    read_profile,
 )
 from harness.tools import Tool
 
@@ -53,12 +55,6 @@ def find_latest_build(
 def find_testserver() -> Path:
     how = "cargo build -p fencelock-testserver"
     return find_latest_build("fencelock-testserver", how, ("debug", "release"))
-
-
-def _python_profile() -> str:
-    """Returns the profile that scripts/build/python.sh recorded for the installed package."""
-    stamp = Path(VENV_PYTHON).parent.parent / ".package-stamp"
-    return stamp.read_text().split()[0] if stamp.exists() else "profile unknown"
 
 
 def _psycopg(name: str, description: str, adapter: str, *arguments: str) -> Contender:
@@ -102,7 +98,7 @@ def locks(quick: bool) -> list[Contender]:
     library = find_latest_build("libfencelock_uniffi.so", "make setup")
     (NATIVE / PLATFORM).mkdir(parents=True, exist_ok=True)
     shutil.copy(library, NATIVE / PLATFORM)
-    rust, python, others = adapter.parent.name, _python_profile(), library.parent.name
+    rust, python, others = adapter.parent.name, read_profile(PYTHON_STAMP), library.parent.name
     warm_pairs = 100 if quick else DISK_WARM_PAIRS
     return [
         _psycopg(FLOOR, "two empty statements, libpq", "empty_statements_py.py"),
