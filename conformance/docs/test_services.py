@@ -33,7 +33,7 @@ from programs import (
 )
 
 SERVICES = ["fastapi/", "django/", "express/", "axum.rs"]
-WORKERS = ["stopping.py", "stopping.mts", "stopping.rs"]
+WORKERS = ["stopping.py", "stopping_aio.py", "stopping.mts", "stopping.rs"]
 CLAIMED = {name + rest for name in [*SERVICES, *WORKERS, "celery/"] for rest in marked(name)}
 
 DJANGO = {
