@@ -1,6 +1,7 @@
 """Runs the examples whose names begin with `postgres/`, each in a new database.
 
 If docs/examples/postgres has a file of the same name, the example replaces its line `EXAMPLE`.
+A file without that line is a whole program, to which the manual links.
 For an example of `SERVICES`, that file serves requests, and each request warms the ORM's cache
 before the example runs. Tests that need the ORMs and drivers of `setup.sh orms` are long.
 """
@@ -92,8 +93,10 @@ READING_AGAIN = {
 SERVICES = [*READING_AGAIN, "first.py", "advisory.py", "in_pg.mjs", "InSpring.java", "main.go"]
 # Every other example pays invoice 17.
 PAYING = sorted(EXAMPLES.keys() - {*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERVICES})
+WHOLE = {file.name for file in FRAMES.glob("[!.]*.*") if not PLACEHOLDER.search(file.read_text())}
 CLAIMED = {
-    f"postgres/{name}" for name in [*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERVICES, *PAYING]
+    f"postgres/{name}"
+    for name in {*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERVICES, *PAYING} - WHOLE
 }
 
 

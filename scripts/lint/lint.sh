@@ -59,7 +59,7 @@ clang_format() { with_files clang-format "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!
 format_c() { check clang_format --dry-run -Werror; }
 fix_c() { check clang_format -i; }
 
-# python/ has settings of its own. The files in docs/examples/postgres are only whole with their page's example.
+# python/ has settings of its own. Some files in docs/examples/postgres are only whole with their page's example.
 ruff_elsewhere() { with_files "$bin/ruff" "$@" --quiet --config scripts/lint/ruff.toml -- '*.py' ':!python' ':!docs/examples/postgres'; }
 # Programs import the package from its sources, so that it need not be built. With one cache, mypy reads each library once.
 mypy() { MYPYPATH="$ROOT/python/python:$ROOT/scripts:${IMPORTS:-}" "$bin/mypy" --cache-dir "$CARGO_TARGET_DIR/mypy" "$@"; }

@@ -40,7 +40,24 @@ public class InHibernate {
           // One persistence context for the whole request, as with spring.jpa.open-in-view.
           TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(entityManager));
           entityManager.find(Invoice.class, 17);
-          // EXAMPLE
+          Lease lease = locks.lock("invoice-17").acquire();
+          try {
+            transactions.executeWithoutResult(status -> {
+              Invoice invoice = entityManager.find(Invoice.class, 17);
+              entityManager.refresh(invoice);
+              invoice.setTotal(invoice.getTotal() + 5);
+              entityManager.createNativeQuery("SELECT fencelock.check(?1, ?2)")
+                  .setParameter(1, lease.getName())
+                  .setParameter(2, lease.getFence())
+                  .getSingleResult();
+            });
+          } finally {
+            try {
+              lease.close();
+            } catch (FencelockException ignored) {
+              // The commit decides, not the release.
+            }
+          }
         }
       });
     }

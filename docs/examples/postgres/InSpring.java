@@ -14,7 +14,19 @@ public class InSpring {
     var transactions = new TransactionTemplate(new DataSourceTransactionManager(source));
     try (Client locks = Fencelock.connect(source.getUrl())) {
       Serving.serve(() -> {
-        // EXAMPLE
+        Lease lease = locks.lock("invoice-17").acquire();
+        try {
+          transactions.executeWithoutResult(status -> {
+            jdbc.update("UPDATE invoice SET total = total + 5 WHERE id = 17");
+            jdbc.queryForObject("SELECT fencelock.check(?, ?)", Long.class, lease.getName(), lease.getFence());
+          });
+        } finally {
+          try {
+            lease.close();
+          } catch (FencelockException ignored) {
+            // The commit decides, not the release.
+          }
+        }
       });
     }
   }

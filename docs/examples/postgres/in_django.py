@@ -31,7 +31,16 @@ class Invoice(models.Model):
 def request():
     with closing(connection):
         invoice = Invoice.objects.get(id=17)
-        # EXAMPLE
+        lease = locks.lock("invoice-17").acquire()
+        try:
+            with transaction.atomic(), connection.cursor() as cursor:
+                invoice.refresh_from_db()
+                invoice.total += 5
+                invoice.save()
+                cursor.execute("SELECT fencelock.check(%s, %s)", [lease.name, lease.fence])
+        finally:
+            with suppress(fencelock.FencelockError):
+                lease.release()
 
 
 def sqlstate(error):

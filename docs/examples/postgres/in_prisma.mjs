@@ -13,7 +13,16 @@ const prisma = new PrismaClient({
 
 async function request() {
     const invoice = await prisma.invoice.findUniqueOrThrow({ where: { id: 17 } });
-    // EXAMPLE
+    const lease = await locks.lock("invoice-17").acquire();
+    try {
+        await prisma.$transaction(async (tx) => {
+            const invoice = await tx.invoice.findUniqueOrThrow({ where: { id: 17 } });
+            await tx.invoice.update({ where: { id: 17 }, data: { total: invoice.total + 5 } });
+            await tx.$queryRaw`SELECT fencelock.check(${lease.name}, ${lease.fence}::bigint)`;
+        });
+    } finally {
+        await lease.release().catch(() => {});
+    }
 }
 
 await serve(request, (error) =>

@@ -9,6 +9,16 @@ end
 locks = Fencelock.connect(ENV.fetch("DATABASE_URL"))
 serve do
   Invoice.find(17) # as a before_action does
-  # EXAMPLE
+  lease = locks.lock("invoice-17").acquire
+  begin
+    Invoice.transaction do
+      Invoice.uncached do
+        Invoice.find(17).update!(paid: true) # validations and callbacks see the current row
+      end
+      Invoice.connection.execute(Invoice.sanitize_sql(["SELECT fencelock.check(?, ?)", lease.name, lease.fence]))
+    end
+  ensure
+    suppress(Fencelock::Error) { lease.release }
+  end
 end
 locks.close

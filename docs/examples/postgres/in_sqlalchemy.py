@@ -28,7 +28,16 @@ def request():
     with Session(engine, expire_on_commit=False) as session:
         # The identity map keeps an object only while something refers to it.
         _loaded = session.get_one(Invoice, 17)
-        # EXAMPLE
+        session.commit()  # an earlier read has begun a transaction
+        lease = locks.lock("invoice-17").acquire()
+        try:
+            with session.begin():
+                session.expire_all()  # with expire_on_commit=False, the session has old objects
+                session.get_one(Invoice, 17).total += 5
+                session.execute(select(func.fencelock.check(lease.name, lease.fence)))
+        finally:
+            with suppress(fencelock.FencelockError):
+                lease.release()
 
 
 def sqlstate(error):

@@ -16,7 +16,23 @@ import (
 )
 
 func request(ctx context.Context, locks *fencelock.Client, db *sql.DB) error {
-	// EXAMPLE
+	lease, err := locks.Lock(ctx, "invoice-17")
+	if err != nil {
+		return err
+	}
+	defer lease.Unlock(ctx)
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if _, err := tx.Exec("UPDATE invoice SET total = total + 5 WHERE id = 17"); err != nil {
+		return err
+	}
+	if _, err := tx.Exec("SELECT fencelock.check($1, $2)", lease.Name(), lease.Fence()); err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 func outcome(err error) string {
