@@ -65,7 +65,8 @@ def test_example_is_the_same_as_its_file(name: str) -> None:
 
 
 def test_no_example_gives_our_url_to_another_library() -> None:
-    files = (file for file in ROOT.glob("bindings/*/examples/**/*.*") if file.is_file())
+    patterns = ["bindings/*/examples/**/*.*", "docs/examples/recipes/*", "docs/examples/beside*"]
+    files = (file for pattern in patterns for file in ROOT.glob(pattern) if file.is_file())
     codes = [*(example.code for example in all_examples()), *(file.read_text() for file in files)]
     reading = [line for code in codes for line in re.findall(r"(?i).*env\S*FENCELOCK_URL.*", code)]
     assert reading

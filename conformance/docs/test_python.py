@@ -11,10 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from pages import Example, all_examples
+from pages import ROOT, Example, all_examples
 from programs import PYTHON, run, server, with_single_attempts
 
 EXAMPLES = [one for one in all_examples() if one.language == "python" and not one.name]
+POTTERY = "docs/examples/beside_pottery.py"
+EXAMPLES.append(Example(POTTERY, 1, "python", None, (ROOT / POTTERY).read_text()))
 # URLs in the examples, by the fixture whose private server replaces them.
 URLS = {
     "redis_url": re.compile(r'redis://localhost:6379/0(?=")'),

@@ -21,10 +21,10 @@ from programs import HANG_LIMIT, build, write_files
 from recipe_stage import SHORT_TTL, Event, Stage, Worker, first_to_report, wait_until
 
 CLAIMED = {
-    f"recipes/{name}.{ending}"
+    f"recipes/{name}.py"
     for name in ["clients", "cache", "oauth", "idempotent", "entity", "migration"]
-    for ending in ["py", "mts"]
 } | {"recipes/clients_aio.py", "recipes/cache_aio.py"}
+NODE_RECIPES = {file.name: file.read_text() for file in ROOT.glob("docs/examples/recipes/*.mts")}
 HERE = Path(__file__).parent
 LOST = ["raised", "LockLostError"]
 RETURNED = ["returned", None]
@@ -40,7 +40,7 @@ def node_folder() -> Iterator[Path]:
             "include": ["*.mts"],
             "exclude": [],
         }
-        write_files(Path(folder), marked("recipes/") | {"tsconfig.json": json.dumps(config)})
+        write_files(Path(folder), NODE_RECIPES | {"tsconfig.json": json.dumps(config)})
         build([ROOT / "node/node_modules/.bin/tsc", "-p", folder])
         yield Path(folder)
 

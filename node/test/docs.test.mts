@@ -43,7 +43,9 @@ function writeManualExamples(): Example[] {
             found.push(writeExample(file, text, block.index, block[1] as string, block[2] as string));
         }
     }
-    return found;
+    const linked = "docs/examples/beside_redlock.mjs";
+    const code = readFileSync(join(ROOT, linked), "utf8");
+    return [...found, writeExample(linked, code, 0, "js", code)];
 }
 
 /** Writes each `@example` of the doc comments. Its `// prints:` comments, in order, are its expected output. */
