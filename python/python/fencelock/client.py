@@ -179,6 +179,16 @@ def connect(
         >>> with connect(prefix="billing:") as client:
         ...     client.inspect("orders")
         Inspection(name='orders', holders=(), waiters=0)
+
+    Credential providers in asyncio:
+        If you connect by passing a `redis.asyncio` client, prefer `fencelock.aio`, which awaits the
+        credential provider in your event loop. The synchronous `connect` runs the provider in a
+        temporary event loop. If the provider's `get_credentials_async` raises a `RuntimeError` in
+        that loop, fencelock falls back to `get_credentials`. Some providers renew their tokens in
+        the background, which redis-py calls *streaming*. That background work would stop when the
+        temporary loop ends. So the synchronous `connect` leaves it to your Redis client to start
+        that work. Until that work has started, fencelock gets the credentials from a shallow copy
+        of your provider, not from the original object.
     """
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
@@ -318,8 +328,7 @@ class Client(ClientBase):
         that commits, and below one that registers the function, such as a route or a task. After a
         known loss, a commit of Django or SQLAlchemy raises `LockLostError`.
 
-        With Django, give `until_commit=True`. A wait in its transactions is *stalled* once the lock
-        has had the same holders for 10 s, or for four fifths of a shorter timeout above 1 s.
+        With Django, give `until_commit=True`.
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or
@@ -339,6 +348,87 @@ class Client(ClientBase):
                 arguments give no valid name, and also raises the errors of `Lock.acquire`.
             UnsupportedError: A call with `until_commit=True` can't keep its lock: without Django,
                 with autocommit off, in an event loop, or in an open transaction of SQLAlchemy.
+
+        Lock names:
+            `client.locked` and the `every` decorator insert arguments into a name template.
+            `client.lock` takes the name literally. If you put `@client.lock("order-{id}")` on a
+            function with the parameter `id`, fencelock warns you that `{id}` won't be replaced.
+
+            Equal arguments must produce the same lock name in every process. Arguments are
+            converted to text with `format`, and a dict's keys are sorted first. fencelock refuses
+            an argument of type `set`, because its order can differ between processes. An object
+            that prints with a memory address is refused, too. Such values are refused even inside a
+            list or a dataclass.
+
+            Equal values can still produce different lock names: `1` and `1.0`, or 12:00 UTC and
+            13:00 CET. Normalise numbers and times yourself, or specify a format such as
+            `{price:.2f}`.
+
+        Work that would run after the release:
+            `client.locked` raises a `TypeError` if it decorates a generator. The synchronous
+            `client.locked` also refuses an `async def`. Write `@client.locked` directly above the
+            function, because a decorator in between can hide a generator or an `async def`. The
+            only exception is a decorator that commits a transaction.
+
+            A streaming response in Django or Starlette runs its generator after the lock is
+            released. If a locked function returns such a response, fencelock warns once. In
+            FastAPI, use `fencelock.fastapi.locked`, which releases the lock when the HTTP client
+            disconnects. In other frameworks, acquire the lock inside the generator, and set
+            `max_hold`. If the HTTP client disconnects, the framework might leave your generator
+            suspended. Without `max_hold`, the lock then stays held until the generator is
+            garbage-collected.
+
+            The lock doesn't cover a task or a future that the function starts. The synchronous
+            `client.locked` raises a `TypeError` if the function returns a task or a future. The
+            error doesn't stop a task that is already running. Django's `TemplateResponse` is
+            rendered after the lock is released.
+
+        Stalled waits:
+            In a Django transaction, fencelock suspects a deadlock if you wait 10 s for a lock, and
+            the same clients hold it all that time. Such a wait is called *stalled*, although the
+            holder might only be slow. If you set a timeout below 12.5 s, fencelock suspects a
+            deadlock sooner: after 80 % of that timeout.
+
+            - **If the transaction holds a lock with `until_commit=True`**, a stalled wait raises
+              `WouldDeadlockError`. Roll back, and retry the transaction. A call with
+              `until_commit=True` and no timeout can raise this error even for the transaction's
+              first lock.
+            - **Otherwise**, fencelock releases each kept lock that another client is waiting for.
+              Your call keeps waiting for the lock that it requested. If your call has no timeout
+              and is still stalled 10 s after such a release, it raises `WouldDeadlockError`. The
+              holder then probably needs a database row that your transaction has locked. If
+              fencelock has released no lock, a call without a timeout only logs a warning.
+
+            fencelock relies on your timeouts instead of detecting a deadlock:
+
+            - if your code waits for a database row or for another thread
+            - if you call `try_acquire` in a loop
+            - if you use `fencelock.aio`
+            - if your timeout is 1 s or less
+            - if you set a timeout, and the transaction holds no lock from a decorator yet
+
+        Kept locks in Django:
+            A kept lock is released when its transaction ends, before Django runs the `on_commit`
+            hooks.
+
+            If you request the lock again in the same transaction, you get the same lease and the
+            same fencing token. This works with decorated functions, with `acquire()` and with
+            `lock_all`. Each new request restarts the timers for the TTL and for `max_hold`. If you
+            request a longer `max_hold`, or no limit, the lease gets that setting. You can't change
+            the lease's other options.
+
+            Reusing the lease has these limits:
+
+            - If the transaction holds a read lock, you can't reuse that lease to get a write lock.
+            - Drop-ins and scheduled jobs never reuse the transaction's lease.
+            - If the decorator doesn't set `until_commit=True`, a later `acquire()` can reuse the
+              lease only with the same `renew` setting. With `renew=False`, the TTLs must match too.
+
+            With autocommit off, fencelock releases the lock as soon as the function returns. By
+            default, fencelock holds the lock until the commit only if Django sees some of the
+            function's SQL. Django doesn't see SQL that is sent directly through the driver's
+            connection (`connection.connection`). Django also doesn't notice when the function
+            continues a `COPY` that its caller began.
         """
         return locked(lambda filled: self.lock(filled, **options), name, timeout, until_commit)
 

@@ -50,6 +50,7 @@ def locked(
     the handler. But after a known loss, Django and SQLAlchemy don't commit, and dependencies with
     `yield` get an error, so that they roll back. Either error makes the response a 503, unless it
     has been sent. Dependencies get no error if one of these ORMs has committed before the loss.
+    Without such an error, FastAPI sends the response that the handler returns, even after a loss.
 
     Args:
         name: The lock's name with path parameters, such as `"invoice-{number}"`. They have the

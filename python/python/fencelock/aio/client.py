@@ -261,7 +261,8 @@ class Client(ClientBase):
         """Returns a decorator: each call holds the lock that its arguments name.
 
         `fencelock.aio.current_lease()` gives the function its lease. Write this decorator above one
-        that commits, so that the lock outlasts the transaction.
+        that commits, so that the lock outlasts the transaction. `fencelock.Client.locked` has the
+        rules for lock names, and for work that would run after the release.
 
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or

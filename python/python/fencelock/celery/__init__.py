@@ -60,7 +60,7 @@ threads of a worker share it.
 class LockedTask(celery.Task):  # type: ignore[misc]
     """A task that holds a lock while it runs. Give its attributes to `@app.task`.
 
-    The lock is not held while the task is queued. A direct call and an eager task hold it, too.
+    The lock is not held while the task is queued.
     `autoretry_for` also covers the lock's errors. After a known loss, a commit of Django or
     SQLAlchemy raises `LockLostError`. Otherwise a lost lease does not change the task's result:
     call `self.lease.check()`, or use its fence.
@@ -80,6 +80,23 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         lock_client: The client to use. Default: the process's client for `FENCELOCK_URL`.
         until_commit: Whether the lock lasts until an open transaction of Django ends, as in
             `Client.locked`. A direct call or an eager task can be inside one. Default None.
+
+    Retries and other task classes:
+        - **After a retry or a redelivery**, an earlier run with the same task id might still hold
+          the lock. `LockedTask` doesn't skip the blocked run, but puts it back in Celery's queue.
+        - **Eager tasks and direct calls take the lock, too.** They don't go through Celery's queue,
+          so they can't be retried later. With `when_locked="retry"`, an eager task or a direct call
+          waits for the lock, up to its `lock_timeout`. To test a task without its lock, call
+          `task.run(…)`.
+        - **`base=LockedTask` replaces the app's own task class**, such as `DjangoTask`.
+          `LockedTask` provides `delay_on_commit`. If you need `apply_async_on_commit`, derive your
+          task class from both `LockedTask` and `DjangoTask`. If you follow Flask's recipe for
+          Celery, derive the `FlaskTask` class from `LockedTask`. Your tasks then run under their
+          locks, even though `FlaskTask` calls `self.run` directly.
+        - **An `async def` or a generator is refused** when Celery creates the task. To use an
+          `async def` or a generator, write a class `Runner` whose `__call__` method runs the
+          function to its end. Then derive your task class from both classes:
+          `class MyTask(LockedTask, Runner)`.
     """
 
     unique_on: str | Sequence[str] | None = None

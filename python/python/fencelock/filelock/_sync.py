@@ -40,7 +40,33 @@ class AcquireReturnProxy(Generic[LockT]):
 
 
 class FileLock(BaseFileLock, contextlib.ContextDecorator):
-    """filelock's `FileLock`: a context manager and a decorator. `BaseFileLock` has the options."""
+    """filelock's `FileLock`: a context manager and a decorator. `BaseFileLock` has the options.
+
+    Differences from filelock:
+        - If you need `SoftFileLock` or `ReadWriteLock`, keep using filelock. On a file system
+          without locks, the drop-in raises an `OSError` instead of switching to `SoftFileLock`.
+          fencelock's own API has read-write locks.
+        - If you pass `cancel_check`, a waiter loses its place in the queue after each
+          `poll_interval`.
+        - You can't set `context_error_policy="group"` or `close_error_policy="raise"`, because the
+          drop-in never reports errors from a release. If Ctrl-C interrupts a release, you might
+          need to call `release()` again.
+        - An `AsyncFileLock` uses the event loop's own thread to open the file and to call
+          `on_acquired`.
+        - Deleting the lock file is not enough to free a stuck lock. You must also release the
+          holder's lease by force. For a file with the real path `/srv/app.lock`, the lock's name is
+          `filelock:/srv/app.lock`.
+        - If a holder calls `exec`, the lock stays taken for up to 10 s. A process that is suspended
+          while it writes to the store delays other processes by up to 5 s.
+        - The file store needs about a dozen file descriptors and two threads in your process. If
+          the process has too few free descriptors, `acquire` can raise an `OSError`. If memory runs
+          out while a thread is starting, `acquire` can hang despite its `timeout`.
+        - A forked child starts with no locks held. The child can still call `acquire` on an
+          inherited `FileLock`.
+        - The drop-in has its own error messages, and lacks filelock's debug log and private
+          members. `isinstance` treats the drop-in's locks as instances of filelock's classes, but
+          type checkers don't. If filelock is installed, `Timeout` is filelock's own class.
+    """
 
     _client_class = Client
 

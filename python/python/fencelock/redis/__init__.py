@@ -25,6 +25,42 @@ class Lock(SyncDropIn, _LibraryLock):
 
     Raises:
         InvalidArgumentError: A setting of the redis-py client can't be read. Give `client` then.
+
+    Differences from redis-py:
+        - Random owner tokens begin with `fl1-`, and are not UUIDs.
+        - An invalid argument raises `InvalidArgumentError` instead of `LockError`, so that an
+          `except LockError` clause can't hide the mistake.
+        - If the server doesn't respond, you get a `ConnectionError`, never a `TimeoutError`. During
+          an outage, `acquire` keeps trying for `blocking_timeout` seconds. Without a
+          `blocking_timeout`, `acquire` gives up after 30 s of outage. `blocking=False` makes one
+          attempt.
+        - After 5 s without a response, `extend`, `reacquire` and `release` raise a
+          `ConnectionError`, but might still take effect. The release is retried in the background.
+        - If the lock's key holds another Redis type, such as a hash, `acquire` raises a
+          `ResponseError` instead of treating the lock as taken.
+        - If you change the user or password in the client's connection pool, the next call uses the
+          new login. Calls that are already waiting still use the old login. If you already hold a
+          lock with `renew=True`, the drop-in goes on using the old login to renew that lock. To
+          change the login for a cluster, create a new `RedisCluster`.
+        - The drop-in never calls `do_acquire`. If you override or patch that method, `acquire`
+          raises `InvalidArgumentError`. In tests, patch `fencelock.redis.Lock.acquire` instead of
+          `redis.lock.Lock.acquire`.
+        - If your redis-py client overrides `set` or `execute_command`, for example for tracing, the
+          drop-in checks that the override doesn't rename keys. Before each acquire, this check sets
+          and deletes the key `NAME:fl:probe:…`. If your redis-py client renames keys, for example
+          by adding a prefix, the drop-in refuses to acquire the lock. To use a key prefix, create a
+          fencelock client with that `prefix`, and pass it as `client=`. The drop-in then skips the
+          check.
+        - If your own script releases the lock, through `lua_release` or `evalsha`, the first waiter
+          is not notified, and detects the release by polling. With a custom `lua_extend` or
+          `lua_reacquire` script, the call doesn't wait for replicas, even if `min_replicas` is set.
+        - If `extend` sets a lock's remaining time to zero or less, the lock stays held, as in
+          redis-py 8.2. Likewise, `reacquire()` doesn't release a lock that was created with
+          `timeout=0`.
+        - With `client=`, you can use a store other than Redis. Only Redis can keep a lock that
+          never expires. In other stores, a lock without a `timeout` has a TTL, and the drop-in
+          keeps renewing the lock. Custom Lua scripts are accepted only on Redis. On ZooKeeper, a
+          lock with a `timeout` has further limits (`docs/migrate/index.md`).
     """
 
     _library = "redis"
