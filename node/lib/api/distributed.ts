@@ -92,6 +92,21 @@ const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTime
  * timeout. Create a new object for each request or job: Node can't always identify the caller of `release()`, so parallel requests
  * that share an object can release each other's lock.
  *
+ * **If you call `acquire()` twice without releasing the lock**, the second call times out. You must then call `release()` twice,
+ * once for each `acquire()`. The first `release()` throws a `NotHeldError`, and the lock stays held and renewed until the second
+ * `release()`. This rule keeps the `finally` block of a failed acquire from freeing a lock that is still in use.
+ *
+ * If you await nothing else between the two `acquire()` calls, the outcome depends on where you catch the timeout:
+ *
+ * | you catch the timeout | your next `release()` |
+ * |---|---|
+ * | with `.catch()`, or in an outer function | frees the lock |
+ * | in the function that called `acquire()` | fails. Within one TTL of that failure, fencelock stops renewing the lease, and aborts the lease's `signal`. The lock then expires within one more TTL |
+ *
+ * **If you forget to call `release()`**, fencelock logs a warning. The warning appears at a garbage collection, after every
+ * function that could release the lock has ended. An unreleased lease is renewed until the `DistributedLock` is
+ * garbage-collected, and then expires.
+ *
  * @example
  * ```ts
  * import { DistributedLock } from "fencelock";

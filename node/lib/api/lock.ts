@@ -282,6 +282,26 @@ export class Lock {
      *
      * If the lease is lost, the call rejects with a {@link LockLostError} at once. The function may still be running, and should
      * check `lease.signal`. An earlier error of the function is the `cause`. A later error is logged as a warning.
+     * An error caused by the lease's abort signal is not logged.
+     *
+     * An acquire of the same lock inside your function is *nested*, whichever client it uses. If your function awaits the nested
+     * acquire, that acquire throws `WouldDeadlockError`. Otherwise the nested acquire waits until `using` releases the lock. If
+     * the outer lease has `maxHold` or `renew: false`, an awaited acquire doesn't throw, but waits until that lease is lost.
+     *
+     * - **fencelock can overlook a nested acquire**, because it relies on V8's async stack trace. The acquire then waits instead
+     *   of throwing. If that acquire uses the same client as `using`, fencelock logs a warning with the lock's name after 10 s.
+     *   fencelock overlooks a nested acquire:
+     *   - in Bun
+     *   - if a compiler has turned your `async` functions into generators
+     *   - if the call stack is more than about 200 calls deep
+     *   - if several functions await the same acquire
+     *   - if the acquire's result passes through a callback, for example in p-queue, in a stream or in `new Promise`
+     * - **Inside `using`, don't await another task that takes the same lock**, even through `Promise.race`. The other task's
+     *   acquire throws `WouldDeadlockError`, even if you started that task before you called `using`.
+     * - **For a lock with the `linger` option**, a nested acquire throws `WouldDeadlockError` after 10 ms instead of at once.
+     * - **For a semaphore or a shared lock**, fencelock checks for nesting only at the moment of the call, and throws only if the
+     *   lock can't be granted at once. If you store the nested acquire's promise and await it later, fencelock overlooks the
+     *   nesting.
      *
      * @param options The options of {@link acquire}.
      * @param body The function to run under the lock.
