@@ -19,15 +19,70 @@ import java.lang.annotation.Target;
  * io.github.fencelock.LockLostException} at its end if the lease was lost. An interrupt ends the
  * wait with a {@link java.util.concurrent.CancellationException}. As with all of Spring's proxies,
  * a call from within the same bean takes no lock.
+ *
+ * <p>The application fails to start if you put {@code @Locked} on:
+ *
+ * <ul>
+ *   <li>a private, static, final or {@code suspend} method, or an init or destroy method (such as
+ *   {@code @PostConstruct}). Spring's proxy can't intercept these methods.
+ *   <li>a method that returns a {@code Mono}, {@code Flux}, {@code Flow}, {@code Callable},
+ *   {@code DeferredResult} or {@code Future}. Such a method would release the lock before its work
+ *   is done. However, an {@code @Async} method may return a {@code Future}.
+ * </ul>
+ *
+ * <p>Other lazy results, such as a {@code Stream}, cause no start-up error, but are consumed after
+ * the lock is released.
+ *
+ * <p>Inside the caller's transaction:
+ *
+ * <ul>
+ *   <li>If the caller has open transactions on several databases, the lock stays held until the
+ *   last transaction ends. If Spring suspends a transaction during the method's call, fencelock
+ *   doesn't wait for that transaction to end.
+ *   <li>If you roll back to a savepoint from {@code createSavepoint()}, fencelock releases the
+ *   locks that you acquired after the savepoint. This feature needs Spring Boot 3.4 or later. It
+ *   works only while the thread has a transaction on just one database.
+ *   <li>A transaction can begin without a transaction manager bean, for example in a Jakarta EE
+ *   container. fencelock keeps such a transaction's locks until the {@code afterCommit} hooks have
+ *   run. If those hooks call a locked method that lacks {@code REQUIRES_NEW}, fencelock logs no
+ *   warning.
+ *   <li>Suppose that you nest transactions from two different transaction managers, and take a lock
+ *   in the inner transaction. If the outer transaction uses JTA or has no transaction manager bean,
+ *   fencelock releases the lock before the outer transaction ends.
+ *   <li>With AspectJ weaving, fencelock ignores the method's {@code @Transactional}, and always
+ *   keeps the lock until the caller's transaction ends.
+ * </ul>
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
 @Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
 public @interface Locked {
   /**
-   * The lock's name, with expressions for the arguments: {@code "invoice-#{#id}"}. A value must
-   * not be null, and equal values must print alike in every process. So an object without a {@code
-   * toString}, an unsorted set or map, and a {@code java.util.Date} are refused.
+   * The lock's name, with expressions for the arguments: {@code "invoice-#{#id}"}.
+   *
+   * <p>Other braces, such as those of a Redis hash tag, are literal text. To keep fencelock from
+   * interpreting some text, quote it: {@code #{'...'}}. Write {@code a#{#id}} rather than
+   * {@code #{'a' + #id}}, because {@code +} hides a null argument from fencelock's checks.
+   *
+   * <p>The application fails to start if a lock name has a bare {@code #id} (the {@code @Cacheable}
+   * syntax) instead of {@code #{#id}}. Start-up also fails if you write {@code invoice-{id}} by
+   * mistake for {@code invoice-#{#id}}. fencelock detects that mistake only in code compiled with
+   * {@code -parameters}, and only in names that have no {@code #{...}} expression.
+   *
+   * <p>Equal arguments must produce the same lock name on every host. So a call throws an
+   * {@code IllegalArgumentException} if you build its lock name from:
+   *
+   * <ul>
+   *   <li>null, an unknown variable, or an expression that fails
+   *   <li>an object that has no {@code toString} method of its own
+   *   <li>an unsorted set or map with several items
+   *   <li>a {@code java.util.Date}, because its text depends on the host's time zone
+   * </ul>
+   *
+   * <p>fencelock also rejects these values inside a collection, inside a tuple such as a
+   * {@code Pair}, and in fields that {@code toString} prints as {@code name=value}. If your own
+   * code builds a string for the lock name, fencelock can't check the values that went into the
+   * string.
    *
    * @return the template of the name
    */
