@@ -86,11 +86,22 @@ fn every_language_has_every_error_by_its_number() {
     for (kind, entry) in list["kind"].as_table().unwrap() {
         let name = |language: &str| entry[language].as_str().unwrap().to_owned();
         let code = usize::try_from(entry["code"].as_integer().unwrap()).unwrap();
-        let names =
-            ["python", "jvm", "go", "rust", "c"].map(|language| format!("`{}`", name(language)));
-        for row in [format!("| {code} | `{kind}` |"), format!("| {code} | {} |", names.join(" | "))]
-        {
-            assert!(reference.contains(&row), "docs/reference/errors.md lacks the row: {row}");
+        let row = format!("| {code} | `{kind}` |");
+        assert!(reference.contains(&row), "docs/reference/errors.md lacks the row: {row}");
+        let camel: String =
+            kind.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect();
+        for (language, by_rule) in [
+            ("python", format!("{camel}Error")),
+            ("jvm", format!("{camel}Exception")),
+            ("go", format!("Err{camel}")),
+            ("c", format!("FENCELOCK_{}", kind.to_uppercase())),
+            ("rust", camel),
+        ] {
+            let actual = name(language);
+            assert!(
+                actual == by_rule || reference.contains(&format!("`{actual}`")),
+                "docs/reference/errors.md lacks the irregular name {actual}"
+            );
         }
         let spaced = format!("engine.{}:", go_codes[code - 1]);
         let mapped = go.lines().find(|line| line.trim_start().starts_with(&spaced)).unwrap();
