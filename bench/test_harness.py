@@ -206,13 +206,12 @@ def test_aims_and_drop_ins_are_compared_round_by_round(publish: Publish) -> None
     rounds = {"redsync": [100, 400, 200], "redsync-drop-in": [150, 200, 400]}
     rounds["fencelock-go-wasm"] = [90, 360, 400]
     m1 = {name: TIMES | {"rounds": times} for name, times in rounds.items()}
-    page, published = publish(results_of("abc1234", m1=m1))
+    page, _ = publish(results_of("abc1234", m1=m1))
     assert "| fencelock-go-wasm | redsync | 0.90 (0.90 to 2.00) | 1.35 | yes |" in page
     assert "| redsync | 123.0 | 123.0 | 1.50 (0.50 to 2.00) |" in page
-    assert "| redsync | 123 | 123 | 1.50 |" in published
     assert page.index("## M1") < page.index("## Aims")
-    _, published = publish(results_of("later", m2={"redsync": HANDOFF}))
-    assert "| redsync | 123 | 123 | 1.50 |" in published, "the drop-ins were not kept with M1"
+    page, _ = publish(results_of("later", m2={"redsync": HANDOFF}))
+    assert "| redsync | 123.0 | 123.0 | 1.50 (" in page, "the drop-ins were not kept with M1"
 
 
 def test_a_measure_that_a_run_lacks_keeps_its_figures_and_their_date(publish: Publish) -> None:

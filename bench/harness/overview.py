@@ -115,39 +115,37 @@ class Column(NamedTuple):
 COLUMNS = [
     Column(
         "pair, µs", "M1", ("p50 µs",), format_figure,
-        "The **pair** column shows how long it takes to acquire and release a free lock. Redis "
-        "runs on the same machine.",
+        "**pair**: how long it takes to acquire and release a free lock. Redis runs on the same "
+        "machine.",
     ),
     Column(
         "over a network, ms", "M12", ("p50 µs",), lambda us: f"{us / 1000:.2f}",
-        'The column titled **"over a network"** shows the time to acquire and release through a '
-        "proxy. The proxy adds 0.5 ms to each round trip.",
+        "**over a network**: the time to acquire and release through a proxy. The proxy adds 0.5 "
+        "ms to each round trip.",
     ),
     Column(
         "server, µs", "M1", ("server µs",), format_figure,
-        "The **server** column shows how much processor time Redis needs to grant and release one "
-        "lock, without batching.",
+        "**server**: how much processor time Redis needs to grant and release one lock, without "
+        "batching.",
     ),
     Column(
         "hand-over, ms", "M2", ("p50 µs",), lambda us: format_figure(us / 1000),
-        "The **hand-over** column shows the time from a release until a waiter in another process "
-        "has the lock.",
+        "**hand-over**: the time from a release until a waiter in another process has the lock.",
     ),
     Column(
         "longest wait, ms", "M3", ("longest wait ms",), format_figure,
-        'The column titled **"longest wait"** comes from a benchmark in which eight processes '
-        "compete for one lock. Each process holds the lock for 1 ms at a time. The benchmark lasts "
-        "800 ms, so a wait of nearly 800 ms means that one process waited the whole time.",
+        "**longest wait**: eight processes compete for one lock. Each process holds the lock for "
+        "1 ms at a time. The benchmark lasts 800 ms, so a wait of nearly 800 ms means that one "
+        "process waited the whole time.",
     ),
     Column(
         "locks per second", "M4", ("pairs per s",), format_figure,
-        'The column titled **"locks per second"** shows the throughput of one process that uses '
-        "1,000 locks at once.",
+        "**locks per second**: the throughput of one process that uses 1,000 locks at once.",
     ),
     Column(
         "connections", "M13", ("one caller", "100 waiters"), lambda count: f"{count:.0f}",
-        "The **connections** column shows how many connections a client opens: first with one "
-        "busy caller, then with 100 waiting callers.",
+        "**connections**: how many connections a client opens: first with one busy caller, then "
+        "with 100 waiting callers.",
     ),
 ]  # fmt: skip
 
@@ -181,7 +179,7 @@ def render_overview(page: str) -> str:
     renewals = [row for row in read_rows(page, "M6") if row["contender"] == "fencelock-python"]
     if renewals:
         lines += ["", _join(_describe_renewal(renewals[0]), _date(page, "M6"))]
-    return "\n".join(lines + _drop_in_table(page))
+    return "\n".join(lines)
 
 
 def _read_trips_per_section() -> list[str]:
@@ -197,19 +195,6 @@ def _join(*sentences: str) -> str:
 def _date(page: str, measure: str) -> str:
     earlier = read_earlier_run(page, measure)
     return f"This was measured on {earlier}." if earlier else ""
-
-
-def _drop_in_table(page: str) -> list[str]:
-    rows = read_rows(page, "Drop-ins")
-    if not rows:
-        return []
-    title = "Time to acquire and release with each library and its [drop-in](../migrate/index.md):"
-    lines = ["", title, ""]
-    lines += ["| library | its own, µs | drop-in, µs | ratio |", "|---|---:|---:|---:|"]
-    for row in rows:
-        times = [format_figure(float(row[title])) for title in ("old µs", "drop-in µs")]
-        lines.append("| " + " | ".join([row["library"], *times, row["ratio"].split()[0]]) + " |")
-    return lines
 
 
 def _describe_renewal(row: dict[str, str]) -> str:
