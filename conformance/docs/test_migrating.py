@@ -25,7 +25,7 @@ from pages import all_examples
 from private_server import ROOT, TARGET
 from programs import run, server
 
-PAGE = "docs/migrate/index.md"
+PAGE = "conformance/suites/README.md"
 # A script's first run also downloads.
 TIMEOUT_S = 1200
 MANIFEST = re.compile(r"\+\+\+ \S*(requirements.txt|package.json|go.mod|pom.xml|Cargo.toml)")
