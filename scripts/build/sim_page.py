@@ -20,7 +20,7 @@ SUMMARY = re.compile(r"seeds from (\d+),.*\n(\d+) runs with (\d+) leases in .*; 
 
 HEADER = """# Results of the simulator
 
-[Verification](../../docs/internals/verification.md#simulator) says what is simulated and checked. \
+[The README](README.md) says what is simulated and checked. \
 `scripts/build/sim_page.py {seconds}` wrote this page on {date}, from commit `{commit}`.
 
 Each run is one seed: a simulated minute with 5 to 11 faults. The search took {seconds} s for each \

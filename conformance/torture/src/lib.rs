@@ -1,5 +1,5 @@
 //! The torture test: many processes in all languages share one backend under random faults, and a
-//! checker verifies their claims from the log (`docs/internals/verification.md`).
+//! checker verifies their claims from the log (`conformance/torture/README.md`).
 
 pub mod check;
 pub mod event;
