@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 MS = 1_000_000
-# A waiter polls the lock at least this often (docs/internals/protocol.md: a third of the window,
-# which is at least 3 s). So a dead holder blocks others for at most its TTL plus this.
+# A waiter polls the lock at least this often (core/src/protocol/redis/README.md: a third of the
+# window, which is at least 3 s). So a dead holder blocks others for at most its TTL plus this.
 HEARTBEAT_S = 1.0
 SLACK_S = 0.5
 

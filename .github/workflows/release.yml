@@ -1,5 +1,5 @@
 # Builds and tests each package on each platform, and publishes when a tag v* is pushed. A manual run is a dry run.
-# It has not run on GitHub yet; `make rehearse` runs its jobs for Linux. docs/internals/releasing.md has a maintainer's steps.
+# It has not run on GitHub yet; `make rehearse` runs its jobs for Linux. scripts/release/README.md has a maintainer's steps.
 # Every job can run again: an upload replaces its artifact, and a version that a registry has is no error.
 name: release
 on:

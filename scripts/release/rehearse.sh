@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Rehearses the release of HEAD: runs the jobs of .github/workflows/release.yml for this machine, and publishes to local
-# registries. docs/internals/releasing.md says what that covers.
+# registries. scripts/release/README.md says what that covers.
 #   rehearse.sh [JOB…]    with jobs, only these run, on the artifacts that the last rehearsal has left
 # FENCELOCK_PROFILE is cargo's profile; `dev` takes a fraction of the time.
 set -euo pipefail

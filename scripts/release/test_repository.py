@@ -81,7 +81,7 @@ def test_each_manifest_names_the_address(tree: Path) -> None:
 
 def test_no_file_keeps_an_earlier_path_or_group(tree: Path) -> None:
     def found(pattern: str) -> set[str]:
-        files = [".", ":!conformance/released/*/*", ":!docs/internals/releasing.md"]
+        files = [".", ":!conformance/released/*/*", ":!scripts/release/README.md"]
         return set(output(tree, "git", "grep", "-IhoE", pattern, "--", *files).split())
 
     assert found(r"github\.com/[^/ ]+/[^/ ]+/bindings/go") == {f"{LATE[8:]}/bindings/go"}

@@ -1,5 +1,5 @@
-//! The lock's state machine as `docs/internals/protocol.md` specifies it, which every backend must
-//! match.
+//! The lock's state machine as `core/src/protocol/redis/README.md` specifies it, which every
+//! backend must match.
 
 mod fixed;
 mod sets;

@@ -42,7 +42,7 @@ fn check_sharing(store: Embedded) {
 }
 
 /// Planted bugs: a script's name (empty for all scripts), a text in it, and its replacement. Each
-/// breaks a rule of `docs/internals/protocol.md`.
+/// breaks a rule of `core/src/protocol/redis/README.md`.
 const BUGS: [(&str, &str, &str); 9] = [
     ("", "  call('DEL', H, I)\n  set_lease_end(", "  set_lease_end("),
     (

@@ -1,4 +1,4 @@
-//! The text by which a lease passes to another process (`docs/internals/protocol.md`, "Passing a
+//! The text by which a lease passes to another process (`protocol/redis/README.md`, "Passing a
 //! lease").
 
 use std::fmt::Write;

@@ -1,5 +1,5 @@
 //! When a waiter polls the backend for its state, unless a message arrives first. Every backend
-//! follows these rules (`docs/internals/protocol.md`, "The client's part", 5).
+//! follows these rules (`protocol/redis/README.md`, "The client's part", 5).
 
 use std::time::Duration;
 

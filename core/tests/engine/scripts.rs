@@ -1,6 +1,6 @@
-//! The scripts on a real server: a test for each rule of `docs/internals/protocol.md`, "Scripts" and
-//! "The fence". ⚔ marks a rule that prevents a failure that was once reproduced; each of these tests
-//! was seen to fail with its rule broken.
+//! The scripts on a real server: a test for each rule of `core/src/protocol/redis/README.md`,
+//! "Scripts" and "The fence". ⚔ marks a rule that prevents a failure that was once reproduced; each
+//! of these tests was seen to fail with its rule broken.
 //!
 //! | subject | rule | tests |
 //! |---|---|---|

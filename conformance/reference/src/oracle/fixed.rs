@@ -1,4 +1,4 @@
-//! Locks with a fixed expiry, as `docs/internals/protocol.md` describes them.
+//! Locks with a fixed expiry, as `core/src/protocol/redis/README.md` describes them.
 
 use super::{CLEANUP_LIMIT, Holder, Oracle, Record};
 use crate::locks::{Change, Client, Owner, Response, Token};

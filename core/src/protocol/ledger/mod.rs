@@ -1,7 +1,7 @@
 //! The rules of the stores without a server, `file:` and `memory:`.
 //!
 //! A [`Ledger`] does to a store's [`Tables`] what the Redis script of the same name does on a
-//! server (`docs/internals/protocol.md`, "Scripts"), inside one transaction. The caller gives the
+//! server (`protocol/redis/README.md`, "Scripts"), inside one transaction. The caller gives the
 //! time and says which processes have ended. A [`Client`] turns requests into such transactions.
 
 mod client;

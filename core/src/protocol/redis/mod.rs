@@ -1,4 +1,4 @@
-//! Redis and Valkey (`docs/internals/protocol.md`).
+//! Redis and Valkey (`protocol/redis/README.md`).
 //!
 //! `protocol` builds the commands, and `replies` parses the replies. `connection` is one
 //! connection, and `client` is the [`Protocol`](super::Protocol) over all connections.

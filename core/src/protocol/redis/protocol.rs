@@ -1,4 +1,4 @@
-//! The wire protocol (`docs/internals/protocol.md`): makes commands, and reads messages. It has no
+//! The wire protocol (`protocol/redis/README.md`): makes commands, and reads messages. It has no
 //! socket.
 
 use std::borrow::Cow;

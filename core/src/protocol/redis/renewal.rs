@@ -9,7 +9,7 @@ use crate::base::error::{ErrorKind, Result};
 use crate::protocol::{Claim, Mode};
 
 /// How many leases one command renews at most, as a script blocks the server while it runs
-/// (`docs/internals/protocol.md`, "Scripts").
+/// (`protocol/redis/README.md`, "Scripts").
 pub(crate) const MAX_BATCH: usize = 200;
 
 /// Whether the claim is for an exclusive lease, so that the lock's own key holds the claim's token.

@@ -1,4 +1,4 @@
-//! Parses the replies of the scripts (`docs/internals/protocol.md`), and computes when a waiter
+//! Parses the replies of the scripts (`protocol/redis/README.md`), and computes when a waiter
 //! polls next.
 
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Reply {
     }
 }
 
-/// The inputs that decide when a queued claim polls next (`docs/internals/protocol.md`, "The client's part",
+/// The inputs that decide when a queued claim polls next (`protocol/redis/README.md`, "The client's part",
 /// 5).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PollTiming {
