@@ -147,7 +147,28 @@ function refuseInternalOverrides(lock: object): void {
     checkThat(own === undefined, `fencelock never calls ${own}(); override tryAcquire() or release() instead`);
 }
 
-/** A lock for one holder, with the key `mutex:` and its name. */
+/**
+ * A lock for one holder, with the key `mutex:` and its name.
+ *
+ * This class and its subclasses differ from redis-semaphore's in these ways:
+ *
+ * - If fencelock renews a lock in the background, it also releases the lock when the process exits. `stopRefresh()` logs a
+ *   warning and stops the renewal, so the lock expires.
+ * - On Redis, a `Mutex` relies on a JavaScript timer for renewal if it keeps the same identifier for every acquire (see below),
+ *   or if its `lockTimeout` is above 1 h. Any lock with `acquiredExternally` also relies on this timer. Unlike background
+ *   renewal, that timer can't run while the event loop is blocked.
+ * - In a long outage, calls throw `UnavailableError`, and `onLockLost` is called when the lease ends.
+ * - By default, the `identifier` property gets a new value with each acquire. To keep the same identifier for every acquire, set
+ *   the `identifier` or `identifierSuffix` option. If you read `lock.identifier` before the first acquire, the lock generates an
+ *   identifier and keeps it.
+ * - The `identifier` option proves ownership only for a mutex on Redis. For a semaphore, or on another store, the option is only
+ *   the holder's label. In those cases, you can still pass a held lock from one object to another. Create the object `first`
+ *   without the `identifier` option, and call `first.acquire()`. Then create the receiving object with
+ *   `{ identifier: first.identifier, acquiredExternally: true }`.
+ * - The drop-in refuses a subclass that defines an `_acquire`, `_refresh` or `_release` method.
+ * - A `MultiSemaphore` reserves some permits while it waits for the rest. If its process crashes, these permits stay reserved for
+ *   up to 10 s.
+ */
 export class Mutex implements AsyncDisposable {
     // These have the names of redis-semaphore's fields, as subclasses change them.
     protected _kind = "mutex";

@@ -204,7 +204,27 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
     return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
 }
 
-/** The default export: the locks of one server, in the database of the client. It emits `error` for each call that fails. */
+/**
+ * The default export: the locks of one server, in the database of the client. It emits `error` for each call that fails.
+ *
+ * It differs from redlock in these ways:
+ *
+ * - Each call emits only one `error` event. If a lock is granted but expires before `acquire` returns, the attempt counts as
+ *   failed.
+ * - The time that a call spends waiting doesn't count against the lock's duration. So `lock.expiration` can be later than with
+ *   redlock. The Redis key never expires before `lock.expiration`.
+ * - If the lock is lost, `extend` and `release` fail at once. In an outage, the message of an `ExecutionError` ends with the
+ *   underlying error.
+ * - If you call `using` with a duration of up to 1 h, fencelock renews the lock in the background. It does so three times within
+ *   each duration. If fencelock renews a lock in the background, it also releases the lock when the process exits.
+ * - If you override `acquire`, pass its `settings` object on to the original method. Otherwise `using` can't renew the lock in
+ *   the background, and calls `extend` from a timer instead. `extend` itself retries during an outage. So after one failed
+ *   `extend`, `using` aborts the routine's signal at once.
+ * - `using` accepts any value for `automaticExtensionThreshold`.
+ * - If your routine throws and the release also fails, `using` throws the routine's error.
+ * - A call can lock at most 100 resources. While a call waits for one resource, its other resources can stay locked for 10 s. If
+ *   the call fails, those resources are freed a few ms after its promise rejects.
+ */
 export class Redlock5 extends EventEmitter {
     /** The client that was passed to the constructor. */
     readonly clients: Set<Untyped>;
