@@ -1,5 +1,5 @@
 // Runs the same random calls, pauses and outside changes against redlock and its drop-in, and compares results, holders and expiries.
-// FENCELOCK_SEED chooses the steps. docs/migrate/node.md lists the differences that the steps avoid.
+// FENCELOCK_SEED chooses the steps. They avoid the differences that docs/migrate/node.md and `Redlock5` list.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";

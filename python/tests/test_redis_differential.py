@@ -1,7 +1,7 @@
 """Runs the same random steps on redis-py's lock and on the drop-in, and compares the outcomes.
 
 Each side has a key of its own on one real Redis. The steps leave out only the differences that
-docs/migrate/python.md lists.
+the docstring of `fencelock.redis.Lock` lists.
 """
 
 from __future__ import annotations
