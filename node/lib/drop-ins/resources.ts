@@ -142,7 +142,6 @@ async function extendOrUndo(
     duration: number,
     outage: number,
 ): Promise<number | false> {
-    const start = Date.now();
     const changes = await Promise.all(
         withTokens(names, value).map(async ({ name, token }) => {
             const act = (action: TokenAction, time: number) => client.tokenAction(name, token, action, time, outage);
@@ -157,9 +156,9 @@ async function extendOrUndo(
     if (held.length === names.length) {
         return Math.min(...held);
     }
-    // The engine's time allows for drift, and the server's does not.
-    const left = (safe: number) => Math.max(Math.ceil(safe / (1 - DEFAULTS.driftFactor)) - (Date.now() - start), 1);
-    await Promise.allSettled(changes.map(({ act, before }) => before !== false && act(TokenAction.SET, left(before))));
+    await Promise.allSettled(
+        changes.map(({ act, before }) => before !== false && act(TokenAction.SET, Math.max(before, 1))),
+    );
     return false;
 }
 
