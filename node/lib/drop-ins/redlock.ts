@@ -222,8 +222,9 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
  *   `extend`, `using` aborts the routine's signal at once.
  * - `using` accepts any value for `automaticExtensionThreshold`.
  * - If your routine throws and the release also fails, `using` throws the routine's error.
- * - A call can lock at most 100 resources. While a call waits for one resource, its other resources can stay locked for 10 s. If
- *   the call fails, those resources are freed a few ms after its promise rejects.
+ * - A call can lock at most 10,000 resources. While a call waits for one resource, its other resources can stay locked for 10 s.
+ *   If the wait fails, those resources are freed a few ms after its promise rejects.
+ * - `extend` is not atomic: if one resource is lost, a second round trip restores the expiries of the others.
  */
 export class Redlock5 extends EventEmitter {
     /** The client that was passed to the constructor. */
