@@ -90,7 +90,12 @@ impl Client {
         let is_lone = self.requests.len() <= self.flow.0.sizes.uncounted
             && !self.flow.0.has_backlog()
             && self.flow.0.diverted.is_empty()
-            && !matches!(request, Request::Extend { .. } | Request::Replicate { .. });
+            && match request {
+                // The response to a large set grows the window in time for the set's releases.
+                Request::Attempt { claim, .. } => claim.followers().len() < self.flow.0.sizes.min,
+                Request::Extend { .. } | Request::Replicate { .. } => false,
+                _ => true,
+            };
         is_lone || is_active(PlantedBug::WindowUnlimited) || self.admit_to_window(id, request)
     }
 

@@ -9,7 +9,7 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::ServerId;
 use crate::base::planted_bug::{PlantedBug, is_active};
 use crate::decisions::machine::Priority;
-use crate::protocol::{RequestId, Response};
+use crate::protocol::{RequestId, Response, SetAnswer};
 
 /// Each priority has this part (1/8) of a window even if others have filled it, so none starves.
 const RESERVE_DIVISOR: usize = 8;
@@ -139,11 +139,20 @@ impl Server {
             None if time.is_zero() => {}
             None => {
                 (self.quiet_since, self.failure) = (now, None);
-                self.served = self.served.wrapping_add(permit.cost);
+                // A response about one lock shows that the server has not served the rest of its set.
+                let cost = if matches!(
+                    response,
+                    Ok(Response::Attempt(_) | Response::Set(SetAnswer::Taken(_)))
+                ) {
+                    1
+                } else {
+                    permit.cost
+                };
+                self.served = self.served.wrapping_add(cost);
                 // A request that was sent again, as for a missing script, has waited behind others.
                 let is_unhindered = permit.is_unhindered && served < self.window.sizes.min;
                 let served = scale(served, time.max(permit.earlier_latency), time);
-                self.window.measure(is_unhindered, served + permit.cost, time, now);
+                self.window.measure(is_unhindered, served + cost, time, now);
             }
         }
     }
