@@ -349,7 +349,8 @@ impl Drop for CancelOnDrop<'_> {
             let is_cancelled = cancel.outcome().await.is_ok();
             service.context.grants.end(&claim.token);
             // The machine withdraws the followers, but can't know that the acquire may arrive later.
-            for follower in claim.followers().iter().filter(|_| straggles).cloned() {
+            for follower in claim.followers().iter().filter(|_| straggles) {
+                let follower = follower.clone();
                 let service = service.clone();
                 let guard = service.background.guard();
                 spawn(async move { service.withdraw(&follower, true, guard).await });

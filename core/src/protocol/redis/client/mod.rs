@@ -364,7 +364,8 @@ impl RedisProtocol {
         self.delayed.retain(|&(_, waiting)| waiting != number);
         let commands = self.servers.commands(route.server.unwrap_or(ServerId::ONLY));
         let (Some(sent), Some((commands, _))) = (on, commands) else {
-            return self.respond(id, on.map_or(Ok(Response::Done), |_| Err(not_withdrawn_error())));
+            return self
+                .respond(id, on.map_or(Ok(Response::Unsent), |_| Err(not_withdrawn_error())));
         };
         let (call, times) = (
             commands.cancel(&claim),
