@@ -16,6 +16,9 @@ use crate::protocol::tasks::{Sleep, now, sleep_until};
 
 /// How many calls are pipelined at most. Calls that are not written yet can still be dropped.
 const MAX_IN_FLIGHT: usize = 128;
+/// The limit for releases, which are never dropped. It is flow control's largest window, so that
+/// the server's speed decides how many round trips a large set takes.
+const MAX_RELEASES_IN_FLIGHT: usize = 2048;
 /// The longest time between two wake-ups of the queue's timer.
 const TICK: Duration = Duration::from_secs(10);
 
@@ -75,6 +78,15 @@ impl QueuedCall {
 
     fn is_urgent(&self) -> bool {
         self.call.as_ref().is_some_and(|call| call.is_urgent)
+    }
+
+    /// The call is written only while fewer calls than this are in flight.
+    fn in_flight_limit(&self) -> usize {
+        match &self.call {
+            Some(call) if call.is_urgent => MAX_RELEASES_IN_FLIGHT + MAX_IN_FLIGHT,
+            Some(call) if call.is_release() => MAX_RELEASES_IN_FLIGHT,
+            _ => MAX_IN_FLIGHT,
+        }
     }
 
     fn is_wanted(&self) -> bool {
@@ -195,9 +207,7 @@ impl Queue {
         if info.pooled && !self.sent.is_empty() {
             return;
         }
-        let most =
-            |next: &QueuedCall| if next.is_urgent() { 2 * MAX_IN_FLIGHT } else { MAX_IN_FLIGHT };
-        while self.unsent.front().is_some_and(|next| self.sent.len() < most(next))
+        while self.unsent.front().is_some_and(|next| self.sent.len() < next.in_flight_limit())
             && let Some(mut request) = self.unsent.pop_front()
         {
             let Some(call) = request.call.as_ref().filter(|_| request.is_wanted()) else {
@@ -252,19 +262,27 @@ mod tests {
 
     #[test]
     fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
-        run(async {
+        let commands = CommandBuilder { prefix: String::new() };
+        let claim = Claim::new("a".into(), Token::from_bits(1), 1000, "".into());
+        assert_renewal_follows(Call::tidy(), MAX_IN_FLIGHT);
+        assert_renewal_follows(commands.release(&claim, 1), MAX_RELEASES_IN_FLIGHT);
+    }
+
+    /// Queues many copies of a call, of which `written` must be sent, and then an urgent one.
+    fn assert_renewal_follows(call: Call, written: usize) {
+        run(async move {
             let (sender, arriving) = mpsc::unbounded_channel();
             let (mut queue, mut output) = (Queue::new(arriving), Output::default());
             let info = ConnectionInfo::default();
             let mut pending = Vec::new();
-            for call in std::iter::repeat_n(Call::tidy(), 1000).chain([Call::record_ttl(1)]) {
+            for call in std::iter::repeat_n(call, 3000).chain([Call::record_ttl(1)]) {
                 let (request, outcome) = QueuedCall::new(Some(call), Moment::NEVER);
                 assert!(sender.send(Some(request)).is_ok());
                 pending.push(outcome);
                 while queue.next_event(Error::closed).await {}
                 queue.write(&mut output, &info);
             }
-            assert_eq!(queue.sent.len(), MAX_IN_FLIGHT + 1);
+            assert_eq!(queue.sent.len(), written + 1);
             assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
         });
     }

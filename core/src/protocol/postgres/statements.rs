@@ -79,6 +79,10 @@ impl Call {
         Self { may_arrive_late: true, ..self }
     }
 
+    pub(super) fn is_release(&self) -> bool {
+        self.statement.name == RELEASE.name
+    }
+
     fn urgent(self) -> Self {
         Self { is_urgent: true, ..self }
     }
