@@ -22,7 +22,7 @@ PYTHON = "import os, pytest\ndef test_good(): pass\n"
 @pytest.fixture
 def run(tmp_path):
     def run(*steps, ci="", **options):
-        environment = os.environ | {"FENCELOCK_SEED": "17", "CI": ci}
+        environment = os.environ | {"FENCELOCK_SEED": "17", "CI": ci, "LD_PRELOAD": ""}
         one = Run(tmp_path / "logs", environment, **options)
         one.perform(steps)
         return one
