@@ -49,7 +49,8 @@ for i = 1, count do
   end
 end
 
-local reply = {'set'}
+local reply, old_watermark = {'set'}, read_watermark()
+cached_watermark = WATERMARK and old_watermark
 for i = 1, count do
   local token, ttl, label, value = select_lock(i)
   local fence, refusal = fences[i], nil
@@ -62,9 +63,11 @@ for i = 1, count do
     for earlier = 1, i - 1 do
       if not holders[earlier] then call('DEL', KEYS[4 * earlier - 3]) end
     end
-    return refusal
+    reply = refusal
+    break
   end
   reply[2 * i] = fence
   reply[2 * i + 1] = place == 'fixed' and call('PTTL', L) or tonumber(ttl)
 end
+if WATERMARK and cached_watermark > old_watermark then write_watermark(format_integer(cached_watermark)) end
 return reply

@@ -32,18 +32,29 @@ local function keep_record(remaining)
   if call('PTTL', F) < remaining + 120000 then call('PEXPIRE', F, remaining + 180000) end
 end
 
+local function read_watermark()
+  local watermark = WATERMARK and redis.pcall('GET', WATERMARK)
+  return type(watermark) == 'string' and tonumber(string.match(watermark, '^%d+$')) or 0
+end
+
+local function write_watermark(fence)
+  if WATERMARK then call('SET', WATERMARK, fence, 'PX', string.format('%.0f', WEEK + lead_over_clock(fence, time))) end
+end
+
+-- A script that grants many locks reads the watermark into this variable, and writes it back once, at its end.
+local cached_watermark
+
 -- Returns the next fence, and raises the watermark to it; or nil and an error.
 local function next_fence()
-  local last, watermark = last_grant(), WATERMARK and redis.pcall('GET', WATERMARK)
-  watermark = type(watermark) == 'string' and tonumber(string.match(watermark, '^%d+$')) or 0
+  local last, watermark = last_grant(), cached_watermark or read_watermark()
   local fence = math.max((last and tonumber(last.fence) or 0) + 1, watermark + 1, now_us)
   if fence > FENCE_LIMIT then
     return nil, redis.error_reply('FENCELIMIT fences have reached 2^53; nothing was granted')
   end
   -- Concatenation would print 14 digits.
-  fence = string.format('%.0f', fence)
-  if WATERMARK then call('SET', WATERMARK, fence, 'PX', string.format('%.0f', WEEK + lead_over_clock(fence, time))) end
-  return fence
+  local text = string.format('%.0f', fence)
+  if cached_watermark then cached_watermark = fence else write_watermark(text) end
+  return text
 end
 
 -- Grants the free lock. Returns the fence, or nil and an error.
