@@ -12,7 +12,7 @@ use super::connection::{Connection, garbled, silent};
 use super::database::Server;
 use super::link::LinkContext;
 use super::login::{self, LoggedIn};
-use super::statements::Statement;
+use super::statements::{ACQUIRE_SET, Statement};
 use super::wire::Output;
 use super::{errors, schema, transaction};
 use crate::base::Boxed;
@@ -65,6 +65,8 @@ pub(super) struct ConnectionInfo {
     pub(super) report: String,
     /// The version of the database's schema, which may be older than this client's.
     pub(super) schema: u32,
+    /// Whether the session has prepared [`ACQUIRE_SET`].
+    pub(super) has_prepared_sets: bool,
 }
 
 /// A server that accepts writes.
@@ -111,6 +113,7 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
     let schema = schema::ensure(&mut connection, &context.database, primary.has_schema).await?;
     let (client, session) = (context.database.random_id()?, primary.session);
     let (pooled, push) = (session.is_none(), listens && session.is_some());
+    let mut has_prepared_sets = false;
     if !pooled {
         let output = &mut connection.output;
         transaction::begin(output, false);
@@ -124,13 +127,23 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
             listen(output, &client, primary.has_plpgsql);
         }
         output.sync();
+        // This statement needs more of the schema, which may be damaged. So it may fail on its own.
+        if schema > 0 {
+            transaction::begin(output, false);
+            output.parse(ACQUIRE_SET.name, ACQUIRE_SET.sql);
+            output.sync();
+        }
         connection.next_reply().await?.map_err(|error| errors::read(&connection.server, &error))?;
+        has_prepared_sets = schema > 0 && connection.next_reply().await?.is_ok();
     }
     let report = format!(
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
         primary.version
     );
-    Ok((connection, ConnectionInfo { client, push, pooled, session, report, schema }))
+    Ok((
+        connection,
+        ConnectionInfo { client, push, pooled, session, report, schema, has_prepared_sets },
+    ))
 }
 
 /// Makes a private session listen for a client's grants, and for forced releases.

@@ -29,7 +29,9 @@ const FIRST_ACQUIRE: Statement = statement(
     "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7), \
     (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
 );
-const ACQUIRE_SET: Statement = statement("", include_str!("sql/acquire_set.sql"));
+/// Planning this statement takes longer than acquiring three locks.
+pub(super) const ACQUIRE_SET: Statement =
+    statement("acquire_set", include_str!("sql/acquire_set.sql"));
 const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
 const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
@@ -132,7 +134,7 @@ impl Call {
         if info.schema == 1 && sql == WAITERS {
             sql = WAITERS_IN_SCHEMA_1;
         }
-        if info.pooled {
+        if info.pooled || name == ACQUIRE_SET.name && !info.has_prepared_sets {
             // Use the unnamed statement, as a pooled session does not keep our prepared statements.
             name = "";
         }

@@ -106,6 +106,14 @@ fn the_owners_client_repairs_and_another_is_advised_to_keep_the_guards() {
 }
 
 #[test]
+fn a_client_connects_although_the_statement_for_sets_is_invalid() {
+    let (stage, mut session) = installed();
+    session.run("DROP TABLE fencelock.tidying");
+    let client = Client::connect(&stage.url_for("worker")).unwrap();
+    assert!(client.inspect("a").unwrap().holders.is_empty());
+}
+
+#[test]
 fn a_repair_that_has_to_wait_for_a_transaction_stops_no_client() {
     let (stage, mut session) = installed();
     session.run("ALTER TABLE fencelock.sharer DROP CONSTRAINT sharer_token_key");

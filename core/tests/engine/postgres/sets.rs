@@ -35,6 +35,15 @@ fn free_locks_are_taken_in_one_transaction() {
     assert_eq!(stage.session().text(sql), "5 1");
 }
 
+#[test]
+fn a_direct_connection_prepares_the_statement() {
+    let stage = Stage::new();
+    stage.session().run("ALTER DATABASE postgres SET log_statement = 'all'");
+    let client = connect(&stage.server.url()).unwrap();
+    release(&set(&client, "a b").acquire().unwrap());
+    assert!(stage.server.log().contains("execute acquire_set:"), "{}", stage.server.log());
+}
+
 /// Makes a single attempt at the locks `a` and `b`, always with the same tokens.
 fn attempt(session: &mut Session, ttls: &str) -> String {
     let sql = include_str!("../../../src/protocol/postgres/sql/acquire_set.sql");
