@@ -14,11 +14,12 @@ use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::protocol::tasks::{Sleep, now, sleep_until};
 
-/// How many calls are pipelined at most. Calls that are not written yet can still be dropped.
-const MAX_IN_FLIGHT: usize = 128;
-/// The limit for releases, which are never dropped. It is flow control's largest window, so that
-/// the server's speed decides how many round trips a large set takes.
-const MAX_RELEASES_IN_FLIGHT: usize = 2048;
+/// How many calls are pipelined at most. It is flow control's largest window, so that the server's
+/// speed decides how many round trips a burst takes.
+const MAX_IN_FLIGHT: usize = 2048;
+/// The limit for a batch behind a pooler, whose replies don't show the server's speed. Calls that
+/// are not written yet can still be dropped. Releases never are, and have the higher limit.
+const MAX_BATCH: usize = 128;
 /// The longest time between two wake-ups of the queue's timer.
 const TICK: Duration = Duration::from_secs(10);
 
@@ -81,10 +82,10 @@ impl QueuedCall {
     }
 
     /// The call is written only while fewer calls than this are in flight.
-    fn in_flight_limit(&self) -> usize {
+    fn in_flight_limit(&self, is_pooled: bool) -> usize {
         match &self.call {
-            Some(call) if call.is_urgent => MAX_RELEASES_IN_FLIGHT + MAX_IN_FLIGHT,
-            Some(call) if call.is_release() => MAX_RELEASES_IN_FLIGHT,
+            Some(call) if call.is_urgent => MAX_IN_FLIGHT + MAX_BATCH,
+            Some(call) if is_pooled && !call.is_release() => MAX_BATCH,
             _ => MAX_IN_FLIGHT,
         }
     }
@@ -100,6 +101,8 @@ pub(super) struct Queue {
     arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
     pub(super) unsent: VecDeque<QueuedCall>,
     pub(super) sent: VecDeque<QueuedCall>,
+    /// How many calls were written after the last one that must not arrive late.
+    harmless_writes: usize,
     /// A lower bound of all deadlines. The timer is reset only when this gets earlier, which is
     /// rare.
     wake_at: Moment,
@@ -115,6 +118,7 @@ impl Queue {
             arriving,
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
+            harmless_writes: 0,
             wake_at,
             timer,
             is_closed: false,
@@ -168,7 +172,7 @@ impl Queue {
 
     /// Whether a call that must not arrive late has no reply.
     pub(super) fn needs_reset(&self) -> bool {
-        self.sent.iter().flat_map(|sent| &sent.call).any(|call| !call.may_arrive_late)
+        self.sent.len() > self.harmless_writes
     }
 
     pub(super) fn fail_unsent(&mut self, error: &Error) {
@@ -207,7 +211,10 @@ impl Queue {
         if info.pooled && !self.sent.is_empty() {
             return;
         }
-        while self.unsent.front().is_some_and(|next| self.sent.len() < next.in_flight_limit())
+        while self
+            .unsent
+            .front()
+            .is_some_and(|next| self.sent.len() < next.in_flight_limit(info.pooled))
             && let Some(mut request) = self.unsent.pop_front()
         {
             let Some(call) = request.call.as_ref().filter(|_| request.is_wanted()) else {
@@ -222,6 +229,8 @@ impl Queue {
             if !info.pooled {
                 output.sync();
             }
+            self.harmless_writes =
+                if call.may_arrive_late { self.harmless_writes.saturating_add(1) } else { 0 };
             self.sent.push_back(request);
         }
         if info.pooled && !self.sent.is_empty() {
@@ -254,35 +263,34 @@ mod tests {
                 (commands.inspect("a"), false),
             ] {
                 let mut queue = Queue::new(mpsc::unbounded_channel().1);
-                queue.sent.push_back(QueuedCall::new(Some(call), Moment::NEVER).0);
+                let _pending = [call, commands.inspect("b")].map(|call| {
+                    let (request, pending) = QueuedCall::new(Some(call), Moment::NEVER);
+                    queue.unsent.push_back(request);
+                    pending
+                });
+                queue.write(&mut Output::default(), &ConnectionInfo::default());
                 assert_eq!(queue.needs_reset(), needs_reset);
+                queue.sent.pop_front();
+                assert!(!queue.needs_reset());
             }
         });
     }
 
     #[test]
     fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
-        let commands = CommandBuilder { prefix: String::new() };
-        let claim = Claim::new("a".into(), Token::from_bits(1), 1000, "".into());
-        assert_renewal_follows(Call::tidy(), MAX_IN_FLIGHT);
-        assert_renewal_follows(commands.release(&claim, 1), MAX_RELEASES_IN_FLIGHT);
-    }
-
-    /// Queues many copies of a call, of which `written` must be sent, and then an urgent one.
-    fn assert_renewal_follows(call: Call, written: usize) {
-        run(async move {
+        run(async {
             let (sender, arriving) = mpsc::unbounded_channel();
             let (mut queue, mut output) = (Queue::new(arriving), Output::default());
             let info = ConnectionInfo::default();
             let mut pending = Vec::new();
-            for call in std::iter::repeat_n(call, 3000).chain([Call::record_ttl(1)]) {
+            for call in std::iter::repeat_n(Call::tidy(), 3000).chain([Call::record_ttl(1)]) {
                 let (request, outcome) = QueuedCall::new(Some(call), Moment::NEVER);
                 assert!(sender.send(Some(request)).is_ok());
                 pending.push(outcome);
                 while queue.next_event(Error::closed).await {}
                 queue.write(&mut output, &info);
             }
-            assert_eq!(queue.sent.len(), written + 1);
+            assert_eq!(queue.sent.len(), MAX_IN_FLIGHT + 1);
             assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
         });
     }
