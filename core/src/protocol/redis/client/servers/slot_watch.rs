@@ -21,6 +21,9 @@ impl Servers {
         let messages = link.messages.unwrap_or(link.requests);
         let Some(connection) = self.connections.get_mut(&messages) else { return };
         let Some(state) = &mut connection.state else { return };
+        // A late subscription ends the connection, which one caller's short timeout must not do.
+        let deadline = times.deadline.max(times.sent + self.config.connect_timeout);
+        let times = Times { deadline, ..times };
         if server.watched.len() >= MAX_WATCHED_SLOTS
             && let Some(left) = server.watched.pop_front()
         {
