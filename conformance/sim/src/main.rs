@@ -27,7 +27,10 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const BUGS: [PlantedBug; 17] = [
+const BUGS: [PlantedBug; 20] = [
+    PlantedBug::NoLeap,
+    PlantedBug::OldestFirst,
+    PlantedBug::NewestFirst,
     PlantedBug::OpenedDespiteLoading,
     PlantedBug::UnsubscribedInStall,
     PlantedBug::SilentNodeBlocksAll,

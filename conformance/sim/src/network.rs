@@ -119,6 +119,8 @@ pub(crate) struct Network {
     rng: Rng,
     /// The longest time that a packet takes without a fault.
     latency: Duration,
+    /// A constant time that each packet takes in addition.
+    pub(crate) distance: Duration,
     pub(crate) sockets: Vec<Socket>,
     pub(crate) holds: Vec<Hold>,
     pub(crate) aims: Vec<Aim>,
@@ -140,7 +142,18 @@ impl Network {
         let latency = Duration::from_micros(rng.pick(&[200, 1_000, 5_000]));
         let (sockets, holds, packets) = (Vec::new(), Vec::new(), BinaryHeap::new());
         let (aims, hits) = (Vec::new(), Vec::new());
-        Self { rng, latency, sockets, holds, aims, hits, has_calls: false, packets, sent: 0 }
+        Self {
+            rng,
+            latency,
+            distance: Duration::ZERO,
+            sockets,
+            holds,
+            aims,
+            hits,
+            has_calls: false,
+            packets,
+            sent: 0,
+        }
     }
 
     pub(crate) fn socket(&mut self, id: SocketId) -> &mut Socket {
@@ -199,7 +212,7 @@ impl Network {
         let arrival = now + self.latency / 4 + longest * self.rng.pick(&[1, 2, 3, 5, 8, 12]) / 16;
         // What is written at one moment arrives together, as a server's replies to a pipeline do.
         let was_sent = std::mem::replace(&mut self.socket(id).last_sent[to as usize], now);
-        let arrival = if was_sent == now { now } else { arrival };
+        let arrival = if was_sent == now { now } else { arrival + self.distance };
         let hit = matches!(payload, Payload::Data(_)).then(|| self.find_hit(id, to, now)).flatten();
         let delay = hit.filter(|hit| !matches!(hit.effect, Effect::Cut(_))).map(|hit| hit.length);
         let arrival = arrival + delay.unwrap_or_default();

@@ -22,8 +22,24 @@ fn no_crowd_costs_a_lease() {
 }
 
 #[test]
+fn bursts_succeed_and_overload_gets_work_done() {
+    for backend in ["redis", "sentinel", "cluster", "proxy", "postgres", "pooler"] {
+        for (crowd, runs) in [(Crowd::Burst, 8), (Crowd::Surge, 1), (Crowd::Stream, 1)] {
+            assert_no_rule_is_broken(pile_ups(backend, crowd, seed()).take(runs));
+        }
+    }
+}
+
+#[test]
+fn a_callers_timeout_ends_no_connection_to_a_cluster() {
+    for seed in [13, 94] {
+        assert_no_rule_is_broken(pile_ups("cluster", Crowd::Stream, seed).take(1));
+    }
+}
+
+#[test]
 fn resent_and_batched_requests_do_not_pass_for_a_distant_server() {
-    let plans = [39, 810_000_021, 8_521_000_026].map(|seed| Plan::new(seed, None));
+    let plans = [39, 180, 810_000_021, 8_521_000_026].map(|seed| Plan::new(seed, None));
     assert_no_rule_is_broken(plans.into_iter().map(|plan| plan.under(Load::PileUp)));
 }
 
@@ -45,6 +61,9 @@ macro_rules! finds {
 
 finds! {
     finds_a_client_without_a_window: WindowUnlimited, "redis", Holders, LeaseIsKept;
+    finds_a_window_that_grows_slowly: NoLeap, "redis", Burst, ErrorHasCause;
+    finds_work_for_callers_that_give_up: OldestFirst, "redis", Stream, NoWaste;
+    finds_a_patient_call_that_starves: NewestFirst, "redis", Stream, Progress;
     finds_renewals_behind_other_requests: RenewalsLast, "redis", Waiters, LeaseIsKept;
     finds_a_short_lease_behind_long_ones: RenewalsUnsorted, "redis", Holders, LeaseIsKept;
     finds_releases_behind_attempts: ReleasesLast, "redis", Waiters, Progress;

@@ -7,8 +7,9 @@
 mod process;
 mod script;
 mod throttle;
+mod traffic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fencelock::Error;
@@ -53,6 +54,8 @@ struct PileUp {
     last_call: u32,
     /// For each wait that was given up, how many writes had named its lock by then.
     given_up: BTreeMap<u32, usize>,
+    /// The locks of a stream's calls that have failed.
+    failed_locks: BTreeSet<u32>,
     /// How many tries have timed out in flight.
     late_tries: usize,
     /// Whether a call has failed in the backlog of a server that answers.
@@ -67,12 +70,13 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
     let script = Script::new(plan, crowd, &*servers);
     let mut run = PileUp {
         processes: [0, 1].map(|number| Process::new(number, &servers.url())),
-        servers: Throttled::new(servers, script.time_per_name / 20),
+        servers: Throttled::new(servers, script.time_per_name / script.speed_up),
         script,
         io: Io::new(plan.seed, has_timeline),
         calls: BTreeMap::new(),
         last_call: 0,
         given_up: BTreeMap::new(),
+        failed_locks: BTreeSet::new(),
         late_tries: 0,
         has_overflowed: false,
         broken_at: Duration::ZERO,
@@ -80,6 +84,8 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
     };
     let (Script { rate, caller, window, .. }, client) = (&run.script, &mut run.processes[0].client);
     run.io.note(|| format!("{rate} requests a second, callers: {caller:?}, window: {window:?}"));
+    run.io.note(|| format!("a round trip takes {:?} more", run.script.round_trip));
+    run.io.network.distance = run.script.round_trip / 2;
     client.set_caller(*caller);
     window.inspect(|size| client.set_window(*size));
     secrets::record_log(crowd == Crowd::Tries);
@@ -93,6 +99,7 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
         }
     }
     run.check_given_up();
+    run.check_useful_work();
     run.check_log();
     let (digest, timeline) = (run.io.timeline.digest(), run.io.timeline.take_lines());
     let (violation, leases) = (run.io.violation, run.leases);
@@ -144,7 +151,15 @@ impl PileUp {
                 self.calls.insert(call, Call { lock, wish: Some(wish), since });
                 let lock = own.lock(lock, ttl, wish == Wish::Hold { is_shared: true });
                 match wish {
-                    Wish::Hold { .. } | Wish::Wait => own.client.acquire(call, &lock, None, now),
+                    Wish::Hold { .. } | Wish::Wait | Wish::Patient(_) => {
+                        own.client.acquire(call, &lock, None, now);
+                    }
+                    Wish::Within(timeout) => own.client.acquire(call, &lock, Some(timeout), now),
+                    Wish::Impatient { timeout, second } => {
+                        let lock =
+                            second.map_or(lock.clone(), |second| own.pair(&lock, second, ttl));
+                        own.client.acquire(call, &lock, timeout, now);
+                    }
                     Wish::Try(within) => own.client.try_acquire(call, &lock, Some(within), now),
                     Wish::Probe => own.client.try_acquire(call, &lock, None, now),
                 }
@@ -162,6 +177,13 @@ impl PileUp {
                 if let Some((&id, _)) = self.calls.iter().find(|(_, call)| call.lock == lock) {
                     self.calls.remove(&id);
                     own.client.give_up(id, now);
+                }
+            }
+            Step::Cancel(lock) => {
+                if let Some((&id, &call)) = self.calls.iter().find(|(_, call)| call.lock == lock) {
+                    self.calls.remove(&id);
+                    own.client.give_up(id, now);
+                    self.note_failure(lock, call.wish);
                 }
             }
             Step::ExpectNoWaiter(lock) => {
@@ -217,7 +239,12 @@ impl PileUp {
 
     fn end_call(&mut self, id: u32) -> Option<Call> {
         let call = self.calls.remove(&id)?;
-        if matches!(call.wish, None | Some(Wish::Probe)) && self.io.now > call.since + PROMPT {
+        let limit = match call.wish {
+            None | Some(Wish::Probe) => PROMPT,
+            Some(Wish::Patient(limit) | Wish::Within(limit)) => limit,
+            _ => LATEST_END,
+        };
+        if self.io.now > call.since + limit {
             self.fail(Rule::Progress, call.lock, "has a call that waited behind the crowd");
         }
         Some(call)
@@ -233,6 +260,10 @@ impl PileUp {
         if let Some(Wish::Hold { .. }) = call.wish {
             own.leases.insert(call.lock, lease);
         } else {
+            if let Some(second) = own.client.next(lease) {
+                self.last_call += 1;
+                own.client.release(second, self.last_call, None, moment(self.io.now));
+            }
             own.client.release(lease, id, None, moment(self.io.now));
         }
     }
@@ -243,6 +274,9 @@ impl PileUp {
         self.late_tries += usize::from(!is_silent && !error.to_string().contains("backlog"));
         self.has_overflowed |= error.to_string().contains("could not be sent in time");
         match call.wish {
+            Some(Wish::Impatient { timeout: Some(_), .. }) => {
+                self.note_failure(call.lock, call.wish)
+            }
             Some(Wish::Try(within)) if error.is_retryable() && self.late_tries <= FIRST_WINDOW => {
                 if self.io.now > call.since + within + ms(20)
                     && !self.servers.profile().waits_for_replicas

@@ -43,6 +43,12 @@ impl Process {
         self.client.lock(&name_of(lock), &settings).unwrap_or_else(|error| panic!("{error}")).into()
     }
 
+    /// Combines a lock with a second one, as `lock_all` does.
+    pub(super) fn pair(&self, first: &Arc<Lock>, second: u32, ttl: Duration) -> Arc<Lock> {
+        let pair = self.client.several(first, vec![self.lock(second, ttl, false)]);
+        pair.unwrap_or_else(|error| panic!("{error}")).into()
+    }
+
     pub(super) fn next_timeout(&self) -> Duration {
         self.client.wake_at().since(START)
     }

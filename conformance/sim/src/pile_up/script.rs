@@ -33,6 +33,12 @@ pub enum Crowd {
     Holders,
     /// Each tries a lock on a node of a cluster that is silent.
     AtSilentNode,
+    /// All take a free lock at once, on a fast and distant server, with a timeout of three round trips.
+    Burst,
+    /// Thousands take a free lock, and the server turns slow while the window grows.
+    Surge,
+    /// Calls with a timeout keep coming faster than the server can serve them.
+    Stream,
 }
 
 /// What must become of an acquire.
@@ -46,6 +52,12 @@ pub(super) enum Wish {
     Try(Duration),
     /// It gets the free lock promptly.
     Probe,
+    /// It gets the free lock within this timeout.
+    Within(Duration),
+    /// It has no timeout, and gets the lock within this time although newer calls go first.
+    Patient(Duration),
+    /// It may fail, by this timeout or by a [`Step::Cancel`]. It may take a `second` lock with the first.
+    Impatient { timeout: Option<Duration>, second: Option<u32> },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +72,8 @@ pub(super) enum Step {
     Unblock(u32),
     Release(u32),
     GiveUp(u32),
+    /// A timer of the program ends the call for this lock, if that still runs.
+    Cancel(u32),
     /// The servers must have no waiter for this lock.
     ExpectNoWaiter(u32),
     SlowDown,
@@ -74,6 +88,10 @@ pub(super) struct Script {
     /// About how many of the client's requests a node serves in a second.
     pub(super) rate: u32,
     pub(super) time_per_name: Duration,
+    /// How many times faster the servers are until [`Step::SlowDown`].
+    pub(super) speed_up: u32,
+    /// What the distance adds to each round trip.
+    pub(super) round_trip: Duration,
     pub(super) caller: CallerKind,
     /// A fixed size for the client's windows.
     pub(super) window: Option<usize>,
@@ -84,6 +102,10 @@ pub(super) struct Script {
 impl Crowd {
     pub(crate) fn of(plan: &Plan) -> Self {
         use Crowd::{AtSilentNode, Holders, Leavers, Queue, Tries, Waiters};
+        let mut rng = Rng::new(plan.seed, 22);
+        if !matches!(plan.backend.name, "zookeeper" | "kubernetes") && rng.one_in(3) {
+            return rng.pick(&[Self::Burst, Self::Surge, Self::Stream, Self::Stream]);
+        }
         let all = [Tries, Waiters, Queue, Leavers, Holders, AtSilentNode];
         Rng::new(plan.seed, 20).pick(&all[..5 + usize::from(plan.backend.name == "cluster")])
     }
@@ -98,6 +120,7 @@ impl Script {
         let names_per_request = match plan.backend.name {
             "postgres" | "pooler" => 1,
             _ if crowd == Crowd::Leavers => 7,
+            "cluster" | "proxy" if crowd == Crowd::Burst => 6,
             _ => 4,
         };
         let callers = [CallerKind::Hosted, CallerKind::Loop(1), CallerKind::Thread];
@@ -105,8 +128,12 @@ impl Script {
             crowd,
             rate,
             time_per_name: ms(1_000) / (rate * names_per_request),
+            speed_up: 20,
+            round_trip: Duration::ZERO,
             // Threads have no order among each other.
-            caller: rng.pick(&callers[..if crowd == Crowd::Queue { 2 } else { 3 }]),
+            caller: rng.pick(
+                &callers[..if matches!(crowd, Crowd::Queue | Crowd::Stream) { 2 } else { 3 }],
+            ),
             window: rng.pick(&[None, None, Some(8)]),
             steps: vec![(SLOW_AT, Step::SlowDown)],
         };
@@ -116,10 +143,16 @@ impl Script {
             };
             (first..).filter(is_there)
         };
-        let callers: Vec<_> = on_shard(0, 1_000).take((rate * CROWD_SECONDS) as usize).collect();
-        let busy_at = script.add_crowd(&callers, servers, &mut rng);
+        let callers = on_shard(0, 1_000);
         let others = on_shard(usize::from(crowd == Crowd::AtSilentNode), 0);
-        script.add_bystanders(&others.take(15).collect::<Vec<_>>(), busy_at, servers, &mut rng);
+        let others: Vec<_> = others.take(15).collect();
+        if matches!(crowd, Crowd::Burst | Crowd::Surge | Crowd::Stream) {
+            script.add_traffic(plan, callers, &others, servers, &mut rng);
+        } else {
+            let callers: Vec<_> = callers.take((rate * CROWD_SECONDS) as usize).collect();
+            let busy_at = script.add_crowd(&callers, servers, &mut rng);
+            script.add_bystanders(&others, busy_at, servers, &mut rng);
+        }
         script.steps.sort_by_key(|(at, _)| *at);
         script.steps.reverse();
         script
@@ -129,7 +162,7 @@ impl Script {
         self.steps.extend(locks.iter().map(|&lock| (at, step(lock))));
     }
 
-    fn acquire(&mut self, at: Duration, locks: &[u32], ttl_ms: u64, wish: Wish) {
+    pub(super) fn acquire(&mut self, at: Duration, locks: &[u32], ttl_ms: u64, wish: Wish) {
         self.add(at, locks, |lock| Step::Acquire { lock, ttl: ms(ttl_ms), wish });
     }
 
@@ -173,6 +206,7 @@ impl Script {
                 self.add(after(36), locks, Step::Unblock);
                 return after(5);
             }
+            Crowd::Burst | Crowd::Surge | Crowd::Stream => unreachable!("see `add_traffic`"),
             Crowd::Holders => {
                 let is_shared = !servers.profile().unsupported.contains(&Feature::Readers);
                 // A session may last only 10 s, and the servers can't renew all leases that often.

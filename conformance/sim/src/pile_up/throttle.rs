@@ -28,11 +28,11 @@ pub(super) fn locks_in(bytes: &[u8]) -> impl Iterator<Item = (usize, u32)> {
     })
 }
 
-/// Returns the offsets of the names that cost time. In an array, PostgreSQL's batch of renewals,
+/// Returns the offsets and numbers of the names that cost time. In an array, PostgreSQL's batch of renewals,
 /// only one in six does.
-fn charged_names(bytes: &[u8]) -> impl Iterator<Item = usize> {
+fn charged_names(bytes: &[u8]) -> impl Iterator<Item = (usize, u32)> {
     let is_free = |&(at, lock): &(usize, u32)| bytes[..at].ends_with(b"\",\"") && lock % 6 != 0;
-    locks_in(bytes).filter(move |name| !is_free(name)).map(|(at, _)| at)
+    locks_in(bytes).filter(move |name| !is_free(name))
 }
 
 /// Servers that are slow for client 0. Each serves its connections in turn, as Redis does.
@@ -40,6 +40,8 @@ pub(super) struct Throttled {
     pub(super) inner: Box<dyn Deployment>,
     /// How long a node takes for each name.
     pub(super) time_per_name: Duration,
+    /// When the servers spent that time, and on which lock.
+    pub(super) work: Vec<(Duration, u32)>,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -51,7 +53,7 @@ struct Node {
 
 impl Throttled {
     pub(super) fn new(inner: Box<dyn Deployment>, time_per_name: Duration) -> Self {
-        Self { inner, time_per_name, nodes: BTreeMap::new() }
+        Self { inner, time_per_name, work: Vec::new(), nodes: BTreeMap::new() }
     }
 }
 
@@ -106,9 +108,10 @@ impl Deployment for Throttled {
                 && io.network.socket(socket).is_open_at_node
             {
                 let next_turn = charged_names(&bytes).nth(NAMES_PER_TURN);
-                node.unread.extend(next_turn.map(|at| (socket, bytes.split_off(at))));
+                node.unread.extend(next_turn.map(|(at, _)| (socket, bytes.split_off(at))));
                 node.busy_until =
                     charged_names(&bytes).fold(io.now, |at, _| at + self.time_per_name);
+                self.work.extend(charged_names(&bytes).map(|(_, lock)| (io.now, lock)));
                 self.inner.receive(io, socket, &bytes);
             }
         }

@@ -1,5 +1,6 @@
-//! A backlog for a server that can't be reached, or refuses. The simulator has the slow servers.
+//! A backlog for a server that can't be reached, refuses, or is slow. The simulator has the crowds.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use crate::base::error::Error;
 use crate::base::options::ClientOptions;
 use crate::base::test_cost::assert_linear;
-use crate::portable::{Client, Event, HostFunctions, LockSettings, Moment};
+use crate::portable::{Client, Event, HostFunctions, Lock, LockSettings, Moment};
 use crate::protocol::redis::resp::{Received, Reply, decode};
 
 const START: Moment = Moment::from_nanos(1_000_000_000);
@@ -19,10 +20,13 @@ fn crowd(count: u32, timeout: Option<Duration>) -> Client {
     let host = HostFunctions::for_redis(random, |_, _| Err(String::new()));
     let mut client = Client::new("redis://redis.test", ClientOptions::new(), host, START).unwrap();
     for call in 1..=count {
-        let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
-        client.acquire(call, &Arc::new(lock), timeout, START);
+        client.acquire(call, &lock(&client, call), timeout, START);
     }
     client
+}
+
+fn lock(client: &Client, number: u32) -> Arc<Lock> {
+    Arc::new(client.lock(&number.to_string(), &LockSettings::default()).unwrap())
 }
 
 /// Runs a client until this many calls have failed, and returns when and how the last one did. Its
@@ -88,31 +92,48 @@ fn a_cancelled_inspection_leaves_the_backlog() {
     assert_eq!((at, error.lock()), (Duration::ZERO, Some("a")));
 }
 
-/// Answers the client's requests. `answer` gives the reply to a call from its owner token.
-fn serve(client: &mut Client, answer: impl Fn(&str) -> String, now: Moment) {
-    for (connection, bytes) in client.take_writes().collect::<Vec<_>>() {
+/// Returns the replies to the client's requests, by connection. `answer` gives the reply to a call
+/// from its owner token and all its words.
+fn replies(
+    client: &mut Client,
+    mut answer: impl FnMut(&str, &[&str]) -> String,
+) -> Vec<(u32, String)> {
+    let mut replies = Vec::new();
+    for (connection, bytes) in client.take_writes() {
         for received in decode(&bytes, bytes.len()) {
             let Ok(Received::Reply(Reply::List(parts))) = received else { panic!("{received:?}") };
             let words: Vec<_> = parts.iter().filter_map(Reply::text).collect();
             let reply = match (words[0], words.iter().find(|word| word.starts_with("fl1-"))) {
-                (_, Some(token)) => answer(token),
+                (_, Some(token)) => answer(token, &words),
                 ("SUBSCRIBE", _) => ">3\r\n+subscribe\r\n+c\r\n:1\r\n".to_owned(),
                 _ => ":1\r\n".to_owned(),
             };
-            client.received(connection, reply.as_bytes(), now);
+            replies.push((connection, reply));
         }
+    }
+    replies
+}
+
+fn serve(client: &mut Client, answer: impl Fn(&str) -> String, now: Moment) {
+    for (connection, reply) in replies(client, |token, _| answer(token)) {
+        client.received(connection, reply.as_bytes(), now);
     }
 }
 
+fn grant(token: &str) -> String {
+    format!("${}\r\n7{token}\r\n", token.len() + 1)
+}
+
 fn try_acquire(client: &mut Client, call: u32, within: Option<Duration>, now: Moment) {
-    let lock = client.lock(&call.to_string(), &LockSettings::default()).unwrap();
-    client.try_acquire(call, &Arc::new(lock), within, now);
+    client.try_acquire(call, &lock(client, call), within, now);
 }
 
 /// Makes this many single attempts at once, which the server refuses with this `error`. Returns the
 /// client, the time of the last refusal, and the calls' errors.
 fn refused_crowd(count: u32, error: &str) -> (Client, Moment, Vec<String>) {
-    let (mut client, mut now, mut errors) = (crowd(0, None), START, Vec::new());
+    let mut client = crowd(0, None);
+    let mut now = START;
+    let mut errors = Vec::new();
     (1..=count).for_each(|call| try_acquire(&mut client, call, None, now));
     loop {
         match client.next_event() {
@@ -145,7 +166,7 @@ fn a_refusal_is_reported_until_the_server_serves_an_attempt() {
         let (mut client, now, _) = refused_crowd(100, "OOM");
         if has_recovered {
             try_acquire(&mut client, 101, None, now);
-            serve(&mut client, |token| format!("${}\r\n7{token}\r\n", token.len() + 1), now);
+            serve(&mut client, grant, now);
             let mut events = std::iter::from_fn(|| client.next_event());
             assert!(events.any(|event| matches!(event, Event::Acquired { .. })));
         }
@@ -155,4 +176,76 @@ fn a_refusal_is_reported_until_the_server_serves_an_attempt() {
         let error = errors.find(|error| error.contains("backlog of")).unwrap();
         assert_eq!(error.contains("OOM"), !has_recovered, "{error}");
     }
+}
+
+/// A server that sends one reply every 20 ms. Of a set, it grants only the first lock.
+#[derive(Default)]
+struct SlowServer {
+    time: Duration,
+    unsent: VecDeque<(u32, String)>,
+    holders: BTreeSet<String>,
+}
+
+impl SlowServer {
+    fn run_until(&mut self, client: &mut Client, is_last: impl Fn(&Event) -> bool) {
+        loop {
+            match client.next_event() {
+                Some(event) if is_last(&event) => return,
+                Some(Event::Connect { connection, .. }) => {
+                    client.connected(connection, START + self.time);
+                }
+                Some(event @ (Event::Reset(_) | Event::Failed { .. })) => panic!("{event:?}"),
+                Some(_) => {}
+                None => self.take_turn(client),
+            }
+        }
+    }
+
+    fn take_turn(&mut self, client: &mut Client) {
+        self.unsent.extend(replies(client, |token, words| {
+            if words.iter().filter(|word| word.starts_with("fl1-")).count() > 1 {
+                format!("*4\r\n+set\r\n$1\r\n7\r\n:10000\r\n${}\r\n{token}\r\n", token.len())
+            } else if self.holders.remove(token) {
+                format!("${}\r\n{token}\r\n", token.len())
+            } else {
+                self.holders.insert(token.to_owned());
+                grant(token)
+            }
+        }));
+        self.time += Duration::from_millis(20);
+        assert!(self.time.as_secs() < 15, "the awaited event does not come");
+        if let Some((connection, reply)) = self.unsent.pop_front() {
+            client.received(connection, reply.as_bytes(), START + self.time);
+        }
+        client.wake(START + self.time);
+    }
+}
+
+#[test]
+fn a_set_that_holds_a_lock_passes_the_backlog() {
+    let mut client = crowd(0, None);
+    let second = lock(&client, 1001);
+    let set = client.several(&lock(&client, 1000), vec![second]).unwrap();
+    client.acquire(1000, &Arc::new(set), None, START);
+    (1..1000).for_each(|call| client.acquire(call, &lock(&client, call), None, START));
+    let mut server = SlowServer::default();
+    server.run_until(&mut client, |event| matches!(event, Event::Acquired { call: 1000, .. }));
+    assert!(server.holders.len() < 100, "{} calls went first", server.holders.len());
+}
+
+#[test]
+fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
+    let mut client = crowd(50, None);
+    let mut server = SlowServer::default();
+    server.run_until(&mut client, |event| matches!(event, Event::Acquired { call: 50, .. }));
+    // The server needs longer for the first window of these calls than a close waits for a reply.
+    server.time += Duration::from_secs(1);
+    let now = START + server.time;
+    (51..1000).for_each(|call| client.acquire(call, &lock(&client, call), None, now));
+    client.close(1000, Duration::ZERO, now);
+    while client.next_event().is_some() {}
+    server.take_turn(&mut client);
+    assert_eq!(server.holders.len(), 0, "releases wait in the backlog");
+    server.run_until(&mut client, |event| matches!(event, Event::Close(_)));
+    assert_eq!(server.unsent.len(), 0, "the close has ended before the last reply");
 }

@@ -1,11 +1,10 @@
 //! Sizes the window of one server: how many requests may be in flight to it.
-//!
-//! A request that is in flight can't be overtaken or dropped any more. So the window holds only
-//! what the server answers in about a round trip plus [`LOW_DELAY`].
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::clock::Moment;
+use crate::base::planted_bug::{PlantedBug, is_active};
 
 /// A window grows while requests queue at the server for less than this.
 const LOW_DELAY: Duration = Duration::from_millis(25);
@@ -13,6 +12,17 @@ const LOW_DELAY: Duration = Duration::from_millis(25);
 const HIGH_DELAY: Duration = Duration::from_millis(150);
 /// A size that no response has confirmed for this long is forgotten.
 const SIZE_LIFETIME: Duration = Duration::from_millis(500);
+/// How many of the last responses show a server's rate.
+const RATE_SAMPLE: usize = 32;
+/// A slow server that responds in batches looks like a fast one far away. So a leap sends only what
+/// the slow one would serve in this time, or in [`LEAP_LATENCIES`] if that is longer.
+const LEAP_TIME: Duration = Duration::from_millis(500);
+/// Two leaps by this factor take the first window beyond 1,000 requests.
+const LEAP_LATENCIES: u32 = 5;
+/// If the server turns slow, renewals wait behind a whole window. So a leap ends at this size.
+const MAX_LEAP: usize = 1024;
+/// How much a window grows in a round trip without a leap.
+const MAX_STEP: usize = 256;
 
 /// The sizes of a window, in requests. Only the simulator changes them.
 #[derive(Clone, Copy, Debug)]
@@ -35,16 +45,32 @@ pub(super) struct Window {
     pub(super) sizes: Sizes,
     size: usize,
     size_expires: Moment,
+    /// Whether the window has shrunk since it was last forgotten. The server's limit is then known.
+    has_shrunk: bool,
     /// How long a response takes with few requests ahead of it.
     round_trip: Duration,
     /// How long the last response took.
     pub(super) latency: Duration,
+    /// When each of the last [`RATE_SAMPLE`] requests was answered, the oldest first.
+    answered_at: VecDeque<Moment>,
 }
 
 impl Window {
     pub(super) fn new(sizes: Sizes) -> Self {
-        let (round_trip, latency) = (Duration::MAX, Duration::ZERO);
-        Self { sizes, size: sizes.initial, size_expires: Moment::PAST, round_trip, latency }
+        Self {
+            sizes,
+            size: sizes.initial,
+            size_expires: Moment::PAST,
+            has_shrunk: false,
+            round_trip: Duration::MAX,
+            latency: Duration::ZERO,
+            answered_at: [Moment::PAST; RATE_SAMPLE].into(),
+        }
+    }
+
+    /// The time that a request must have left. It errs towards sending while responses are prompt.
+    pub(super) fn needed_time(&self) -> Duration {
+        self.round_trip.min(self.latency) * 7 / 8 + self.latency.saturating_sub(self.target()) * 2
     }
 
     pub(super) fn size(&self, now: Moment) -> usize {
@@ -76,16 +102,39 @@ impl Window {
             self.round_trip = latency;
         }
         self.latency = latency;
+
         let served_in = |time| scale(served, latency, time);
         let high = self.round_trip * 2 + HIGH_DELAY;
         let size = if latency > high {
             size.min(served_in(high))
         } else if served * 4 >= size {
-            size.max(served_in(self.round_trip * 3 / 2 + LOW_DELAY).min(served * 2))
+            size.max(served_in(self.target()).min(served + served.min(MAX_STEP)))
         } else {
             return;
         };
         self.resize(size, now);
+    }
+
+    /// The latency up to which the window grows.
+    fn target(&self) -> Duration {
+        self.round_trip.saturating_mul(3) / 2 + LOW_DELAY
+    }
+
+    /// Leaps towards the `wanted` size after a [measured](Self::measure) response of this `cost`.
+    pub(super) fn leap(&mut self, cost: usize, served: usize, wanted: usize, now: Moment) {
+        let count = cost.clamp(1, RATE_SAMPLE);
+        let time = now.since(self.answered_at[count - 1]);
+        self.answered_at.drain(..count);
+        self.answered_at.resize(RATE_SAMPLE, now);
+        let safe = scale(served, self.latency, LEAP_TIME.max(self.latency * LEAP_LATENCIES));
+        // The grants just served will need room for their releases.
+        let wanted = (wanted + served).min(MAX_LEAP);
+        let size = scale(cost.max(RATE_SAMPLE), time, self.target()).min(safe).min(wanted);
+        let is_prompt =
+            self.latency < self.target() && !(self.has_shrunk && now < self.size_expires);
+        if size > self.size(now) && is_prompt && !is_active(PlantedBug::NoLeap) {
+            self.resize(size, now);
+        }
     }
 
     /// Learns from a request that has failed in flight after this `time`, in which the server has
@@ -97,6 +146,7 @@ impl Window {
     }
 
     fn resize(&mut self, size: usize, now: Moment) {
+        self.has_shrunk = size < self.size(now) || self.has_shrunk && now < self.size_expires;
         self.size = size.clamp(self.sizes.min, self.sizes.max);
         self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
     }
@@ -129,7 +179,7 @@ mod tests {
     #[test]
     fn the_window_follows_the_servers_rate() {
         let mut window = Window::new(Sizes::default());
-        assert_eq!(size_after(&mut window, 4, 5, 100_000), 1024);
+        assert_eq!(size_after(&mut window, 4, 5, 100_000), 768);
         assert_eq!(size_after(&mut window, 9, 5, 100_000), 2048);
         assert!((100..200).contains(&size_after(&mut window, 1, 5, 900)));
         assert!((16..50).contains(&size_after(&mut window, 9, 5, 50)));
@@ -139,7 +189,7 @@ mod tests {
     fn a_server_that_has_become_distant_gets_a_large_window() {
         let mut window = Window::new(Sizes::default());
         size_after(&mut window, 1, 1, 100_000);
-        assert_eq!(size_after(&mut window, 8, 500, 100_000), 2048);
+        assert_eq!(size_after(&mut window, 13, 500, 100_000), 2048);
     }
 
     #[test]
@@ -150,6 +200,18 @@ mod tests {
         assert_eq!(window.size(START), size);
         window.note_timeout(90, Duration::from_millis(100), START);
         assert_eq!(window.size(START), 45);
+    }
+
+    #[test]
+    fn a_window_that_has_shrunk_leaps_only_after_a_rest() {
+        let mut window = Window::new(Sizes::default());
+        size_after(&mut window, 1, 20, 100_000);
+        window.note_timeout(100, Duration::from_secs(1), START);
+        for (rest, size) in [(0, 50), (1, MAX_LEAP)] {
+            let now = START + Duration::from_secs(rest);
+            (0..=RATE_SAMPLE).for_each(|_| window.leap(1, 50, 5000, now));
+            assert_eq!(window.size(now), size);
+        }
     }
 
     #[test]
