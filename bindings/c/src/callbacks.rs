@@ -39,7 +39,7 @@ struct State {
     started: bool,
     last: u64,
     lost: HashMap<u64, (Callback, SignalMask, Option<LossReason>)>,
-    log: Option<Callback<Writer>>,
+    log: Option<(Callback<Writer>, SignalMask)>,
     running: Option<Running>,
 }
 
@@ -136,7 +136,7 @@ impl Callbacks {
     /// Replaces or removes the log callback, and waits for the old one to return if it is running.
     pub(crate) fn set_log_callback(&self, log: Option<Callback<Writer>>) {
         let mut state = self.state();
-        state.log = log;
+        state.log = log.map(|log| (log, SignalMask::current()));
         self.wait_for(state, Running::Log);
     }
 
@@ -159,12 +159,12 @@ impl Callbacks {
 
     fn call_log(&self, record: &Record) {
         let mut state = self.state();
-        let Some(log) = state.log else { return };
+        let Some((log, mask)) = state.log else { return };
         state.running = Some(Running::Log);
         drop(state);
         // SAFETY: the program registered this function with this `userdata`, and no call that
         // replaces them has returned.
-        unsafe { log.function.write(pointer(log.userdata), record) };
+        mask.run_without_sigpipe(|| unsafe { log.function.write(pointer(log.userdata), record) });
         self.finish_callback();
     }
 

@@ -3,7 +3,7 @@
 use std::ffi::{c_char, c_void};
 use std::sync::mpsc;
 
-use fencelock::{Credentials, process_is_ending};
+use fencelock::{Credentials, SignalMask, process_is_ending};
 
 use crate::boundary::{run_export, text};
 use crate::callbacks::pointer;
@@ -58,6 +58,8 @@ struct Provider {
     function: unsafe extern "C" fn(*mut c_void, *mut fencelock_credentials),
     userdata: usize,
     destroy: fencelock_destroy_callback,
+    /// The mask of the thread that has registered `destroy`.
+    mask: SignalMask,
 }
 
 impl Provider {
@@ -82,9 +84,10 @@ impl Drop for Provider {
     fn drop(&mut self) {
         let Some(destroy) = self.destroy.filter(|_| !process_is_ending()) else { return };
         let userdata = self.userdata;
+        let mask = self.mask;
         // SAFETY: the program registered this function with this `userdata`, which no call uses any
         // more.
-        let run = move || unsafe { destroy(pointer(userdata)) };
+        let run = move || mask.run_without_sigpipe(|| unsafe { destroy(pointer(userdata)) });
         // The last owner may be the engine, which must not wait for the program's code. If no
         // thread can be started, `userdata` leaks.
         drop(fencelock::spawn_thread("fencelock-free", run));
@@ -113,7 +116,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_credentials(
 ) -> i32 {
     update_client_options("fencelock_client_options_set_credentials", options, error, |options| {
         let function = callback.ok_or_else(|| Failure::invalid("callback is NULL"))?;
-        let provider = Provider { function, userdata: userdata.expose_provenance(), destroy };
+        let userdata = userdata.expose_provenance();
+        let provider = Provider { function, userdata, destroy, mask: SignalMask::current() };
         Ok(options.credentials(move || provider.call()))
     })
 }

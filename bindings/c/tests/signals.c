@@ -1,4 +1,5 @@
-// The library's threads take none of the program's signals, and its writes raise none.
+// The library takes no signal that the program blocks, and its writes raise none. Callbacks have
+// the program's mask, which their child processes inherit.
 #include "check.h"
 #include <pthread.h>
 #include <semaphore.h>
@@ -13,10 +14,19 @@ static int is_blocked(int number) {
   return sigismember(&mask, number);
 }
 
+static sigset_t block(int number) {
+  sigset_t set;
+  sigemptyset(&set);
+  sigaddset(&set, number);
+  CHECK(pthread_sigmask(SIG_BLOCK, &set, NULL) == 0);
+  return set;
+}
+
 static void check_mask(void *userdata) {
   (void)userdata;
-  CHECK(is_blocked(SIGTERM) && is_blocked(SIGINT) && is_blocked(SIGPIPE));
-  CHECK(!is_blocked(SIGSEGV));
+  CHECK(is_blocked(SIGHUP) && !is_blocked(SIGINT) && !is_blocked(SIGCHLD));
+  // By default, a write to a closed pipe would end the process.
+  CHECK(is_blocked(SIGPIPE));
   sem_post(&called);
 }
 
@@ -25,7 +35,7 @@ static void provide(void *userdata, fencelock_credentials *request) {
   OK(fencelock_credentials_set(request, "default", 7, "secret", 6, &error));
 }
 
-static void credentials_run_with_signals_blocked(int connects) {
+static void credentials_run_with_the_programs_mask(int connects) {
   fencelock_client_options *options = NULL;
   fencelock_client *client = NULL;
   OK(fencelock_client_options_new(&options, &error));
@@ -58,7 +68,6 @@ static void handle(int number) { handled = number; }
 static void signals_that_callbacks_raise_reach_the_program(fencelock_client *client) {
   static sem_t lost;
   fencelock_lease *lease = taken(client, "a");
-  sigset_t term, user;
   int number = 0;
   int32_t was_held = 0;
   CHECK(sem_init(&lost, 0, 0) == 0);
@@ -66,12 +75,7 @@ static void signals_that_callbacks_raise_reach_the_program(fencelock_client *cli
   // This starts the callbacks' thread before the program blocks its signal.
   OK(fencelock_set_log(FENCELOCK_LOG_OFF, raise_at_log, NULL, &error));
   CHECK(!is_blocked(SIGTERM));
-  sigemptyset(&term);
-  sigaddset(&term, SIGTERM);
-  CHECK(pthread_sigmask(SIG_BLOCK, &term, NULL) == 0);
-  sigemptyset(&user);
-  sigaddset(&user, SIGUSR2);
-  CHECK(pthread_sigmask(SIG_BLOCK, &user, NULL) == 0);
+  sigset_t term = block(SIGTERM), user = block(SIGUSR2);
   OK(fencelock_set_log(FENCELOCK_LOG_WARN, raise_at_log, NULL, &error));
   OK(fencelock_lease_on_lost(lease, raise_at_loss, &lost, &error));
   OK(fencelock_force_release(client, "a", 1, &was_held, &error));
@@ -93,6 +97,28 @@ static void a_warning_to_a_closed_pipe_raises_no_signal(fencelock_client *client
   CHECK(dup2(saved, STDERR_FILENO) >= 0 && !is_blocked(SIGPIPE));
   CHECK(!fencelock_lease_free(lease));
 }
+
+static void post_at_log(void *logged, int32_t level, const char *message) {
+  (void)level, (void)message;
+  sem_post(logged);
+}
+
+static void a_callback_leaves_a_pending_signal_to_the_program(void) {
+  static sem_t logged;
+  fencelock_client *client = connected();
+  fencelock_lease *lease = taken(client, "c");
+  int number = 0;
+  int32_t was_held = 0;
+  CHECK(sem_init(&logged, 0, 0) == 0);
+  OK(fencelock_set_log(FENCELOCK_LOG_WARN, post_at_log, &logged, &error));
+  // The callback's mask lacks this signal.
+  sigset_t alarm = block(SIGALRM);
+  CHECK(kill(getpid(), SIGALRM) == 0);
+  OK(fencelock_force_release(client, "c", 1, &was_held, &error));
+  CHECK(sem_wait(&logged) == 0);
+  CHECK(sigwait(&alarm, &number) == 0 && number == SIGALRM);
+  CHECK(!fencelock_lease_free(lease) && !fencelock_client_free(client));
+}
 #endif
 
 int main(void) {
@@ -100,9 +126,11 @@ int main(void) {
   CHECK(sem_init(&called, 0, 0) == 0);
 #ifndef __APPLE__
   a_warning_to_a_closed_pipe_raises_no_signal(client);
+  a_callback_leaves_a_pending_signal_to_the_program();
 #endif
-  credentials_run_with_signals_blocked(0);
-  credentials_run_with_signals_blocked(1);
+  block(SIGHUP);
+  credentials_run_with_the_programs_mask(0);
+  credentials_run_with_the_programs_mask(1);
   signals_that_callbacks_raise_reach_the_program(client);
   CHECK(!fencelock_client_free(client));
   return 0;

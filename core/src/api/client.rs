@@ -131,7 +131,7 @@ impl Client {
         Ok(async { into_inspection(call.await) })
     }
 
-    fn new(url: &str, options: ClientOptions) -> Result<Self> {
+    pub(super) fn new(url: &str, options: ClientOptions) -> Result<Self> {
         Ok(Self { shared: Arc::new(Shared::new(url, options)?) })
     }
 

@@ -81,6 +81,7 @@ impl ClientOptions {
     /// block. Let it cache a token for as long as that is valid. If it fails, or takes more than
     /// 500 ms, its last result is used. If the server refuses that, the client waits for the
     /// function within its time limits. A refused login is retried, so leases survive a rotation.
+    /// The function runs with the signal mask of the thread that has created the client.
     ///
     /// ```
     /// use fencelock::{ClientOptions, Credentials};

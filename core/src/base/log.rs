@@ -1,13 +1,28 @@
 //! Logging for code that runs under a driver's mutex. A logger may block, or use fencelock itself,
 //! so log lines are buffered and written after the mutex is released.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 type DeferredLog = Box<dyn FnOnce()>;
+/// Calls a function that logs.
+type LoggerRunner = fn(&mut dyn FnMut());
 
 thread_local! {
     /// The lines buffered until [`deferred`] returns; `None` outside of that function.
     static DEFERRED: RefCell<Option<Vec<DeferredLog>>> = const { RefCell::new(None) };
+    static RUNNER: Cell<LoggerRunner> = const { Cell::new(|log| log()) };
+}
+
+/// Sets how this thread calls the program's logger.
+#[cfg(not(target_family = "wasm"))]
+pub(crate) fn set_logger_runner(runner: LoggerRunner) {
+    RUNNER.set(runner);
+}
+
+/// Runs `log`, which calls a `tracing` macro, as this thread has to run the program's logger.
+pub(crate) fn run_logger(log: impl FnOnce()) {
+    let mut log = Some(log);
+    RUNNER.get()(&mut || log.take().into_iter().for_each(|log| log()));
 }
 
 /// Logs like the `tracing` macro named by `$level`, but buffers the line inside [`deferred`].
@@ -28,7 +43,7 @@ pub(crate) fn write(line: DeferredLog) {
     let _ = DEFERRED
         .try_with(|lines| lines.borrow_mut().as_mut().map(|lines| lines.extend(line.take())));
     if let Some(line) = line {
-        line();
+        run_logger(line);
     }
 }
 

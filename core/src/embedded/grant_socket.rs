@@ -14,6 +14,7 @@ use super::fault;
 use super::message::{self, Delivery};
 use super::open_store::OpenStore;
 use crate::base::error::Result;
+use crate::base::log::log;
 use crate::base::token::Token;
 use crate::process::fork::{Inherited, ProcessLocal};
 use crate::protocol::ledger::Grant;
@@ -146,7 +147,7 @@ pub(super) async fn receive_grants(store: Weak<OpenStore>, receiver: GrantReceiv
     let _inherited = ProcessLocal::new(receiver.inherited);
     let socket = match tokio::net::UnixDatagram::from_std(receiver.socket) {
         Ok(socket) => socket,
-        Err(error) => return tracing::error!("this process is not notified of grants: {error}"),
+        Err(error) => return log!(error, "this process is not notified of grants: {error}"),
     };
     let mut buffer = message::buffer();
     loop {

@@ -25,6 +25,7 @@ use super::tables::SqlTables;
 use super::{MAX_BACKOFF, SHORT_WAIT, tidying, try_spawn_thread};
 use crate::base::clock::{Moment, unix_time};
 use crate::base::error::LossReason;
+use crate::base::log::{log, run_logger};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::token::Token;
 use crate::process::engine;
@@ -333,10 +334,8 @@ impl OpenStore {
                 Ok(done) => grants.extend(done.granted),
                 Err(fault) => {
                     let error = fault.into_error(&self.display_path);
-                    tracing::warn!(
-                        lock = grant.name,
-                        "a lock was granted to a dead waiter, and stays taken for its TTL: {error}"
-                    );
+                    let text = "a lock was granted to a dead waiter, and stays taken for its TTL";
+                    run_logger(|| tracing::warn!(lock = grant.name, "{text}: {error}"));
                 }
             }
         }
@@ -437,7 +436,7 @@ impl OpenStore {
             // The next process that opens the store retries the clean-up.
             Err(fault) => {
                 let error = fault.into_error(&self.display_path);
-                tracing::debug!("locks of dead processes could not be cleaned up: {error}");
+                log!(debug, "locks of dead processes could not be cleaned up: {error}");
             }
         }
     }
@@ -453,7 +452,7 @@ impl OpenStore {
             Err(Fault::Busy) => MAX_BACKOFF,
             Err(fault) => {
                 let error = fault.into_error(&self.display_path);
-                tracing::debug!("unused locks could not be deleted: {error}");
+                log!(debug, "unused locks could not be deleted: {error}");
                 tidying::INTERVAL
             }
         }
@@ -490,7 +489,8 @@ impl OpenStore {
             .connect(deadline)
             .and_then(|open| open.checkpoint(length > TRUNCATE_LOG_BYTES, deadline));
         if let Err(fault) = done {
-            tracing::debug!(
+            log!(
+                debug,
                 "the log could not be copied into the store: {}",
                 fault.into_error(&self.display_path)
             );

@@ -9,11 +9,14 @@ use tokio::sync::Notify;
 use crate::base::clock::Moment;
 use crate::base::credentials::{CredentialCache, CredentialFunction, CredentialSource, Refresh};
 use crate::base::options::ClientOptions;
+use crate::process::signals::SignalMask;
 use crate::process::threads::spawn_thread;
 
 /// Fills one session's credential cache.
 pub(crate) struct Refresher {
     function: CredentialFunction,
+    /// The mask of the thread that has created the client.
+    mask: SignalMask,
     cache: Arc<CredentialCache>,
     stored: Notify,
 }
@@ -31,7 +34,7 @@ impl Refresher {
             return None;
         };
         let cache = options.credential_cache.clone()?;
-        Some(Arc::new(Self { function, cache, stored: Notify::new() }))
+        Some(Arc::new(Self { function, mask: SignalMask::current(), cache, stored: Notify::new() }))
     }
 
     /// Waits for current credentials, for as long as a connection with this deadline can afford.
@@ -60,7 +63,8 @@ impl Refresher {
     }
 
     fn run(&self, call: u32) {
-        let result = catch_unwind(AssertUnwindSafe(|| (self.function)()));
+        let result =
+            catch_unwind(AssertUnwindSafe(|| self.mask.run_without_sigpipe(&*self.function)));
         let result = result.unwrap_or_else(|_| Err("it panicked".to_owned()));
         self.cache.store(call, result, Moment::now());
         self.stored.notify_waiters();

@@ -11,6 +11,7 @@ use super::store::Execution;
 use super::task;
 use super::thread::ThreadLane;
 use crate::base::error::{LossReason, Result};
+use crate::base::log::run_logger;
 use crate::base::log_record::LogRecord;
 use crate::base::measurement::Measurement;
 use crate::base::sync::Mutex;
@@ -115,7 +116,7 @@ impl Work {
                     callback(reason);
                 }
             }
-            Self::Log(record) => record.log(),
+            Self::Log(record) => run_logger(|| record.log()),
             Self::Report(measurements) => measuring::report(measurements),
             Self::OpenLane(connection, dial, event_loop) => {
                 lanes::open(session, connection, *dial, event_loop);

@@ -11,6 +11,7 @@ use super::net::{tls, unix};
 use super::session::{Session, State};
 use super::thread::ThreadLane;
 use crate::base::clock::Moment;
+use crate::base::log::log;
 use crate::base::numbered::Numbered;
 use crate::client::{LaneOutput, LaneUser};
 use crate::process::engine;
@@ -104,7 +105,7 @@ pub(super) fn open(
         });
         if let Err(failure) = &opened {
             let error = failure.clone().into_error(&dial.name);
-            tracing::debug!("a caller gets no connection of its own to {}: {error}", dial.name);
+            log!(debug, "a caller gets no connection of its own to {}: {error}", dial.name);
         }
         session.serve(|deferred| {
             session.step(deferred, |state, now| match opened {

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use arc_swap::ArcSwapOption;
 
+use crate::base::log::log;
 use crate::base::measurement::{Batch, Kind, Measurement, Series};
 use crate::base::sync::Mutex;
 use crate::process::fork::{self, ProcessLocal};
+use crate::process::signals::with_program_mask;
 
 /// A function that is called with each measurement.
 pub(crate) type Listener = Arc<dyn Fn(&Measurement) + Send + Sync>;
@@ -51,10 +53,10 @@ pub(crate) fn report(mut measurements: Vec<Measurement>) {
         (warning, LISTENERS.load_full())
     });
     if let Some(warning) = warning {
-        tracing::warn!("{warning}");
+        log!(warn, "{warning}");
     }
     for listener in listeners.iter().flat_map(|listeners| listeners.iter()) {
-        call_listener(listener, &measurements);
+        with_program_mask(|| call_listener(listener, &measurements));
     }
 }
 

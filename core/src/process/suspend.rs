@@ -17,6 +17,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::exit::{self, ProcessClient};
 use crate::base::clock::{Moment, unix_time};
+use crate::base::log::log;
 
 /// The shortest skip after which leases are confirmed. A shorter one ends only a lease that is about
 /// to be renewed or to expire anyway.
@@ -30,7 +31,7 @@ pub(crate) async fn watch() {
         return;
     }
     if let Err(error) = confirm_leases_on_resume().await {
-        tracing::debug!("fencelock may notice late that the machine was suspended: {error}");
+        log!(debug, "fencelock may notice late that the machine was suspended: {error}");
     }
 }
 

@@ -12,6 +12,8 @@ mod ambiguous_input;
 mod blocking;
 mod bundles;
 mod cancel;
+#[cfg(target_os = "linux")]
+mod child_processes;
 mod ci;
 mod credentials;
 mod drop_in;

@@ -15,6 +15,7 @@ use crate::decisions::listing::Selection;
 use crate::native::{Caller, Outcome};
 use crate::process::engine;
 use crate::process::interrupt::Interrupt;
+use crate::process::signals::SignalMask;
 use crate::protocol::Inspection;
 
 /// A connection to one lock server or store: the blocking form of [`crate::Client`].
@@ -67,8 +68,7 @@ impl Client {
     ///
     /// As [`crate::Client::connect_with`].
     pub fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
-        let url = url.to_owned();
-        engine::block_on(async move { crate::Client::connect_with(&url, options).await })?.map(Self)
+        engine::block_on(connect_on_engine(url, options))?.map(Self)
     }
 
     /// As [`crate::Client::connect_env`].
@@ -92,9 +92,7 @@ impl Client {
         options: ClientOptions,
         interrupt: Interrupt<'_>,
     ) -> Result<Self> {
-        let url = url.to_owned();
-        let connect = async move { crate::Client::connect_with(&url, options).await };
-        engine::block_on_with(connect, Some(interrupt)).map(Self)
+        engine::block_on_with(connect_on_engine(url, options), Some(interrupt)).map(Self)
     }
 
     /// As [`crate::Client::lazy`].
@@ -303,5 +301,20 @@ impl Client {
     /// As [`crate::Client::adopt`].
     pub fn adopt(&self, text: &str) -> Result<Lease> {
         self.lock(detached_name(text)?).adopt(text)
+    }
+}
+
+/// Returns a future by which the engine connects. The client's credentials function gets the signal
+/// mask of the calling thread.
+fn connect_on_engine(
+    url: &str,
+    options: ClientOptions,
+) -> impl Future<Output = Result<crate::Client>> + use<> {
+    let url = url.to_owned();
+    let mask = SignalMask::current();
+    async move {
+        let client = mask.on_behalf(|| crate::Client::new(&url, options))?;
+        client.open().await?;
+        Ok(client)
     }
 }

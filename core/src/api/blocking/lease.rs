@@ -10,6 +10,7 @@ use crate::completion::Operation;
 use crate::fenced::Fenced;
 use crate::process::engine;
 use crate::process::interrupt::Interrupt;
+use crate::process::signals::SignalMask;
 
 /// One holding of a lock: the blocking form of [`crate::Lease`].
 ///
@@ -96,12 +97,13 @@ impl Lease {
     }
 
     /// Calls back once if the lease is lost, on the engine's thread. The callback must not block.
-    /// After a release, there is no callback.
+    /// After a release, there is no callback. It runs with the signal mask that this thread has now.
     pub fn on_lost(&self, call: impl FnOnce(LossReason) + Send + 'static) {
         let ended = self.0.ended();
+        let mask = SignalMask::current();
         engine::spawn(async move {
             if let Some(reason) = ended.await {
-                call(reason);
+                mask.run_without_sigpipe(|| call(reason));
             }
         });
     }

@@ -14,8 +14,12 @@ pub fn forward_raised_signals(callback: impl FnOnce()) {
     callback();
 }
 
+pub(crate) fn with_program_mask(callback: impl FnOnce()) {
+    callback();
+}
+
 /// Stands for a thread's signal mask.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct SignalMask;
 
 impl SignalMask {
@@ -24,8 +28,17 @@ impl SignalMask {
         Self
     }
 
+    pub(crate) fn on_behalf<T>(self, work: impl FnOnce() -> T) -> T {
+        self.run(work)
+    }
+
     /// Runs the callback.
-    pub fn run(&self, callback: impl FnOnce()) {
-        callback();
+    pub fn run<T>(&self, callback: impl FnOnce() -> T) -> T {
+        callback()
+    }
+
+    /// Runs the callback.
+    pub fn run_without_sigpipe<T>(&self, callback: impl FnOnce() -> T) -> T {
+        callback()
     }
 }

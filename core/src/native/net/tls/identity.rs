@@ -12,6 +12,7 @@ use rustls::sign::CertifiedKey;
 
 use super::x509::Certificate;
 use crate::base::error::{Error, Result};
+use crate::base::log::log;
 use crate::base::tls::{Pem, PemSource};
 
 /// Parses a private key. The second argument is the option's name, for errors.
@@ -75,7 +76,7 @@ impl ResolvesClientCert for Identity {
             let key = (self.read_key)(&self.key, "tls_key");
             match key.and_then(|key| load(&self.cert, key, &self.provider)) {
                 Ok(current) => self.last.store(Arc::new(current)),
-                Err(error) => tracing::warn!("the previous client certificate is used: {error}"),
+                Err(error) => log!(warn, "the previous client certificate is used: {error}"),
             }
         }
         Some(self.last.load_full())

@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::verifier::{self, Policy, Presented};
 use crate::base::error::Result;
+use crate::base::log::log;
 use crate::base::tls::{Pem, PemSource};
 
 type Build<P> = Box<dyn Fn(Vec<CertificateDer<'static>>) -> Result<P> + Send + Sync>;
@@ -42,7 +43,7 @@ impl<P: Policy> Policy for Rotating<P> {
         if matches!(self.ca.0, PemSource::File(_)) {
             match self.ca.certificates("tls_ca").and_then(&self.build) {
                 Ok(current) => self.last.store(Arc::new(current)),
-                Err(error) => tracing::warn!("the previous CAs are used: {error}"),
+                Err(error) => log!(warn, "the previous CAs are used: {error}"),
             }
         }
         self.last.load_full().check(presented)
