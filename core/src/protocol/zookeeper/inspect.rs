@@ -5,7 +5,7 @@ use super::names::{lock_name_of_node, slot_node};
 use super::protocol::{Code, Reply, Request};
 use super::queue::Queue;
 use super::session::{Failure, Session};
-use crate::protocol::{Inspection, WAITERS_SHOWN, Waiter};
+use crate::protocol::{Holder, Inspection, WAITERS_SHOWN, Waiter};
 
 /// How many holders an inspection shows at most.
 const MAX_HOLDERS_SHOWN: usize = 100;
@@ -16,36 +16,51 @@ pub(super) async fn inspect(
     name: &str,
     lock: &str,
 ) -> Result<Inspection, Failure> {
-    'look: loop {
-        let queue = session.current_queue(lock).await?;
-        let waiters = queue.len() - queue.holders().count();
-        let read = |node| {
-            let path = format!("{lock}/{node}");
-            (node, session.send(Request::Read { path, watch: false }))
-        };
-        let sent: Vec<_> = queue.holders().take(MAX_HOLDERS_SHOWN).map(read).collect();
-        // The slots are read before any reply is awaited, which saves a round trip.
-        let slots = slots(session, lock, &queue).await;
-        let mut holders = Vec::new();
-        for (node, sent) in sent {
-            match sent.reply().await {
-                Ok(Reply::Data { data, stat }) => {
-                    holders.push(label::holder(node, &data, &stat, session.unix_time()));
-                }
-                // This holder has just released the lock, so start over.
-                Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => continue 'look,
-                Err(failure) => return Err(failure),
-            }
-        }
-        for (slot, node) in slots {
-            let of_node = queue.holders().position(|holder| holder.as_bytes() == node);
-            if let Some(holder) = of_node.and_then(|at| holders.get_mut(at)) {
-                holder.slot = slot;
-            }
-        }
-        let waiters = u64::try_from(waiters).unwrap_or(u64::MAX);
-        return Ok(Inspection::new(name.to_owned(), holders, waiters));
+    let mut queue = session.current_queue(lock).await?;
+    let count = queue.holders().take(MAX_HOLDERS_SHOWN).count();
+    let mut holders = read_holders(session, lock, &mut queue, count).await?;
+    if holders.is_empty() {
+        // A lock that was just handed over must not look free. The successor is the first waiter
+        // that is still there. On a busy lock, a new look at the queue would be outdated again.
+        holders = read_holders(session, lock, &mut queue, MAX_HOLDERS_SHOWN).await?;
     }
+    let waiters = u64::try_from(queue.len() - queue.holders().count()).unwrap_or(u64::MAX);
+    Ok(Inspection::new(name.to_owned(), holders, waiters))
+}
+
+/// Reads the first `count` nodes of a queue, and removes those that have left. Returns the holders
+/// among the others.
+async fn read_holders(
+    session: &Session,
+    lock: &str,
+    queue: &mut Queue,
+    count: usize,
+) -> Result<Vec<Holder>, Failure> {
+    let read = |node: &str| {
+        let path = format!("{lock}/{node}");
+        (node.to_owned(), session.send(Request::Read { path, watch: false }))
+    };
+    let sent: Vec<_> = queue.holders().chain(queue.waiters()).take(count).map(read).collect();
+    // The slots are read before any reply is awaited, which saves a round trip.
+    let slots = slots(session, lock, queue).await;
+    let mut holders = Vec::new();
+    for (node, sent) in sent {
+        match sent.reply().await {
+            Ok(Reply::Data { data, stat }) => {
+                holders.push(label::holder(&node, &data, &stat, session.unix_time()));
+            }
+            Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => queue.remove(&node),
+            Err(failure) => return Err(failure),
+        }
+    }
+    holders.truncate(queue.holders().count());
+    for (slot, node) in slots {
+        let of_node = queue.holders().position(|holder| holder.as_bytes() == node);
+        if let Some(holder) = of_node.and_then(|at| holders.get_mut(at)) {
+            holder.slot = slot;
+        }
+    }
+    Ok(holders)
 }
 
 /// Returns the taken slots, each with its holder's node. An unreadable slot is left out, so that

@@ -537,3 +537,41 @@ fn clients_spread_over_the_servers_with_a_clock_of_milliseconds() {
     };
     assert_eq!((1..100).map(first_server).collect::<std::collections::BTreeSet<_>>().len(), 5);
 }
+
+/// Inspects a queue of nodes of this kind. After each look at the queue, the first `leaving` nodes
+/// leave, and as many join. Returns the ids of the holders, and the number of waiters.
+fn inspect_busy_lock(kind: &str, length: usize, leaving: usize) -> (Vec<String>, u64) {
+    let mut simulation = Simulation::connected();
+    let mut nodes = (0..).map(|number| format!("_c_{number:08}-{kind}{number:010}"));
+    simulation.queue.extend(nodes.by_ref().take(length));
+    simulation.submit(Request::Inspect { name: "x".into() });
+    simulation.flush();
+    let mut looks = 0;
+    while let Some(operation) = simulation.unserved.get(8..12) {
+        let is_look = operation == CHILDREN.to_be_bytes();
+        let response = simulation.next_response().unwrap();
+        if is_look {
+            looks += 1;
+            assert_eq!(looks, 1, "the inspection has started again");
+            simulation.queue.drain(..leaving);
+            simulation.queue.extend(nodes.by_ref().take(leaving));
+        }
+        simulation.client.handle(Input::Received(simulation.connection, &response), simulation.now);
+        simulation.flush();
+    }
+    let Response::Inspection(seen) = simulation.response() else { panic!("no inspection") };
+    (seen.holders.into_iter().map(|holder| holder.id).collect(), seen.waiters)
+}
+
+#[test]
+fn an_inspection_leaves_out_a_holder_that_leaves_meanwhile() {
+    let (holders, waiters) = inspect_busy_lock("read-lock-", 3, 1);
+    assert_eq!(holders, ["00000001", "00000002"]);
+    assert_eq!(waiters, 0);
+    assert_eq!(inspect_busy_lock("lock-", 1, 1), (Vec::new(), 0));
+}
+
+#[test]
+fn an_inspection_shows_the_successor_of_a_holder_that_leaves_meanwhile() {
+    assert_eq!(inspect_busy_lock("lock-", 5, 2), (vec!["00000002".to_owned()], 2));
+}
