@@ -1754,7 +1754,8 @@ int32_t fencelock_lease_free(fencelock_lease *lease);
  *
  * In `pattern`, `*` stands for any text, `?` for one character, and nothing else is special. It is
  * compared with names without the client's prefix. NULL with a length of 0 matches all names. The
- * markers of finished jobs are listed only if the pattern ends with `:done`.
+ * markers of finished jobs are listed only if the pattern ends with `:done`. A pattern of more
+ * than 4,096 bytes is `FENCELOCK_INVALID_ARGUMENT`.
  *
  * Blocks for many round trips: on Redis it scans all keys, whatever the pattern.
  *

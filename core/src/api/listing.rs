@@ -27,7 +27,7 @@ impl Client {
     /// # Errors
     ///
     /// As [`inspect`](Self::inspect). The search for names may last ten response timeouts. On Redis
-    /// it needs `SCAN`.
+    /// it needs `SCAN`. `InvalidArgument` if the pattern has more than 4,096 bytes.
     ///
     /// # Cancel safety
     ///

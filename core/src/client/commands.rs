@@ -150,6 +150,7 @@ impl Client {
                 return self.query(call, Query::new(request, settings.response_timeout));
             }
             Command::List(names, limit) => {
+                names.check()?;
                 return self.begin_listing(call, Listing::new(names, limit));
             }
             Command::ForceRelease(name) => {
@@ -163,6 +164,7 @@ impl Client {
             }
             Command::Close(grace) => {
                 machine.close(call, grace, now);
+                self.fail_matching();
                 self.queue(Submission::Closing);
                 if HAS_LANES {
                     self.settle_all_lanes();
@@ -176,7 +178,9 @@ impl Client {
     /// is released. An inspection that waits in a backlog fails. Any other call continues.
     pub(crate) fn cancel(&mut self, call: CallId, route: Route, now: Moment) {
         self.now = now;
-        self.listings.0.remove(&call);
+        if self.listings.0.remove(&call).is_some() {
+            self.matching.0.retain(|other| *other != call);
+        }
         self.drop_inspection(call);
         self.machine.give_up(call, now);
         self.dispatch(route, None);

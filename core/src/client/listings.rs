@@ -1,11 +1,12 @@
 //! Sends the requests of listings, a few at a time.
 //!
 //! A listing asks for more only when it gets a response. So however many locks it has, it builds no
-//! backlog in which its own requests or those of other calls could time out.
+//! backlog in which its own requests or those of other calls could time out. For the same reason,
+//! it compares the names with its pattern in short turns, between which the host runs.
 
 use super::requests::Query;
 use super::{Client, Outcome};
-use crate::base::error::Result;
+use crate::base::error::{Error, Result};
 use crate::base::ids::CallId;
 use crate::decisions::listing::Listing;
 use crate::protocol::{Request, Response};
@@ -28,15 +29,41 @@ impl Client {
     /// Handles a response for a listing, which may have failed or been cancelled meanwhile.
     pub(super) fn continue_listing(&mut self, call: CallId, response: Result<Response>) {
         let Some(listing) = self.listings.0.get_mut(&call) else { return };
-        let handled = listing.handle_response(response, &self.settings.0.prefix);
-        let outcome = match handled.map(|()| listing.take_result()) {
-            Ok(Some(locks)) => Ok(Outcome::Inspections(locks.into())),
-            Ok(None) => match self.send_inspections(call) {
-                Ok(()) => return,
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(error),
-        };
+        match listing.handle_response(response) {
+            Ok(()) => self.advance_listing(call),
+            Err(error) => self.end_listing(call, Err(error)),
+        }
+    }
+
+    /// Gives the next listing that is matching names a turn.
+    pub(super) fn continue_matching(&mut self) {
+        if let Some(call) = self.matching.0.pop_front() {
+            self.advance_listing(call);
+        }
+    }
+
+    /// Ends the listings that are matching names. They have no request that a close would fail.
+    pub(super) fn fail_matching(&mut self) {
+        while let Some(call) = self.matching.0.pop_front() {
+            self.end_listing(call, Err(Error::closed()));
+        }
+    }
+
+    fn advance_listing(&mut self, call: CallId) {
+        let Some(listing) = self.listings.0.get_mut(&call) else { return };
+        if !listing.match_some(&self.settings.0.prefix) {
+            self.matching.0.push_back(call);
+            if self.is_closing() {
+                self.fail_matching();
+            }
+        } else if let Some(locks) = listing.take_result() {
+            self.end_listing(call, Ok(Outcome::Inspections(locks.into())));
+        } else if let Err(error) = self.send_inspections(call) {
+            self.end_listing(call, Err(error));
+        }
+    }
+
+    fn end_listing(&mut self, call: CallId, outcome: Result<Outcome>) {
         self.listings.0.remove(&call);
         self.end_call(call, outcome);
     }

@@ -75,6 +75,8 @@ pub(crate) struct Client {
     postponed_resets: Numbered<ConnectionId, ()>,
     /// The model checker lists no locks.
     listings: Unhashed<Numbered<CallId, Listing>>,
+    /// The listings that wait for their next turn of matching names.
+    matching: Unhashed<VecDeque<CallId>>,
     outputs: VecDeque<Output>,
     /// The calls to report as [continuing](Output::Continues), after the outcomes.
     continuing: Vec<CallId>,
@@ -121,6 +123,7 @@ impl Client {
             lanes: Lanes::default(),
             postponed_resets: Numbered::default(),
             listings: Unhashed::default(),
+            matching: Unhashed::default(),
             outputs: VecDeque::new(),
             continuing: Vec::new(),
         }
@@ -224,6 +227,7 @@ impl Client {
             self.run_backlog();
         }
         self.machine.handle_timeout(now);
+        self.continue_matching();
         self.dispatch(Route::Background, None);
     }
 
@@ -236,6 +240,9 @@ impl Client {
     /// As [`poll_timeout`](Self::poll_timeout), but in constant time, and without the protocol's
     /// timeout. That changes only together with [`needs_poll`](Self::needs_poll).
     pub(crate) fn next_deadline(&self) -> Moment {
+        if !self.matching.0.is_empty() {
+            return self.now;
+        }
         self.machine.poll_timeout().min(self.lanes.next_check()).min(self.flow.0.next_deadline())
     }
 

@@ -8,12 +8,16 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use super::done_markers::MARKER_SUFFIX;
-use crate::base::error::Result;
+use crate::base::error::{Error, Result};
 use crate::protocol::redis::errors::is_wrong_type_error;
 use crate::protocol::{Inspection, Request, Response, why};
 
 /// How many locks one [`Request::InspectAll`] names.
 const BATCH_SIZE: usize = 64;
+/// The longest pattern. It is far beyond a pattern with a `*` around each letter of the longest name.
+const MAX_PATTERN_BYTES: usize = 4096;
+/// How many letters one turn of matching may compare at worst, which takes about a millisecond.
+const COMPARISONS_PER_TURN: usize = 500_000;
 
 /// The names that a listing is about.
 #[derive(Clone, Debug)]
@@ -26,6 +30,24 @@ pub(crate) enum Selection {
 }
 
 impl Selection {
+    pub(crate) fn check(&self) -> Result<()> {
+        match self.pattern_bytes() {
+            0..=MAX_PATTERN_BYTES => Ok(()),
+            bytes => Err(Error::invalid(
+                format!("the pattern has {bytes} bytes, but the limit is {MAX_PATTERN_BYTES}"),
+                "give a shorter pattern; one * stands for any text",
+            )),
+        }
+    }
+
+    fn pattern_bytes(&self) -> usize {
+        match self {
+            Self::Pattern(pattern) => pattern.len(),
+            #[cfg(not(target_family = "wasm"))]
+            Self::LocksAndJobs => 0,
+        }
+    }
+
     fn contains(&self, name: &str) -> bool {
         let is_lock = !name.ends_with(MARKER_SUFFIX);
         match self {
@@ -43,6 +65,8 @@ impl Selection {
 pub(crate) struct Listing {
     selection: Selection,
     limit: usize,
+    /// The backend's names, with their prefixes, that are not yet compared with the selection.
+    unmatched: Vec<String>,
     /// The names that are left to inspect. A heap saves sorting those beyond the limit.
     names: BinaryHeap<Reverse<Arc<str>>>,
     /// The locks in use, sorted by name.
@@ -53,23 +77,22 @@ pub(crate) struct Listing {
 impl Listing {
     /// Creates a listing that waits for the response to [`Request::Names`].
     pub(crate) fn new(selection: Selection, limit: usize) -> Self {
-        Self { selection, limit, names: BinaryHeap::new(), found: Vec::new(), unanswered: 1 }
+        Self {
+            selection,
+            limit,
+            unmatched: Vec::new(),
+            names: BinaryHeap::new(),
+            found: Vec::new(),
+            unanswered: 1,
+        }
     }
 
     /// Handles the response to one of its requests. An error ends the listing, as a part of the
     /// locks would pass for all.
-    pub(crate) fn handle_response(
-        &mut self,
-        response: Result<Response>,
-        prefix: &str,
-    ) -> Result<()> {
+    pub(crate) fn handle_response(&mut self, response: Result<Response>) -> Result<()> {
         self.unanswered -= 1;
         match response {
-            Ok(Response::Names(names)) => {
-                let own = names.iter().filter_map(|name| name.strip_prefix(prefix));
-                let wanted = own.filter(|name| !name.is_empty() && self.selection.contains(name));
-                self.names = wanted.map(|name| Reverse(name.into())).collect();
-            }
+            Ok(Response::Names(names)) => self.unmatched = names,
             Ok(Response::Inspection(lock)) => self.keep_if_used(lock),
             Ok(Response::Inspections(locks)) => {
                 for lock in locks {
@@ -81,6 +104,22 @@ impl Listing {
             response => return Err(why(response)),
         }
         Ok(())
+    }
+
+    /// Compares some of the names with the selection, and returns whether that is finished. Only then
+    /// can the listing go on. All names at once could take so long that leases expire.
+    pub(crate) fn match_some(&mut self, prefix: &str) -> bool {
+        let pattern_bytes = self.selection.pattern_bytes();
+        let mut comparisons = 0;
+        while comparisons < COMPARISONS_PER_TURN
+            && let Some(name) = self.unmatched.pop()
+        {
+            comparisons += pattern_bytes + name.len() * (1 + pattern_bytes.min(name.len()));
+            let own = name.strip_prefix(prefix);
+            let wanted = own.filter(|name| !name.is_empty() && self.selection.contains(name));
+            self.names.extend(wanted.map(|name| Reverse(name.into())));
+        }
+        self.unmatched.is_empty()
     }
 
     fn keep_if_used(&mut self, lock: Inspection) {
@@ -127,36 +166,48 @@ impl Listing {
 
 /// Whether a name matches a pattern with the wildcards `*` and `?`.
 pub fn matches(pattern: &str, name: &str) -> bool {
-    let (mut pattern, mut name) = (pattern.chars(), name.chars());
-    // For backtracking: the pattern after the last `*`, and the name after the text that it
-    // matched.
-    let mut star = None;
-    loop {
-        let wanted = pattern.next();
-        if wanted == Some('*') {
-            star = Some((pattern.clone(), name.clone()));
-            continue;
-        }
-        match (wanted, name.next(), &mut star) {
-            (None, None, _) => return true,
-            (Some(wanted), Some(letter), _) if wanted == '?' || wanted == letter => {}
-            (_, Some(_), Some((behind, rest))) => {
-                rest.next();
-                (pattern, name) = (behind.clone(), rest.clone());
-            }
-            _ => return false,
-        }
+    let mut parts = pattern.split('*');
+    let Some(rest) = strip_part(name, parts.next().unwrap_or_default()) else { return false };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    // The earliest place of each part leaves the most room for the others, so none is tried again.
+    let rest = parts.filter(|part| !part.is_empty()).try_fold(rest, skip_past_part);
+    rest.is_some_and(|rest| {
+        let mut letters = rest.chars();
+        last.chars().rev().all(|wanted| is_match(wanted, letters.next_back()))
+    })
+}
+
+/// Returns the text behind the first match of a part of a pattern, which has no `*`.
+fn skip_past_part<'a>(text: &'a str, part: &str) -> Option<&'a str> {
+    if part.contains('?') {
+        text.char_indices().find_map(|(start, _)| strip_part(&text[start..], part))
+    } else {
+        text.split_once(part).map(|(_, rest)| rest)
     }
+}
+
+/// Returns the rest of a text that begins with a match of this part.
+fn strip_part<'a>(text: &'a str, part: &str) -> Option<&'a str> {
+    let mut letters = text.chars();
+    part.chars().all(|wanted| is_match(wanted, letters.next())).then_some(letters.as_str())
+}
+
+fn is_match(wanted: char, letter: Option<char>) -> bool {
+    #[cfg(test)]
+    crate::base::test_cost::count_steps(1);
+    letter.is_some_and(|letter| wanted == '?' || wanted == letter)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::test_cost::assert_linear;
 
     fn with_names(pattern: &str, limit: usize, names: &[&str]) -> Listing {
         let mut listing = Listing::new(Selection::Pattern(pattern.into()), limit);
         let names = names.iter().map(ToString::to_string).collect();
-        listing.handle_response(Ok(Response::Names(names)), "p*").unwrap();
+        listing.handle_response(Ok(Response::Names(names))).unwrap();
+        assert!(listing.match_some("p*"));
         listing
     }
 
@@ -179,7 +230,7 @@ mod tests {
         for (name, waiters) in [("c", 1), ("a", 0), ("b", 1)] {
             assert_eq!(listing.take_result(), None);
             let lock = Inspection::new(name.into(), Vec::new(), waiters);
-            listing.handle_response(Ok(Response::Inspection(lock)), "p*").unwrap();
+            listing.handle_response(Ok(Response::Inspection(lock))).unwrap();
             assert!(listing.next_inspection(3).is_none());
         }
         assert_eq!(listing.take_result().unwrap(), [Inspection::new("b".into(), Vec::new(), 1)]);
@@ -202,6 +253,51 @@ mod tests {
             [("", "a"), ("order-*", "orders"), ("a*b", "abc"), ("?", "ab"), ("a", "")]
         {
             assert!(!matches(pattern, name), "{pattern} {name}");
+        }
+    }
+
+    /// Returns all texts of up to `length` of these letters.
+    fn texts(letters: &str, length: usize) -> Vec<String> {
+        let mut all = vec![String::new()];
+        if length > 0 {
+            for rest in texts(letters, length - 1) {
+                all.extend(letters.chars().map(|letter| format!("{letter}{rest}")));
+            }
+        }
+        all
+    }
+
+    fn matches_by_definition(pattern: &[char], name: &[char]) -> bool {
+        match (pattern, name) {
+            (['*', pattern @ ..], _) => {
+                (0..=name.len()).any(|start| matches_by_definition(pattern, &name[start..]))
+            }
+            ([wanted, pattern @ ..], [letter, name @ ..]) => {
+                ['?', *letter].contains(wanted) && matches_by_definition(pattern, name)
+            }
+            _ => pattern.is_empty() && name.is_empty(),
+        }
+    }
+
+    #[test]
+    fn short_patterns_match_as_defined() {
+        let letters = |text: &str| text.chars().collect::<Vec<_>>();
+        let names = texts("aü", 4);
+        for pattern in texts("aü?*", 5) {
+            for name in &names {
+                let expected = matches_by_definition(&letters(&pattern), &letters(name));
+                assert_eq!(matches(&pattern, name), expected, "{pattern} {name}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_pattern_that_almost_matches_everywhere_takes_linear_time() {
+        for (repeated, end) in [("a", "b"), ("a", "b*"), ("?", "b"), ("*", "b"), ("a*", "b")] {
+            assert_linear(|length| {
+                let pattern = format!("*{}{end}", repeated.repeat(length as usize / 2));
+                assert!(!matches(&pattern, &"a".repeat(length as usize)));
+            });
         }
     }
 }

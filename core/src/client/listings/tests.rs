@@ -9,6 +9,8 @@ use crate::base::error::{ErrorKind, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::ids::CallId;
 use crate::base::options::ClientOptions;
+use crate::base::test_cost::cost_of;
+use crate::client::requests::Submission;
 use crate::client::{Client, Command, LockDefaults, Outcome, Output, Route, Settings, Tokens};
 use crate::decisions::listing::Selection;
 use crate::protocol::factory::AnyProtocol;
@@ -135,4 +137,47 @@ fn a_close_ends_a_listing() {
     start(&mut client, 2, Command::Close(Duration::ZERO));
     let (_, outcome) = run(&mut client, 70).into_iter().find(|(call, _)| *call == 1).unwrap();
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Closed);
+}
+
+/// Returns a client whose listing has just got this many long names, and one that matches. Also
+/// returns the steps that their response took. The pattern is one of the slowest.
+fn client_with_long_names(count: usize) -> (Client, usize) {
+    let mut client = client_with_listings(0);
+    let pattern = format!("*{}b*", "a?".repeat(50));
+    start(&mut client, 1, Command::List(Selection::Pattern(pattern.into()), usize::MAX));
+    let mut names: Vec<_> = (0..count).map(|number| format!("{number:a>200}")).collect();
+    names.insert(count / 2, format!("{}b", "a".repeat(100)));
+    let Some(Submission::Request(id, ..)) = client.requests.queue.pop_front() else {
+        panic!("no request for the names")
+    };
+    let [steps, _] = cost_of(|| client.respond(id, Ok(Response::Names(names))));
+    (client, steps)
+}
+
+#[test]
+fn a_turn_of_matching_does_not_grow_with_the_number_of_names() {
+    let [few, many] = [100, 800].map(|count| {
+        let (mut client, mut longest) = client_with_long_names(count);
+        while client.poll_timeout() <= client.now {
+            let [steps, _] = cost_of(|| client.handle_timeout(client.now));
+            longest = longest.max(steps);
+        }
+        let ended = run(&mut client, 2);
+        assert!(matches!(&ended[..], [(1, Ok(Outcome::Inspections(locks)))] if locks.len() == 1));
+        longest
+    });
+    assert!(many <= 2 * few, "the longest turn grows from {few} to {many} steps");
+}
+
+#[test]
+fn a_close_or_a_cancel_ends_the_matching() {
+    let (mut client, _) = client_with_long_names(800);
+    start(&mut client, 2, Command::Close(Duration::ZERO));
+    let (_, outcome) = run(&mut client, 0).into_iter().find(|(call, _)| *call == 1).unwrap();
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Closed);
+
+    let (mut client, _) = client_with_long_names(800);
+    client.cancel(CallId(1), Route::Background, client.now);
+    assert!(run(&mut client, 2).is_empty());
+    assert_eq!(client.poll_timeout(), Moment::NEVER);
 }
