@@ -33,6 +33,13 @@ const ERRORS_BEFORE_SCRIPT: (&[&str], &[&str]) = (
 const ERRORS_BEFORE_CHANGES: (&[&str], &[&str]) =
     (&["WRONGTYPE", "FENCELIMIT"], &["non deterministic"]);
 
+/// The words before and behind a script's hash in an error: since Redis 7, in Redis 6.2, and in the
+/// refusal of `EVALSHA`. Without an end, the rest only has the script's line or arguments.
+const HASH_QUOTES: [(&str, Option<char>); 3] =
+    [(" script: ", None), (" (call to f_", Some(')')), (", with args beginning with: ", None)];
+/// The length of a script's SHA-1 hash.
+const HASH_DIGITS: usize = 40;
+
 /// What a connection knows about its server's kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
@@ -140,13 +147,28 @@ impl ServerError {
         let detail = format!("no permissions to run the '{}' command", names.join(" "));
         Self { code: "NOPERM".to_owned(), detail }
     }
+
+    /// The error's text without the hash of our script, which tells a user nothing.
+    fn detail_without_hash(&self) -> String {
+        let detail = &self.detail;
+        for (start, end) in HASH_QUOTES {
+            if let Some((before, rest)) = detail.rsplit_once(start)
+                && let Some(hash) = rest.trim_start_matches(['\'', '`']).get(..HASH_DIGITS)
+                && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+            {
+                let after = end.and_then(|end| rest.split_once(end)).map_or("", |(_, after)| after);
+                return [before, after].concat();
+            }
+        }
+        detail.clone()
+    }
 }
 
 /// Formats the server's error without its final full stop, as it is quoted inside a sentence.
 impl std::fmt::Display for ServerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.code)?;
-        match self.detail.trim_end_matches('.') {
+        match self.detail_without_hash().trim_end_matches('.') {
             "" => Ok(()),
             detail => write!(f, " {detail}"),
         }
@@ -512,5 +534,28 @@ mod tests {
         let wrapped =
             "ERR Error running script (call to f_1): @user_script:1: -OOM command not allowed";
         assert_eq!(kind(wrapped), ErrorKind::Unavailable);
+    }
+
+    #[test]
+    fn errors_leave_out_the_hash_of_a_script() {
+        let hash = "0123456789abcdef0123456789abcdef01234567";
+        for (line, kept) in [
+            (
+                "OOM command not allowed. script: HASH, on @user_script:22.",
+                "OOM command not allowed;",
+            ),
+            ("ERR ACL failure in script: no script: HASH, on @user_script:1.", "in script: no)"),
+            ("ERR Error running script (call to f_HASH): @user_script:1: -OOM full", "-OOM full;"),
+            ("ERR unknown command 'EVALSHA', with args beginning with: 'HASH' '4' ", "'EVALSHA';"),
+            (
+                "ERR unknown command `EVALSHA`, with args beginning with: `HASH`, `4`, ",
+                "`EVALSHA`;",
+            ),
+        ] {
+            let text = error(&line.replace("HASH", hash)).to_string();
+            assert!(text.contains(kept) && !text.contains(hash), "{text}");
+        }
+        let about_lock = error(&format!("NOPERM no permissions to access the '{hash}' key"));
+        assert!(about_lock.to_string().contains(hash));
     }
 }
