@@ -1,14 +1,17 @@
-//! Times on the command line: `30s`, `2h`, `500ms`, or a number of seconds.
+//! Times on the command line: `30s`, `1h30m`, `500ms`, or a number of seconds.
 
 use std::time::Duration;
 
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let time = fencelock::split_time_unit(text).and_then(|(number, unit_ms)| {
-        Duration::try_from_secs_f64(number.parse::<f64>().ok()? * (f64::from(unit_ms) / 1000.0))
-            .ok()
-    });
+    let has_unit = text.contains(|letter: char| letter.is_ascii_alphabetic());
+    let parts = if has_unit { fencelock::split_time(text) } else { Some(vec![(text, 1000)]) };
+    let add = |sum: Duration, (number, unit_ms): (&str, u32)| {
+        let seconds = number.parse::<f64>().ok()? * (f64::from(unit_ms) / 1000.0);
+        sum.checked_add(Duration::try_from_secs_f64(seconds).ok()?)
+    };
+    let time = parts.and_then(|parts| parts.into_iter().try_fold(Duration::ZERO, add));
     time.ok_or_else(|| {
-        format!("{text:?} is not a time; write 30s, 5m, 2h, 500ms, or a number of seconds")
+        format!("{text:?} is not a time; write 30s, 5m, 1h30m, 500ms, or a number of seconds")
     })
 }
 
@@ -60,6 +63,17 @@ mod tests {
         let shown = ["1500ms", "150s", "150m", "1h", "60h", "7d"]
             .map(|text| format_setting(parse(text).unwrap()));
         assert_eq!(shown, ["1.5 s", "150 s", "150 min", "1 h", "60 h", "7 d"]);
+    }
+
+    #[test]
+    fn a_time_may_combine_units() {
+        let ms = ["1h30m", "2m0.5s", "1d12h", "1h0m0s", "1s500ms"]
+            .map(|text| parse(text).unwrap().as_millis());
+        assert_eq!(ms, [5_400_000, 120_500, 129_600_000, 3_600_000, 1_500]);
+        for text in ["1h30", "1m30m", "30m1h", "1h-30m", "1hm", "200000000000000d4000000000000000h"]
+        {
+            assert!(parse(text).is_err(), "{text:?}");
+        }
     }
 
     #[test]

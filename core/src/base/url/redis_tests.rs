@@ -283,9 +283,21 @@ fn the_fence_retention_needs_a_unit_and_a_sensible_length() {
     for (text, seconds) in [("120s", 120), ("10m", 600), ("2h", 7_200), ("366d", 366 * 86_400)] {
         assert_eq!(retention(text).unwrap().fence_retention_ms, Some(seconds * 1000));
     }
-    for text in ["600", "119s", "367d", "1h30m", "-1d", "d", "7days", "500ms", "99999999999999999d"]
+    for text in ["600", "119s", "367d", "1h30", "-1d", "d", "7days", "500ms", "99999999999999999d"]
     {
         let error = retention(text).unwrap_err().to_string();
         assert!(error.contains("fence_retention") && error.contains("7d"), "{text}: {error}");
     }
+}
+
+#[test]
+fn a_time_may_combine_units() {
+    let retention = |text: &str| parse(&format!("redis://host?fence_retention={text}"));
+    for (text, ms) in [("1h30m", 5_400_000), ("1d0h2m0.5s1ms", 86_520_501)] {
+        assert_eq!(retention(text).unwrap().fence_retention_ms, Some(ms));
+    }
+    for text in ["5m30m", "30m1h", "1hm", "1h-30m", "1h+30m", "1h%2030m", ""] {
+        assert!(retention(text).is_err(), "{text}");
+    }
+    assert_eq!(ok("redis://host?recovery_pause=1m30s").recovery_pause_ms, Some(90_000));
 }
