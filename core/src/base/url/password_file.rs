@@ -8,8 +8,8 @@ use crate::base::error::{Error, ErrorKind, Result};
 /// The longest file that is read, in bytes. No password is that long.
 const MAX_BYTES: u64 = 64 * 1024;
 
-/// The password in a file, without the byte order mark and the line break that editors and shells
-/// add. The caller has read at least the first 65,537 bytes.
+/// The password in a file, without the byte order mark and the blank lines that editors and
+/// shells add. The caller has read at least the first 65,537 bytes.
 ///
 /// # Errors
 ///
@@ -45,10 +45,13 @@ pub(crate) fn parse_password_file(
     if text.is_empty() {
         return Err(failed("is empty".to_owned(), "write the password into the file"));
     }
-    if text.contains('\n') {
+    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+    // A file's only line is the password, even if it consists of spaces.
+    let password = lines.next().unwrap_or(text);
+    if lines.next().is_some() || password.contains('\n') {
         return Err(failed("has several lines".to_owned(), "give a file with only the password"));
     }
-    Ok(text.to_owned())
+    Ok(password.to_owned())
 }
 
 #[cfg(test)]
@@ -75,6 +78,14 @@ mod tests {
         for bytes in ["p w", "p w\n", "p w\r\n", "\u{feff}p w", "\u{feff}p w\r\n\n"] {
             assert_eq!(read(bytes.as_bytes()).unwrap(), "p w", "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn blank_lines_are_ignored_but_the_spaces_of_a_password_are_kept() {
+        for bytes in [" p \n  ", " p \n \t\n\n", " p \r\n \r\n", "\n p \n", "  \r\n p "] {
+            assert_eq!(read(bytes.as_bytes()).unwrap(), " p ", "{bytes:?}");
+        }
+        assert_eq!(read(b"  \n").unwrap(), "  ");
     }
 
     #[test]
