@@ -11,7 +11,8 @@ use tracing_subscriber::prelude::*;
 
 use crate::output;
 
-/// The target of warnings about encryption: a fallback to plain text must not pass unnoticed.
+/// The target of warnings about the URL and encryption: a mistyped prefix or a fallback to plain text
+/// must not pass unnoticed.
 const TRUST: &str = "fencelock::trust";
 /// The target of the lines about a recovery pause, which explain why no lock is granted.
 const RECOVERY: &str = "fencelock::recovery";

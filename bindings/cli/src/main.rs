@@ -27,6 +27,7 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error};
+use tracing::subscriber::NoSubscriber;
 
 use crate::exit::Failure;
 use crate::logging::Shown;
@@ -121,17 +122,25 @@ impl Server {
         Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
     }
 
+    /// Returns the server as a client names it. The warnings about the URL are left to the client that
+    /// does the work.
+    fn name(&self) -> Result<String, Error> {
+        self.log(Shown::Trust);
+        tracing::subscriber::with_default(NoSubscriber::new(), || {
+            Ok(self.observe_lazily()?.server())
+        })
+    }
+
     /// Whether the URL names a `file:` store that does not exist yet.
     fn is_file_missing(&self) -> Result<bool, Error> {
-        // Another client would repeat the warnings about a server's URL.
         let is_file = fencelock::resolve_url(self.url.as_deref())?.starts_with("file:");
-        Ok(is_file && store::missing_file(&self.observe_lazily()?.server()).is_some())
+        Ok(is_file && store::missing_file(&self.name()?).is_some())
     }
 
     /// Rejects a store that no other client can use, as monitoring it would never show a problem.
     /// A missing file gets only a warning: a monitor may start before the first client.
     fn check_store(&self) -> Result<(), Failure> {
-        let server = self.observe_lazily()?.server();
+        let server = self.name()?;
         let Some(notice) = store::describe_missing(&server) else { return Ok(()) };
         let what = match store::missing_file(&server) {
             Some(path) if Path::new(path).parent().is_some_and(Path::is_dir) => {

@@ -1,10 +1,11 @@
-"""Warnings that a connection is less safe than its settings suggest."""
+"""Warnings that a URL is less safe than it looks."""
 
 from __future__ import annotations
 
 import socket
 from pathlib import Path
 
+import pytest
 from shell import fencelock
 
 
@@ -18,3 +19,29 @@ def test_an_unchecked_certificate_is_reported_without_verbose(tmp_path: Path) ->
     assert "certificate is not checked" in done.stderr
     assert "DEBUG" not in done.stderr
     assert "\x1b" not in done.stderr, "the log has colours, although it goes into a pipe"
+
+
+@pytest.mark.parametrize(
+    "words", ["run a -- true", "ls", "show a", "release a --force", "doctor", "top"]
+)
+@pytest.mark.parametrize(
+    ("prefix", "warning"),
+    [("shop:,mode=group", "part of the prefix"), ("shop:%0A", "ends in a line break")],
+)
+def test_a_doubtful_prefix_is_reported_once(
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, words: str, prefix: str, warning: str
+) -> None:
+    monkeypatch.setenv("FENCELOCK_URL", f"file:{workdir}/locks?prefix={prefix}")
+    assert fencelock(*words.split()).stderr.count(warning) == 1
+
+
+@pytest.mark.parametrize("url", ["rediss://{}", "zookeeper+tls://{}", "kubernetes://{}/jobs"])
+def test_accepting_any_certificate_is_reported_once(url: str) -> None:
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        url = (
+            url.format(f"127.0.0.1:{reserved.getsockname()[1]}")
+            + "?danger_accept_invalid_certs=true"
+        )
+        done = fencelock("ls", "--server-timeout", "100ms", "--url", url)
+    assert done.stderr.count("danger_accept_invalid_certs is set") == 1

@@ -3,6 +3,10 @@
 
 use std::cell::{Cell, RefCell};
 
+/// The log target for warnings that a URL or a connection is less safe than it looks. The
+/// command `fencelock` shows these even without `--verbose`.
+pub(crate) const TRUST_TARGET: &str = "fencelock::trust";
+
 type DeferredLog = Box<dyn FnOnce()>;
 /// Calls a function that logs.
 type LoggerRunner = fn(&mut dyn FnMut());

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use crate::base::error::{Error, ErrorKind, Result};
 pub(crate) use crate::base::host::Host;
+use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::DEFAULT_TTL;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
@@ -136,14 +137,18 @@ impl Url {
         if prefix.as_deref().is_some_and(|prefix| prefix.ends_with(['\n', '\r'])) {
             // Warn, but don't strip the line break: other clients may already use that exact
             // prefix, and would no longer share locks with this one.
-            tracing::warn!(
+            log!(
+                warn,
+                target: TRUST_TARGET,
                 "the prefix ends in a line break; clients without the line break don't exclude \
                  this one"
             );
         }
         if let Some(name) = self.parameter_in_prefix() {
             // This is no error, as the URL works if all clients have it. The value may be a password.
-            tracing::warn!(
+            log!(
+                warn,
+                target: TRUST_TARGET,
                 "the URL's parameter {name} is part of the prefix, as no & comes before it, so it \
                  has no effect, and clients without it don't exclude this one; write &{name}= \
                  without the separator before it, and as that renames the locks, first stop all \

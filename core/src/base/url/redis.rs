@@ -11,6 +11,7 @@ use super::{
     set_tls, write_hosts,
 };
 use crate::base::error::{Error, Result};
+use crate::base::log::{TRUST_TARGET, log};
 use crate::base::time_text::parse_time_with_unit;
 use crate::base::tls::TlsOptions;
 
@@ -83,7 +84,9 @@ impl RedisUrl {
             ));
         }
         if merged.danger_accept_invalid_certs == Some(true) {
-            tracing::warn!(
+            log!(
+                warn,
+                target: TRUST_TARGET,
                 "danger_accept_invalid_certs is set: any server that answers for {self} is trusted, \
                  and can read the password"
             );

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::platform::Platform;
 use crate::base::tls::{Pem, TlsOptions};
@@ -57,7 +58,9 @@ impl Cluster {
             return Err(Error::invalid("the API server's name is not ASCII", "give its DNS name"));
         }
         if tls.danger_accept_invalid_certs == Some(true) {
-            tracing::warn!(
+            log!(
+                warn,
+                target: TRUST_TARGET,
                 "danger_accept_invalid_certs is set: any server that answers for {url} is trusted, \
                  and can read the token"
             );

@@ -20,10 +20,6 @@ use crate::protocol::{Address, Dial};
 /// How many bytes of a `password_file` are read: one more than its maximum size.
 const PASSWORD_LIMIT: usize = 65_537;
 
-/// The log target for warnings that a connection is less safe than its settings suggest. The
-/// command `fencelock` shows these even without `--verbose`.
-pub(super) const TRUST_TARGET: &str = "fencelock::trust";
-
 /// The ALPN protocol name for `sslnegotiation=direct`.
 pub(super) const ALPN: &str = "postgresql";
 

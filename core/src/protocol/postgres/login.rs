@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use md5::{Digest, Md5};
 
 use super::connection::{Connection, garbled};
-use super::database::{ALPN, Database, Server, TRUST_TARGET};
+use super::database::{ALPN, Database, Server};
 use super::link::LinkContext;
 use super::scram::{Channel, Scram};
 use super::wire::{Message, TLS_REQUEST};
 use super::{channel_binding, errors};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::base::log::log;
+use crate::base::log::{TRUST_TARGET, log};
 use crate::base::tls::handshake::{self, Cause};
 use crate::base::tls::policy::native_only_error;
 use crate::base::url::{Binding, CertMode, SslMode};

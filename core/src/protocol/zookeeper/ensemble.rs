@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::protocol::Others;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::tls::TlsOptions;
 use crate::base::url::{Access, Host, ZooKeeperUrl};
@@ -55,7 +56,9 @@ impl Ensemble {
             ));
         }
         if asked.danger_accept_invalid_certs == Some(true) {
-            tracing::warn!(
+            log!(
+                warn,
+                target: TRUST_TARGET,
                 "danger_accept_invalid_certs is set: any server that answers for {url} is trusted, \
                  and can read the password"
             );

@@ -3,8 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{ALPN, TRUST_TARGET};
+use super::ALPN;
 use crate::base::error::{Error, Result};
+use crate::base::log::TRUST_TARGET;
 use crate::base::platform::Platform;
 use crate::base::tls::policy::{ListFiles, TlsPolicy, Trust};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
