@@ -4,9 +4,9 @@
 //! Names and labels come from other clients, so their control characters are escaped.
 
 use std::borrow::Cow;
-use std::io::{self, ErrorKind, Write, stderr, stdout};
-use std::sync::OnceLock;
+use std::io::{self, ErrorKind, IsTerminal, Write, stderr, stdout};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -96,9 +96,38 @@ pub(crate) fn print_notice(message: &str) {
 /// Queues text for standard error, without escaping.
 pub(crate) fn write(text: impl Into<Vec<u8>>) {
     let text = text.into();
+    if let Some(held) = &mut *held_messages() {
+        return held.extend((held.len() < MAX_QUEUED).then_some(text));
+    }
     match writer() {
         Some(writer) => drop(writer.try_send(Item::Text(text))),
         None => drop(stderr().write_all(&text)),
+    }
+}
+
+/// The messages that wait while a view fills the terminal; `None` at other times.
+fn held_messages() -> MutexGuard<'static, Option<Vec<Vec<u8>>>> {
+    static HELD: Mutex<Option<Vec<Vec<u8>>>> = Mutex::new(None);
+    HELD.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Holds back the messages for a terminal until it is dropped, as they would garble a view.
+pub(crate) struct HeldBack(());
+
+impl HeldBack {
+    pub(crate) fn begin() -> Self {
+        *held_messages() = stderr().is_terminal().then(Vec::new);
+        flush();
+        Self(())
+    }
+}
+
+impl Drop for HeldBack {
+    fn drop(&mut self) {
+        let held = held_messages().take();
+        write(held.unwrap_or_default().concat());
+        // The process may stop or end by a signal next.
+        flush();
     }
 }
 

@@ -211,3 +211,19 @@ def test_ls_watch_is_the_same_view_by_name_and_within_its_limit(
 def test_usage_errors_are_reported(words: str, cause: str) -> None:
     done = fencelock(*words.split())
     assert (done.returncode, done.stdout, cause in done.stderr) == (64, "", True)
+
+
+@pytest.mark.parametrize("words", ["top --interval 100ms", "ls --watch"])
+def test_a_warning_waits_until_the_view_has_ended(
+    server: Server, screen: Screen, words: str
+) -> None:
+    top(screen, f"{words} --url $FENCELOCK_URL'?recovery_pause=1h'")
+    # After a restart, the client warns of the recovery pause.
+    server.end()
+    server.begin()
+    # This client's URL has no pause, so it gets the lock, which shows that the view is connected.
+    server.join("a", "ann")
+    screen.shows("^a +ann")
+    assert "WARN" not in screen.text()
+    screen.type("q")
+    screen.shows(r"WARN.*recovery pause begins(.*\n)+.*code 0")

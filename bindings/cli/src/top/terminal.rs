@@ -16,7 +16,7 @@ use ratatui::crossterm::terminal::{
 use ratatui::{Frame, Terminal};
 
 use super::UiEvent;
-use crate::output;
+use crate::output::HeldBack;
 use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, Signals, emulate_default_handler};
 
 /// How long after a signal the process is terminated directly, in case the terminal blocks output.
@@ -26,15 +26,16 @@ const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Screen {
     /// Never dropped, as ratatui's `drop` panics if the terminal is gone.
     terminal: ManuallyDrop<Terminal<CrosstermBackend<Stdout>>>,
+    /// Dropped after the terminal is restored.
+    _messages: HeldBack,
 }
 
 impl Screen {
     pub(super) fn enter() -> io::Result<Self> {
-        // Another thread writes the notices, and a late one would garble the view.
-        output::flush();
+        let messages = HeldBack::begin();
         let terminal = ManuallyDrop::new(Terminal::new(CrosstermBackend::new(stdout()))?);
         enable_raw_mode()?;
-        let screen = Self { terminal };
+        let screen = Self { terminal, _messages: messages };
         execute!(stdout(), EnterAlternateScreen, Clear(ClearType::All))?;
         Ok(screen)
     }
