@@ -11,17 +11,21 @@ import io.github.fencelock.spring.boot.CurrentLease;
 import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
 import io.github.fencelock.spring.boot.Locked;
 import jakarta.transaction.Transactional.TxType;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.boot.test.system.CapturedOutput;
@@ -140,9 +144,14 @@ class KeptLockTest {
   }
 
   private void startWith(Class<?> transactions) {
+    startWith(transactions, "memory:");
+  }
+
+  private void startWith(Class<?> transactions, String url) {
     context = new AnnotationConfigApplicationContext();
     context.getEnvironment().getPropertySources()
-        .addFirst(new MapPropertySource("test", Map.of("fencelock.url", "memory:", "fencelock.shutdown-grace", "0s")));
+        .addFirst(new MapPropertySource("test", Map.of("fencelock.url", url, "fencelock.shutdown-grace", "0s",
+            "fencelock.connect-timeout", "5m", "fencelock.response-timeout", "5m")));
     context.register(transactions, Managers.class, Methods.class, Separate.class, FencelockAutoConfiguration.class);
     context.refresh();
     client = context.getBean(Client.class);
@@ -187,6 +196,32 @@ class KeptLockTest {
       assertThat(taken()).containsExactly("a", "required", "supports", "mandatory", "nested", "audit", "overrides");
     });
     assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void keptLocksAreReleasedTogether(@TempDir Path folder) throws Exception {
+    try (Redis redis = new Redis(folder)) {
+      stop();
+      startWith(InsideTheLock.class, "redis://" + redis.address());
+      CompletableFuture<List<Lease>> kept = new CompletableFuture<>();
+      var transaction = new FutureTask<>(() -> in("shop", status -> {
+        List<Lease> leases = Stream.of("a", "b", "c").map(methods::plain).toList();
+        redis.cli("client", "pause", "300000", "write");
+        kept.complete(leases);
+      }), null);
+      new Thread(transaction).start();
+      try {
+        List<Lease> leases = kept.get(Redis.HANG_LIMIT.toSeconds(), TimeUnit.SECONDS);
+        // The server answers no release, so one that waited for another would never begin.
+        await().atMost(Redis.HANG_LIMIT).until(() -> leases.stream().noneMatch(Lease::isHeld));
+        assertThat(transaction).isNotDone();
+      } finally {
+        redis.cli("client", "unpause");
+      }
+      transaction.get(Redis.HANG_LIMIT.toSeconds(), TimeUnit.SECONDS);
+      assertThat(redis.cli("exists", "a", "b", "c")).isEqualTo("0");
+      stop();
+    }
   }
 
   @Test

@@ -48,16 +48,23 @@ final class HeldLocks {
       return users.updateAndGet(count -> count == 0 ? 0 : count + 1) > 0;
     }
 
-    @Override
-    public void close() {
+    /** Removes a user. Returns true for the last one, who must close the lease. */
+    boolean leave() {
       if (users.decrementAndGet() > 0) {
-        return;
+        return false;
       }
       table.remove(lease.getName(), this);
       if (table.isEmpty() && tables.get() == table) {
         tables.remove();
       }
-      lease.close();
+      return true;
+    }
+
+    @Override
+    public void close() {
+      if (leave()) {
+        lease.close();
+      }
     }
   }
 }

@@ -1,14 +1,19 @@
 package io.github.fencelock.spring.boot;
 
 import io.github.fencelock.FencelockException;
+import io.github.fencelock.Lease;
+import io.github.fencelock.Leases;
 import io.github.fencelock.LockLostException;
 import io.github.fencelock.spring.boot.HeldLocks.Hold;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.Deque;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
+import java.util.stream.Stream;
 
 /** The locks that one transaction keeps after their methods have returned. */
 final class KeptLocks {
@@ -56,18 +61,28 @@ final class KeptLocks {
   }
 
   private void releaseAllBut(int oldest) {
+    List<Lease> unused = new ArrayList<>();
     while (members.size() > oldest) {
       Hold hold = newestFirst.pop();
       members.remove(hold);
-      try {
-        hold.close();
-      } catch (LockLostException expected) {
-        // The work is committed or undone, and the loss is already logged.
-      } catch (FencelockException failed) {
-        // An exception would make a commit look failed, and leave the other locks taken.
-        System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
-            hold.lease + " could not be released after its transaction, and expires: " + failed.getMessage());
+      if (hold.leave()) {
+        unused.add(hold.lease);
       }
+    }
+    try {
+      // This sends the releases together. The constructor is internal, which only hides it from Kotlin.
+      new Leases(unused).close();
+    } catch (FencelockException failed) {
+      // An exception would make a commit look failed.
+      Stream.concat(Stream.of(failed), Stream.of(failed.getSuppressed())).forEach(KeptLocks::logFailure);
+    }
+  }
+
+  private static void logFailure(Throwable failure) {
+    // The work is committed or undone, and a loss is already logged.
+    if (!(failure instanceof LockLostException)) {
+      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
+          "a lock could not be released after its transaction, and expires: " + failure.getMessage());
     }
   }
 }
