@@ -130,6 +130,13 @@ class KeptLockTest {
     public void overrides() {}
   }
 
+  static class CombinedUnits {
+    @Locked(value = "a", ttl = "10m300s", timeout = "1h30m")
+    public Duration remaining() {
+      return CurrentLease.get().getRemaining();
+    }
+  }
+
   private AnnotationConfigApplicationContext context;
   private Client client;
   private Methods methods;
@@ -196,6 +203,13 @@ class KeptLockTest {
       assertThat(taken()).containsExactly("a", "required", "supports", "mandatory", "nested", "audit", "overrides");
     });
     assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aTimeMayCombineUnits() {
+    context.registerBean(CombinedUnits.class);
+    assertThat(context.getBean(CombinedUnits.class).remaining())
+        .isBetween(Duration.ofMinutes(11), Duration.ofMinutes(15));
   }
 
   @Test

@@ -89,7 +89,7 @@ public @interface Locked {
   String value();
 
   /**
-   * The longest wait, such as {@code "5s"} or {@code "${billing.wait}"}. Zero makes one attempt.
+   * The longest wait, such as {@code "5s"}, {@code "1m30s"} or {@code "${billing.wait}"}. Zero makes one attempt.
    *
    * @return the timeout; by default there is none
    */

@@ -36,6 +36,10 @@ final class LockedMethod {
   private static final Pattern POSITION = Pattern.compile("[ap]\\d{1,3}");
   /** The start of a field of a format string, such as Python's. */
   private static final Pattern FIELD = Pattern.compile("\\{(\\p{javaJavaIdentifierPart}+)[.\\[}]");
+  private static final Pattern TIME_WITH_UNIT = Pattern.compile("\\d+[a-z]+");
+  /** A time such as {@code 1h30m}, whose units descend. */
+  private static final Pattern COMBINED_UNITS =
+      Pattern.compile("(?=.)(\\d+d)?(\\d+h)?(\\d+m)?(\\d+s)?(\\d+ms)?");
   private static final String DEADLOCK_ADVICE = "it is inside a transaction, which keeps its locks and rows until it "
       + "ends, so this may be a deadlock; call @Locked methods in the same order everywhere, and give them a timeout";
 
@@ -74,6 +78,11 @@ final class LockedMethod {
   }
 
   private static Duration duration(String text) {
+    // Spring reads only one unit, or ISO 8601.
+    if (COMBINED_UNITS.matcher(text).matches()) {
+      return TIME_WITH_UNIT.matcher(text).results().map(part -> DurationStyle.SIMPLE.parse(part.group()))
+          .reduce(Duration.ZERO, Duration::plus);
+    }
     return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
   }
 
