@@ -120,6 +120,16 @@ impl Lock {
         Ok(Self { inner, is_plain: false })
     }
 
+    /// Returns an equal lock, whose acquire `awaited` can tell from those of other callers.
+    fn for_one_acquire(&self) -> Self {
+        Self { inner: self.inner.for_one_acquire(), is_plain: self.is_plain }
+    }
+
+    /// The position of the lock that the acquire waits for, among this one and the others.
+    fn awaited(&self) -> Option<usize> {
+        self.inner.awaited()
+    }
+
     #[getter]
     fn name(&self) -> &str {
         self.inner.name()

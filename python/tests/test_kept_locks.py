@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextvars
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import Any
 
 import pytest
-from django.db import transaction
+from django.db import connection, transaction
 
 import fencelock
 from conftest import HANG_LIMIT, Server, eventually, paused_until_ended
@@ -30,23 +30,27 @@ class Wait:
     def __init__(self, client: fencelock.Client) -> None:
         self.client, self.now, self.holder = client, 0.0, "first"
         self.wanted, self.is_down = {"a"}, False
+        self.awaited: int | None = 0
+        self.next_lookup_time = 0.0
 
     def inspect(self, lock: fencelock.Lock) -> fencelock.Inspection:
         if self.is_down:
             raise fencelock.UnavailableError
+        self.now, self.next_lookup_time = self.now + self.next_lookup_time, 0
         holder = fencelock.Holder(self.holder, self.holder == "foreign", 1, 1, 1, "")
         return fencelock.Inspection(lock.name, holder, int(lock.name in self.wanted))
 
     def begin(self, timeout: float | None = None) -> None:
         opened = open_transaction()
         assert opened
-        watch = opened.watch_wait(self.client.lock("b"), timeout)
+        watch = opened.watch_wait(self.client.lock("b"), timeout, lambda: self.awaited)
         self.due, self.check = watch or (float("inf"), float)
 
     def until(self, end: float) -> None:
         while self.due <= end:
             self.now = self.due
-            self.due += self.check()
+            delay = self.check()
+            self.due = self.now + delay
 
 
 @pytest.fixture
@@ -89,6 +93,26 @@ def test_a_wait_is_watched_through_an_outage_and_a_moving_queue(wait: Wait) -> N
     assert lease.is_held()
     wait.until(74)
     assert not lease.is_held()
+
+
+@pytest.mark.parametrize("slow_at", [1, 2])
+def test_one_slow_lookup_is_no_stall(wait: Wait, slow_at: int) -> None:
+    keep(wait.client, until_commit=True)
+    wait.begin(60)
+    wait.until(slow_at - 1)
+    wait.next_lookup_time = 20
+    wait.until(slow_at)
+    with pytest.raises(fencelock.WouldDeadlockError):
+        wait.until(31)
+
+
+def test_a_call_that_has_its_grant_is_not_stalled(wait: Wait) -> None:
+    lease = keep(wait.client)
+    wait.begin()
+    wait.until(9)
+    wait.awaited = None
+    wait.until(60)
+    assert lease.is_held()
 
 
 @pytest.mark.parametrize("rival", ["late", "foreign"])
@@ -246,6 +270,43 @@ def test_a_shared_lease_reports_its_loss(client: fencelock.Client) -> None:
         with pytest.raises(fencelock.LockLostError), lock:
             client.force_release("a")
     assert lost.wait(HANG_LIMIT)
+
+
+@pytest.mark.parametrize("kind", ["plain", "linger", "two clients"])
+def test_lock_all_is_watched_only_at_the_lock_that_it_waits_for(
+    client: fencelock.Client, url: str, name: str, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    """Two threads share one `lock_all`. One has the item, which the other one waits for."""
+    item, shop = f"{name}-item", f"{name}-shop"
+    looked_up: dict[int, list[str]] = {}
+
+    def inspect(lock: fencelock.Lock) -> fencelock.Inspection:
+        looked_up.setdefault(threading.get_ident(), []).append(lock.name)
+        return fencelock.Inspection(lock.name, None, 0)
+
+    def request() -> None:
+        with closing(connection), transaction.atomic():
+            both.acquire().release()
+
+    def is_watched_at(thread: threading.Thread, lock: str) -> bool:
+        return looked_up.get(thread.ident or 0, [])[-3:] == [lock] * 3
+
+    monkeypatch.setattr(_stalled_waits, "_inspect", inspect)
+    monkeypatch.setattr(_stalled_waits, "LOOKUP_INTERVAL", 0.01)
+    first, second = (threading.Thread(target=request) for _ in "12")
+    with fencelock.connect(url, connect_timeout=HANG_LIMIT, response_timeout=HANG_LIMIT) as other:
+        owner = other if kind == "two clients" else client
+        linger = 0.02 if kind == "linger" else None
+        both = client.lock_all([owner.lock(shop), client.lock(item, ttl=600, linger=linger)])
+        with other.lock(shop, ttl=600).acquire():
+            first.start()
+            eventually(lambda: is_watched_at(first, shop))
+            second.start()
+            eventually(lambda: is_watched_at(second, item))
+            looked_up.clear()
+            eventually(lambda: is_watched_at(first, shop) and is_watched_at(second, item))
+        first.join()
+        second.join()
 
 
 def test_lock_all_takes_a_lock_again_that_its_stall_has_released(

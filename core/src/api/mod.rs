@@ -18,7 +18,7 @@ pub mod fenced;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod fenced_file;
 #[cfg(not(target_family = "wasm"))]
-mod group;
+pub(crate) mod group;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod lease;
 #[cfg(not(target_family = "wasm"))]

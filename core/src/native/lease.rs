@@ -78,6 +78,11 @@ impl Session {
             LeaseHandle::new(self, client, lease).ok()
         })
     }
+
+    /// The index of the lock that the acquire of this very `lock` waits for.
+    pub(crate) fn awaited(&self, lock: &Arc<Lock>) -> Option<usize> {
+        self.state().client.awaited(lock)
+    }
 }
 
 impl LeaseHandle {

@@ -125,12 +125,14 @@ class Lock(LockBase[Lease]):
             and (lease := self._take_lingering(caller_id)) is not None
         ):
             return lease
-        long_wait = None
+        native, long_wait = self._native, None
         if "django.db" in sys.modules and (transaction := open_transaction()):
             if (lease := transaction.lend(self, caller_id)) is not None:
                 return lease
             transaction.make_way(self, waits=limit != 0, has_timeout=limit is not None)
-            long_wait = transaction.watch_wait(self, limit)
+            # Other threads may acquire through this object, too, and wait for other locks of it.
+            native = native.for_one_acquire()
+            long_wait = transaction.watch_wait(self, limit, native.awaited)
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
@@ -153,14 +155,14 @@ class Lock(LockBase[Lease]):
                     raise
                 return lease
         if hub is not None:
-            native = hub.run(self._native.begin_acquire, limit, long_wait=long_wait)
-            return self._wrap_lease(native, caller_id)
+            granted = hub.run(native.begin_acquire, limit, long_wait=long_wait)
+            return self._wrap_lease(granted, caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
         if may_block_holder and has_acquired(key):
             with explain_own_wait(key):
-                return self._wrap_lease(self._native.acquire(limit, checked, long_wait), caller_id)
-        return self._wrap_lease(self._native.acquire(limit, checked, long_wait), caller_id)
+                return self._wrap_lease(native.acquire(limit, checked, long_wait), caller_id)
+        return self._wrap_lease(native.acquire(limit, checked, long_wait), caller_id)
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.

@@ -155,8 +155,18 @@ impl PendingAcquire {
     }
 }
 
-/// The host's calls that start or cancel an acquire.
+/// The host's calls that start, observe or cancel an acquire.
 impl Machine {
+    /// The index of the lock that a call waits for. The call is found by the address of its `lock`.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn awaited(&self, lock: &Arc<Lock>) -> Option<usize> {
+        let (_, acquire) = self.pending_acquires.iter().find(|(caller, acquire)| {
+            matches!(caller, Caller::Call(_)) && Arc::ptr_eq(&acquire.lock, lock)
+        })?;
+        let is_granted = acquire.lease().is_some();
+        (!is_granted).then(|| lock.index_after(acquire.taken.len() + acquire.skipped))
+    }
+
     /// Starts an acquire. The call ends with [`Event::Acquired`] or [`Event::Failed`], or with
     /// [`Event::Busy`] if `params.is_try` is set.
     pub(crate) fn acquire(

@@ -221,7 +221,9 @@ class Transaction:
                     has_timeout=has_timeout,
                 )
 
-    def watch_wait(self, lock: Lock, limit: float | None) -> LongWait | None:
+    def watch_wait(
+        self, lock: Lock, limit: float | None, awaited: Callable[[], int | None]
+    ) -> LongWait | None:
         """Returns when and how to check a wait for a deadlock; None if its timeout suffices."""
         journals = self._journals
         has_pinned = is_in_pinned_call() or any(journal.pinned for journal in journals)
@@ -231,6 +233,7 @@ class Transaction:
         watch = StallWatch(
             lock,
             limit,
+            awaited,
             lambda: list({hold: None for journal in journals for hold in journal.holds}),
             fails_on_stall=has_pinned or (limit is None and journals[0].is_pinning),
         )

@@ -16,7 +16,6 @@ from fencelock.errors import FencelockError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
-    from fencelock._process._leases import LockKey
     from fencelock._scopes._holds import Hold
     from fencelock.client import Client, Inspection
 
@@ -50,17 +49,21 @@ class StallWatch:
         self,
         lock: LockBase[Any],
         limit: float | None,
+        awaited: Callable[[], int | None],
         list_holds: Callable[[], list[Hold]],
         *,
         fails_on_stall: bool,
     ) -> None:
+        """`awaited` asks the engine for the position of the lock that the call waits for now."""
         self._locks, self._list_holds = (lock, *lock._others), list_holds
+        self._awaited = awaited
         self._has_timeout, self._fails_on_stall = limit is not None, fails_on_stall
         self._stall_time = STALL_TIME if limit is None else min(STALL_TIME, STALL_SHARE * limit)
         self.interval = min(LOOKUP_INTERVAL, self._stall_time / 4)
-        self._began_at, self._has_warned = monotonic(), False
-        # For each awaited lock, the ids of its holders, and since when it has had them.
-        self._seen: dict[LockKey, tuple[set[str], float]] = {}
+        self._has_warned = False
+        # The holders at the last lookup, each as its lock's position and its id, and since when.
+        self._holders: set[tuple[int, str]] | None = None
+        self._since = 0.0
 
     def check(self) -> float:
         """Looks the holders up, and acts on a stall. Returns the seconds until the next check.
@@ -68,31 +71,36 @@ class StallWatch:
         Raises:
             WouldDeadlockError: The wait is stalled, and no release may or can end that.
         """
-        delay = self.interval
-        for lock in self._locks:
-            try:
-                inspection = _inspect(lock)
-            except FencelockError:
-                # The wait reports an outage itself. The first holders may have left unseen.
-                self._began_at = monotonic()
-                break
-            unchanged_for = self._note_holders(lock, inspection)
-            if unchanged_for >= self._stall_time:
-                self._handle_stall(lock, inspection, unchanged_for)
-            else:
-                delay = min(delay, self._stall_time - unchanged_for)
-        return delay
+        position, asked_at = self._awaited(), monotonic()
+        if position is None:
+            return self.interval
+        lock = self._locks[position]
+        try:
+            inspection = _inspect(lock)
+        except FencelockError:
+            # The wait reports an outage itself.
+            return self.interval
+        unchanged_for = self._note_holders(position, inspection, asked_at)
+        if unchanged_for < self._stall_time:
+            return min(self.interval, self._stall_time - unchanged_for)
+        if self._awaited() == position:
+            self._handle_stall(lock, inspection, unchanged_for)
+        return self.interval
 
-    def _note_holders(self, lock: LockBase[Any], inspection: Inspection) -> float:
-        """Returns for how many seconds the same holders have blocked the wait."""
-        now, holders = monotonic(), {holder.id for holder in inspection.holders}
-        before, since = self._seen.get(lock._key, (holders, self._began_at))
-        # `lock_all` waits for one of its locks at a time.
-        is_awaited = len(self._locks) == 1 or inspection.waiters or lock.linger is not None
-        if holders != before or not holders or not is_awaited:
-            since = now
-        self._seen[lock._key] = holders, since
-        return now - since
+    def _note_holders(self, position: int, inspection: Inspection, asked_at: float) -> float:
+        """Returns for how many seconds the same holders have blocked the wait.
+
+        The server may have looked at any moment of a slow lookup. So that time counts from the end
+        of one lookup to the start of a later one.
+        """
+        holders = {(position, holder.id) for holder in inspection.holders}
+        if self._holders is None:
+            # The wait had lasted for an interval before the first lookup.
+            self._since = monotonic() - self.interval
+        elif holders != self._holders or not holders:
+            self._since = monotonic()
+        self._holders = holders
+        return asked_at - self._since
 
     def _handle_stall(self, lock: LockBase[Any], inspection: Inspection, seconds: float) -> None:
         what = (
