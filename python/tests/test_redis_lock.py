@@ -6,6 +6,7 @@ import asyncio
 import functools
 import gc
 import importlib
+import itertools
 import re
 import threading
 from collections.abc import Callable
@@ -19,11 +20,16 @@ import redis
 import redis.asyncio
 import valkey
 import valkey.asyncio
+from django.utils.functional import SimpleLazyObject
 from redis.exceptions import LockError, LockNotOwnedError
+from werkzeug.local import LocalProxy
 
 import fencelock
 from conftest import HANG_LIMIT, SHORT_TTL, Program, Run, Server, eventually, waiters
 from fencelock._drop_in import base, holdings
+from test_fenced import cluster as cluster
+from test_fenced import done, needs_cluster, opened
+from test_redis_clients import every_library
 
 LockFactory = Callable[..., Any]
 UNTYPED: LockFactory = fencelock.redis.Lock
@@ -339,6 +345,83 @@ def test_a_wrapper_is_accepted_while_it_keeps_the_keys(
         await result(theirs.aclose() if module else theirs.close())
 
     asyncio.run(main())
+
+
+class Forwarding:
+    """Forwards every attribute to a client, as `FlaskRedis` does."""
+
+    def __init__(self, client: object) -> None:
+        self._client = client
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._client, name)
+
+
+class Intercepting(Forwarding):
+    """Wraps each method of a client, and puts `prefix` before the key of `set`."""
+
+    prefix = ""
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._client, name)
+        if name == "set":
+            return lambda key, *args, **options: member(self.prefix + key, *args, **options)
+        return functools.partial(member) if callable(member) else member
+
+
+WRAPPERS: dict[str, Callable[[Any], Any]] = {
+    "forwarding": Forwarding,
+    "intercepting": Intercepting,
+    "local proxy": lambda client: LocalProxy(lambda: client),
+    "lazy object": lambda client: SimpleLazyObject(lambda: client),
+    "nested": lambda client: LocalProxy(lambda: Forwarding(client)),
+}
+
+
+def drop_in_of(library: str) -> Any:
+    return importlib.import_module(f"fencelock.{library}").Lock
+
+
+@every_library
+@pytest.mark.parametrize("shape", ["single", pytest.param("cluster", marks=needs_cluster)])
+def test_a_wrapper_that_only_forwards_is_accepted(
+    request: pytest.FixtureRequest, library: str, shape: str, name: str
+) -> None:
+    port = request.getfixturevalue("cluster" if shape == "cluster" else "server").port
+
+    async def main() -> None:
+        async with opened(library, port, cluster=shape == "cluster") as (theirs, _):
+            for kind, wrap in WRAPPERS.items():
+                lock = drop_in_of(library)(wrap(theirs), name, timeout=600)
+                assert bool(lock._wrapped_method()) == (kind == "intercepting")
+                assert await done(lock.acquire())
+                assert await done(theirs.get(name)) == lock.local.token
+                assert await done(lock.extend(1))
+                await done(lock.release())
+                assert not await done(theirs.exists(name))
+
+    asyncio.run(main())
+
+
+def test_a_wrapper_that_changes_keys_is_refused(url: str, raw: Any, name: str) -> None:
+    def set_for_tenant(_self: object, key: str, *args: Any, **options: Any) -> Any:
+        return raw.set(f"tenant:{key}", *args, **options)
+
+    with cast("Any", type("Own", (redis.Redis,), {"set": set_for_tenant})).from_url(url) as own:
+        intercepting = type("Own", (Intercepting,), {"prefix": "tenant:"})(raw)
+        overriding = type("Own", (Forwarding,), {"set": set_for_tenant})(raw)
+        for renaming, wrap in itertools.product((own, intercepting, overriding), WRAPPERS.values()):
+            with pytest.raises(fencelock.InvalidArgumentError, match="changes the key"):
+                UNTYPED(wrap(renaming), name).acquire()
+
+
+def test_a_lock_follows_a_proxy_to_another_server(raw: Any, own_server: Server, name: str) -> None:
+    with redis.Redis.from_url(own_server.url) as other:
+        targets = [raw]
+        lock = UNTYPED(LocalProxy(lambda: targets[-1]), name, timeout=600)
+        targets.append(other)
+        with lock:
+            assert (raw.exists(name), other.exists(name)) == (0, 1)
 
 
 def test_a_clients_own_evalsha_sees_the_release(url: str, raw: Any, name: str) -> None:

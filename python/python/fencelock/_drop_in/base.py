@@ -15,7 +15,13 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._redis._clients import find_replaced_method, is_fake, is_mock, library_of
+from fencelock._redis._clients import (
+    find_replaced_command,
+    is_fake,
+    is_mock,
+    library_behind,
+    source_of,
+)
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
@@ -103,7 +109,7 @@ class DropInBase(Generic[ClientT]):
                 f"client is of type {type(client).__name__}; give a "
                 f"{self._client_class._display_name}"
             )
-        if client is None and (library := library_of(self._library_client)) != self._library:
+        if client is None and (library := library_behind(self._library_client)) != self._library:
             advice = f"use fencelock.{library}" if library else f"give one of {self._library}-py"
             raise self._invalid_argument(
                 f"the client is a {type(self._library_client).__name__}; {advice}"
@@ -112,16 +118,21 @@ class DropInBase(Generic[ClientT]):
         self._is_fake = client is None and is_fake(self._library_client)
         if not self._is_fake:
             self._last_client = client or self._shared_client()
-            self._login = None if client else _servers.login_of(self._library_client)
+            self._origin = None if client else self._read_origin()
 
     @property
     def _client(self) -> ClientT:
-        """The given client, or the shared one for the login that the library's pool has now."""
+        """The given client, or the shared one for the library's current pool and login."""
         if not self._has_explicit_client:
-            login = _servers.login_of(self._library_client)
-            if login != self._login:
-                self._last_client, self._login = self._shared_client(), login
+            origin = self._read_origin()
+            if origin != self._origin:
+                self._last_client, self._origin = self._shared_client(), origin
         return self._last_client
+
+    def _read_origin(self) -> tuple[object, object]:
+        """Returns the pool or cluster, which a proxy may choose for each request, and its login."""
+        source = source_of(self._library_client)
+        return source, _servers.login_of(source)
 
     def register_scripts(self) -> None:
         """Registers the library's scripts.
@@ -169,7 +180,7 @@ class DropInBase(Generic[ClientT]):
 
     def _shared_client(self) -> ClientT:
         # `connect` refuses a client with its own `execute_command`, while an acquire probes it.
-        source = getattr(self._library_client, "connection_pool", self._library_client)
+        source = source_of(self._library_client)
         try:
             return _servers.shared_client(self._client_class, _servers.server_of(source))
         except InvalidArgumentError as error:
@@ -291,7 +302,7 @@ class DropInBase(Generic[ClientT]):
         """Returns the method of the library's client that may change the lock's key, if any."""
         if self._has_explicit_client:
             return None
-        return find_replaced_method(self._library_client, "set", "execute_command")
+        return find_replaced_command(self._library_client, "set", "execute_command")
 
     def _new_probe(self) -> tuple[str, bytes]:
         """Returns a key that begins like the lock's, and a token.
@@ -361,7 +372,7 @@ class DropInBase(Generic[ClientT]):
         if self._is_fake or self._has_custom_script(action):
             return True
         return not self._has_explicit_client and bool(
-            find_replaced_method(self._library_client, "evalsha")
+            find_replaced_command(self._library_client, "evalsha")
         )
 
     def _reacquires_by_script(self, timeout: float) -> bool:

@@ -173,6 +173,33 @@ def library_of(value: object) -> str | None:
     return _ancestry_of(kind).library
 
 
+def _forwarded_to(client: object, method: str) -> object:
+    """Returns the library's client whose own method a wrapper hands out; None if it has none.
+
+    A client of the library is returned itself.
+    """
+    # A proxy may fake `__class__`, but not `type`.
+    kind: type = type(client)
+    if _ancestry_of(kind).library is None:
+        client = getattr(getattr(client, method, None), "__self__", None)
+        kind = type(client)
+    return client if _ancestry_of(kind).library else None
+
+
+def source_of(client: object) -> object:
+    """Returns the pool of a client, or the client if it has none. It may be behind a wrapper."""
+    real = _forwarded_to(client, "set")
+    if real is not None:
+        client = real
+    return getattr(client, "connection_pool", client)
+
+
+def library_behind(client: object) -> str | None:
+    """Like `library_of`, but also for a wrapper with a class of its own, such as `FlaskRedis`."""
+    source = source_of(client)
+    return library_of(client) or library_of(getattr(source, "nodes_manager", source))
+
+
 def is_fake(client: object) -> bool:
     """Whether a client uses fakeredis. This shows in its connection class, not in its own class."""
     kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
@@ -244,6 +271,17 @@ def find_replaced_method(value: object, *names: str) -> str | None:
     return _find_override(type(value), names) or _find_override(value.__class__, names)
 
 
+def find_replaced_command(client: object, command: str, *inner: str) -> str | None:
+    """Like `find_replaced_method` for a command's method and those it calls, also behind a wrapper.
+
+    A wrapper replaces the command unless it hands out a client's own method.
+    """
+    real = _forwarded_to(client, command)
+    if real is None:
+        return f"{type(client).__name__}.{command}"
+    return find_replaced_method(real, command, *inner)
+
+
 def _find_override(subclass: type, names: Iterable[str]) -> str | None:
     for kind in _ancestry_of(subclass).own_classes:
         for name in names:
@@ -298,11 +336,11 @@ def _cluster_server(cluster: Any, given: TlsParts) -> Server:  # noqa: ANN401
             "an address_remap", f"{_USE_URL_ADVICE}, with the parameter announced"
         )
     # A cluster wraps the program's connect function in a method of its own. Ignore the wrapper,
-    # and check the program's function instead.
+    # and check the program's function instead. `cluster` may be a proxy, so compare the managers.
     settings = {
         name: value
         for name, value in manager.connection_kwargs.items()
-        if getattr(value, "__self__", None) is not cluster
+        if getattr(getattr(value, "__self__", None), "nodes_manager", None) is not manager
     } | {"redis_connect_func": getattr(cluster, "user_on_connect_func", None)}
     # The manager's node list changes with the cluster. Prefer the initial list for a stable URL.
     nodes = getattr(cluster, "startup_nodes", None) or list(manager.startup_nodes.values())

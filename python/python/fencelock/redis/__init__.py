@@ -18,6 +18,8 @@ class Lock(SyncDropIn, _LibraryLock):
     keyword `renew=True`, a lock without a timeout is renewed instead: it ends with its process, or
     30 s after the start of a crash, a freeze or an outage.
 
+    The Redis client may be behind a wrapper that forwards to it, such as `FlaskRedis`.
+
     On fakeredis, redis-py's own lock takes the key, and `fence` still grows.
 
     The keyword `client` takes a `fencelock.Client` to use instead of the shared one:
@@ -45,12 +47,11 @@ class Lock(SyncDropIn, _LibraryLock):
         - The drop-in never calls `do_acquire`. If you override or patch that method, `acquire`
           raises `InvalidArgumentError`. In tests, patch `fencelock.redis.Lock.acquire` instead of
           `redis.lock.Lock.acquire`.
-        - If your redis-py client overrides `set` or `execute_command`, for example for tracing, the
+        - If your client or its wrapper overrides `set` or `execute_command`, as for tracing, the
           drop-in checks that the override doesn't rename keys. Before each acquire, this check sets
-          and deletes the key `NAME:fl:probe:…`. If your redis-py client renames keys, for example
-          by adding a prefix, the drop-in refuses to acquire the lock. To use a key prefix, create a
-          fencelock client with that `prefix`, and pass it as `client=`. The drop-in then skips the
-          check.
+          and deletes the key `NAME:fl:probe:…`. If the override renames keys, the drop-in refuses
+          to acquire the lock. To use a key prefix, create a fencelock client with that `prefix`,
+          and pass it as `client=`. The drop-in then skips the check.
         - If your own script releases the lock, through `lua_release` or `evalsha`, the first waiter
           is not notified, and detects the release by polling. With a custom `lua_extend` or
           `lua_reacquire` script, the call doesn't wait for replicas, even if `min_replicas` is set.
