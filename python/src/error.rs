@@ -36,6 +36,9 @@ fn add_details(exception: &Bound<'_, PyAny>, error: &Error) -> PyResult<()> {
     if let Some(detail) = error.detail() {
         exception.setattr("detail", detail.name())?;
     }
+    if let Some(code) = error.outage_code() {
+        exception.setattr("_outage_code", code)?;
+    }
     // The exception makes its `Holder` at first use, as no Python code may run here (see `build`).
     if let Some(holder) = error.holder() {
         exception.setattr("_holder_parts", holder_parts(holder.clone()))?;

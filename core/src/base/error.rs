@@ -212,6 +212,7 @@ struct Inner {
     pause_left: Option<Duration>,
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
+    outage_code: Option<&'static str>,
     elsewhere: Option<Redirect>,
     inspection: Option<Arc<Inspection>>,
 }
@@ -247,6 +248,7 @@ impl Error {
             pause_left: None,
             loss: None,
             detail: None,
+            outage_code: None,
             elsewhere: None,
             inspection: None,
         }))
@@ -289,6 +291,7 @@ impl Error {
             refusal.0.what
         );
         error.0.advice = refusal.0.advice;
+        error.0.outage_code = refusal.0.outage_code;
         error
     }
 
@@ -412,6 +415,13 @@ impl Error {
         self
     }
 
+    /// Attaches the [`outage_code`](Self::outage_code).
+    #[must_use]
+    pub(crate) fn with_outage_code(mut self, code: Option<&'static str>) -> Self {
+        self.0.outage_code = code;
+        self
+    }
+
     /// Attaches the state of the lock at a timeout.
     #[must_use]
     pub(crate) fn with_inspection(mut self, inspection: Arc<Inspection>) -> Self {
@@ -480,6 +490,13 @@ impl Error {
     /// The detail that distinguishes this error from others of its kind; `None` for most errors.
     pub fn detail(&self) -> Option<ErrorDetail> {
         self.0.detail
+    }
+
+    /// The code by which a Redis server has said that it can't serve, such as `OOM`. A drop-in
+    /// chooses its library's error by it.
+    #[doc(hidden)]
+    pub fn outage_code(&self) -> Option<&'static str> {
+        self.0.outage_code
     }
 }
 

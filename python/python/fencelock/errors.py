@@ -69,6 +69,7 @@ class FencelockError(Exception):
     code: ClassVar[int] = 0
     kind: ClassVar[str] = ""
     detail: str | None = None
+    _outage_code: str | None = None
 
     def __init__(
         self,

@@ -346,7 +346,8 @@ pub(super) fn read(error: &ServerError) -> Error {
         return lacks_permission(error);
     }
     match KNOWN_ERRORS.iter().find(|known| error.has_any(known.codes, known.words)) {
-        Some(known) => Error::new(known.kind, error.fill_template(known.what), known.advice),
+        Some(known) => Error::new(known.kind, error.fill_template(known.what), known.advice)
+            .with_outage_code(UNAVAILABLE.into_iter().find(|code| error.is(code))),
         // An unknown error counts as retryable, as it may come from a proxy.
         None => {
             Error::new(ErrorKind::Backend, error.fill_template(UNKNOWN.0), UNKNOWN.1).retryable()
@@ -393,7 +394,7 @@ pub(super) fn expired_login(error: &ServerError) -> Error {
 
 /// Whether [`read`] has made this error from the refusal of a server at its `maxmemory`.
 pub(super) fn is_out_of_memory(error: &Error) -> bool {
-    error.kind() == ErrorKind::Unavailable && error.what().contains("OOM ")
+    error.outage_code() == Some("OOM")
 }
 
 pub(super) fn unexpected_cluster() -> Error {
