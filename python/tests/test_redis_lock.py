@@ -7,6 +7,7 @@ import functools
 import gc
 import importlib
 import itertools
+import pickle
 import re
 import threading
 from collections.abc import Callable
@@ -422,6 +423,51 @@ def test_a_lock_follows_a_proxy_to_another_server(raw: Any, own_server: Server, 
         targets.append(other)
         with lock:
             assert (raw.exists(name), other.exists(name)) == (0, 1)
+
+
+@every_library
+@pytest.mark.parametrize(("timeout", "renew"), [(600, False), (0, False), (0, True)])
+def test_errors_begin_with_the_librarys_text(
+    library: str, server: Server, raw: Any, name: str, timeout: int, renew: bool
+) -> None:
+    async def texts_of(lock: Any) -> list[str]:
+        assert await done(lock.acquire())
+        raw.delete(name)
+        texts = []
+        for call in (lambda: lock.extend(1), lock.reacquire, lock.release, lock.release):
+            with pytest.raises((LockError, valkey.exceptions.LockError)) as caught:
+                await done(call())
+            texts.append(f"{caught.type.__name__}: {caught.value}")
+        return texts
+
+    async def main() -> None:
+        async with opened(library, server.port) as (theirs, _):
+            old = await texts_of(theirs.lock(name, timeout=timeout))
+            new = await texts_of(drop_in_of(library)(theirs, name, timeout=timeout, renew=renew))
+        assert [ours[: len(text)] for text, ours in zip(old, new, strict=True)] == old
+
+    asyncio.run(main())
+
+
+@every_library
+@pytest.mark.parametrize("setting", ["maxmemory", "min-replicas-to-write"])
+def test_a_refusal_has_the_librarys_class_and_is_a_connection_error(
+    library: str, own_server: Server, setting: str
+) -> None:
+    exceptions = importlib.import_module(f"{library.partition('.')[0]}.exceptions")
+
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            await done(theirs.config_set(setting, 1))
+            with pytest.raises(exceptions.ResponseError) as old:
+                await done(theirs.lock("a").acquire())
+            with pytest.raises(old.type) as new:
+                await done(drop_in_of(library)(theirs, "a").acquire(blocking=False))
+        copy = pickle.loads(pickle.dumps(new.value))
+        assert (type(copy), str(copy)) == (new.type, str(new.value))
+        assert isinstance(copy, exceptions.ConnectionError)
+
+    asyncio.run(main())
 
 
 def test_a_clients_own_evalsha_sees_the_release(url: str, raw: Any, name: str) -> None:

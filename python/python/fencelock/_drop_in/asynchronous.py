@@ -122,7 +122,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 await self._run_action(token, ADD)
             return await super().do_reacquire()
         return self._check_owned(
-            await self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
+            await self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
     async def _check_keys_unchanged(self, method: str) -> None:

@@ -15,6 +15,7 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
+from fencelock._drop_in.refusals import make_refusal
 from fencelock._redis._clients import (
     find_replaced_command,
     is_fake,
@@ -49,8 +50,6 @@ _ERRORS: Final = {
     "unavailable": "ConnectionError",
     "closed": "ConnectionError",
     "denied": "AuthenticationError",
-    "lost": "LockNotOwnedError",
-    "not_held": "LockNotOwnedError",
     "would_deadlock": "LockError",
 }
 """The library's exception for each of our error kinds. Other kinds become a `ResponseError`."""
@@ -223,12 +222,18 @@ class DropInBase(Generic[ClientT]):
         """Converts our error to the library's, unless it is about the call's arguments."""
         if error.kind in ("invalid_argument", "unsupported"):
             return type(error)(str(error), lock=error.lock)
+        if error.kind in ("lost", "not_held"):
+            # Only the release of a lease fails so. An action by token has a result instead.
+            return self._not_owned_error("release", str(error))
+        if error._outage_code is not None:
+            return make_refusal(self._library, error._outage_code, str(error))
         if error.detail == "no_permission":
             return self._library_error("NoPermissionError", str(error))
         return self._library_error(_ERRORS.get(error.kind, "ResponseError"), str(error))
 
-    def _not_owned_error(self, action: str) -> Exception:
-        text = f"lock {self.name!r}: can't {action} it, as it has expired or was released"
+    def _not_owned_error(self, action: str, why: str) -> Exception:
+        """Builds a `LockNotOwnedError`. The library's text comes first, as programs look for it."""
+        text = f"Cannot {action} a lock that's no longer owned; {why}"
         return self._library_error("LockNotOwnedError", text)
 
     def _to_bytes(self, value: object) -> bytes:
@@ -410,8 +415,8 @@ class DropInBase(Generic[ClientT]):
             raise self._no_expiry_error()
 
     def _no_expiry_error(self) -> Exception:
-        text = f"lock {self.name!r}: can't extend it, as it has no timeout"
-        return self._library_error("LockNotOwnedError", text)
+        why = f"lock {self.name!r}: can't extend it, as it has no timeout"
+        return self._not_owned_error("extend", why)
 
     def _expiry_action(self, action: int, given: object) -> tuple[int, float]:
         """Returns the engine's action and time for an extension.
@@ -430,5 +435,6 @@ class DropInBase(Generic[ClientT]):
     def _check_owned(self, left: float | None, action: str) -> Literal[True]:
         """Raises `LockNotOwnedError` if an action found that the token holds no lock."""
         if left is None:
-            raise self._not_owned_error(action)
+            why = f"lock {self.name!r}: can't {action} it, as it has expired or was released"
+            raise self._not_owned_error(action, why)
         return True

@@ -133,7 +133,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 self._run_action(token, ADD)
             return super().do_reacquire()
         return self._check_owned(
-            self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
+            self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
     def _check_keys_unchanged(self, method: str) -> None:

@@ -36,6 +36,8 @@ class Lock(SyncDropIn, _LibraryLock):
           an outage, `acquire` keeps trying for `blocking_timeout` seconds. Without a
           `blocking_timeout`, `acquire` gives up after 30 s of outage. `blocking=False` makes one
           attempt.
+        - A server that refuses writes, such as a full one, counts as an outage. The error has
+          redis-py's class, such as `OutOfMemoryError`, and is also a `ConnectionError`.
         - After 5 s without a response, `extend`, `reacquire` and `release` raise a
           `ConnectionError`, but might still take effect. The release is retried in the background.
         - If the lock's key holds another Redis type, such as a hash, `acquire` raises a

@@ -1,0 +1,34 @@
+"""The library's exceptions for a server that refuses to serve, such as a full one."""
+
+from __future__ import annotations
+
+import functools
+from importlib import import_module
+from typing import Final
+
+_CLASSES: Final = {
+    "OOM": "OutOfMemoryError",
+    "READONLY": "ReadOnlyError",
+    "LOADING": "BusyLoadingError",
+    "MASTERDOWN": "MasterDownError",
+}
+"""The library's exception for each code of the server. Other codes become a `ResponseError`."""
+
+
+def make_refusal(library: str, code: str, *args: object) -> Exception:
+    """Returns the library's exception for a code. It is also a `ConnectionError`, as any outage."""
+    return _refusal_class(library, code)(*args)
+
+
+@functools.cache
+def _refusal_class(library: str, code: str) -> type[Exception]:
+    exceptions = import_module(f"{library}.exceptions")
+    # Older versions of the library lack some of the classes.
+    original = getattr(exceptions, _CLASSES.get(code, ""), exceptions.ResponseError)
+
+    def reduce(error: Exception) -> tuple[object, ...]:
+        # A pickle can't name this class.
+        return make_refusal, (library, code, *error.args), vars(error)
+
+    members = {"__module__": __name__, "__reduce__": reduce}
+    return type(original.__name__, (original, exceptions.ConnectionError), members)
