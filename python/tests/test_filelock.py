@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import filelock
@@ -137,6 +138,28 @@ def test_the_lock_is_reentrant_and_detects_a_deadlock(path: Path) -> None:
     assert not hasattr(lock, "fence")
     with pytest.raises(ValueError, match="timeout"):
         FileLock(path, 5, is_singleton=True)
+
+
+def test_errors_begin_with_filelocks_text(path: Path) -> None:
+    def text_of(call: Callable[[], object]) -> str:
+        with pytest.raises((RuntimeError, ValueError)) as caught:
+            call()
+        return str(caught.value)
+
+    async def texts_of(module: Any) -> list[str]:
+        with module.FileLock(path, is_singleton=True):
+            texts = [
+                text_of(module.FileLock(path).acquire),
+                text_of(lambda: module.FileLock(path, timeout=5, is_singleton=True)),
+                text_of(module.AsyncFileLock(path).__enter__),
+            ]
+        async with module.AsyncFileLock(path):
+            with pytest.raises(RuntimeError) as caught:
+                await module.AsyncFileLock(path).acquire()
+        return [*texts, str(caught.value)]
+
+    old, new = asyncio.run(texts_of(filelock)), asyncio.run(texts_of(fencelock.filelock))
+    assert [ours[: len(theirs)] for theirs, ours in zip(old, new, strict=True)] == old
 
 
 def test_threads_share_a_hold_only_without_thread_local(path: Path) -> None:

@@ -45,6 +45,7 @@ class AsyncFileLock(BaseFileLock):
     """
 
     _client_class = Client
+    _rival_description = "BaseAsyncFileLock instance in this task"
 
     def __init__(
         self,
@@ -141,7 +142,10 @@ class AsyncFileLock(BaseFileLock):
         Raises:
             NotImplementedError: Always.
         """
-        raise NotImplementedError("an AsyncFileLock is asynchronous; write `async with`")
+        raise NotImplementedError(
+            "Use `async with`: acquire/release are coroutines and cannot be awaited in a sync "
+            "context manager."
+        )
 
     __exit__ = __enter__
 

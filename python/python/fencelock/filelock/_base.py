@@ -59,7 +59,14 @@ class _SingletonMeta(ABCMeta):
             if differing := [
                 name for name in given if given[name] != lock._init_arguments.get(name)
             ]:
+                lines = "".join(
+                    f"\n\t{name} (existing lock has {lock._init_arguments.get(name)} but "
+                    f"{given[name]} was passed)"
+                    for name in differing
+                )
                 raise InvalidArgumentError(
+                    "Singleton lock instances cannot be initialized with differing arguments\n"
+                    f"Non-matching arguments: {lines}\n"
                     f"the singleton of {key[1]!r} exists with other values of "
                     f"{', '.join(differing)}; give the same arguments"
                 )
@@ -77,8 +84,9 @@ def _arguments(kind: type, args: tuple[object, ...], options: dict[str, object])
         elif parameter.kind is parameter.VAR_POSITIONAL:
             given[name] = given[name][1:] if "lock_file" not in given else given[name]
     given.pop("lock_file", None)
-    if "timeout" in given and not 0 <= to_seconds(given["timeout"], "timeout") < math.inf:
-        given["timeout"] = -1
+    if "timeout" in given:
+        seconds = to_seconds(given["timeout"], "timeout")
+        given["timeout"] = seconds if 0 <= seconds < math.inf else -1.0
     return given
 
 
@@ -129,6 +137,8 @@ class BaseFileLock(metaclass=_SingletonMeta):
     """
 
     _client_class: ClassVar[type[ClientBase]]
+    _rival_description: ClassVar[str] = "FileLock instance in this thread"
+    """filelock's words for another object of the caller. Programs look for its errors' texts."""
 
     def __init__(
         self,
@@ -309,8 +319,9 @@ class BaseFileLock(metaclass=_SingletonMeta):
             and self._is_blocked_by_caller(hold.caller_id)
         ):
             raise WouldDeadlockError(
-                f"Deadlock: this thread or task holds {self._lock_file!r} by another object; "
-                "use one object, or is_singleton=True",
+                f"Deadlock: lock '{self._lock_file}' is already held by a different "
+                f"{self._rival_description}. Use is_singleton=True to enable reentrant locking "
+                "across instances. Or use one object.",
                 lock=_holds.lock_name(path),
             )
         folder = os.path.dirname(path)

@@ -107,8 +107,9 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
         try:
             if self._state.releasing_pid == os.getpid():
                 raise WouldDeadlockError(
-                    f"lock {self._lock_file!r}: a signal handler has interrupted its release, and "
-                    "would wait for it; set a flag in the handler, and acquire after it"
+                    f"lock '{self._lock_file}' is acquired again while this thread's release of it "
+                    "runs; a signal handler has interrupted its release, and would wait for it; "
+                    "set a flag in the handler, and acquire after it"
                 )
             if not self._try_reenter():
                 self._acquire_file(deadline)

@@ -18,7 +18,7 @@ class Timeout(TimeoutError):
     """The lock could not be acquired in time."""
 
     def __init__(self, lock_file: str) -> None:
-        super().__init__(f"the file lock {lock_file!r} is taken")
+        super().__init__(f"The file lock '{lock_file}' could not be acquired.")
         self.lock_file = lock_file
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -38,7 +38,7 @@ def to_seconds(value: object, what: str) -> float:
     try:
         return float(value)
     except OverflowError:
-        raise ValueError(f"{what} is too large; give a number of seconds") from None
+        raise ValueError(f"{what} is too large to be a number of seconds: {value!r}") from None
 
 
 def to_interval(value: object, what: str = "poll_interval") -> float:
