@@ -238,6 +238,58 @@ def test_drop_ins_work_in_a_handler_from_before_the_import(
     assert not raw.exists(f"{name}60", f"{name}None")
 
 
+RELEASES = """
+import asyncio, atexit, os, sys
+
+def release_all():
+    for release in releases:
+        release()
+    for release in async_releases:
+        asyncio.run(release())
+    # This shows the handler's own releases, as the close after it would end the leases, too.
+    print(len(releases + async_releases), r.keys(name + "*"))
+    r.close()
+
+{before}
+import redis, redis.asyncio
+import fencelock, fencelock.aio, fencelock.redis
+{after}
+
+url, name = os.environ["FENCELOCK_URL"], sys.argv[1]
+r, releases, async_releases = redis.Redis.from_url(url), [], []
+DROP_INS = [(600, False, None), (600, False, "chosen"), (None, False, None), (None, True, None)]
+
+for renew in (False, True):
+    lease = fencelock.connect().lock(f"{{name}}{{renew}}", ttl=600, renew=renew).acquire()
+    releases.append(lease.release)
+for index, (timeout, renew, token) in enumerate(DROP_INS):
+    lock = fencelock.redis.Lock(r, f"{{name}}{{index}}", timeout, renew=renew)
+    assert lock.acquire(token=token)
+    releases.append(lock.release)
+
+async def main():
+    client, theirs = await fencelock.aio.connect(), redis.asyncio.Redis.from_url(url)
+    for renew in (False, True):
+        lease = await client.lock(f"{{name}}-aio{{renew}}", ttl=600, renew=renew).acquire()
+        async_releases.append(lease.release)
+    for index, (timeout, renew, token) in enumerate(DROP_INS):
+        lock = fencelock.redis.asyncio.Lock(theirs, f"{{name}}-aio{{index}}", timeout, renew=renew)
+        assert await lock.acquire(token=token)
+        async_releases.append(lock.release)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.server
+@pytest.mark.parametrize("place", ["before", "after"])
+def test_a_release_in_an_exit_handler_is_delivered(
+    program: Callable[[str], Program], place: str
+) -> None:
+    lines = {"before": "", "after": "", place: "atexit.register(release_all)"}
+    assert program(RELEASES.format(**lines)).end() == (0, "12 []\n")
+
+
 IMPORTS = """
 import atexit, sys
 
