@@ -327,7 +327,8 @@ class TestSidekiq < Minitest::Test
 
   def test_actions_on_a_conflict
     parked.perform_async(name)
-    assert_raises(SidekiqUniqueJobs::Conflict) { parked(on_conflict: "raise").perform_async(name) }
+    error = assert_raises(SidekiqUniqueJobs::Conflict) { parked(on_conflict: "raise").perform_async(name) }
+    assert_match(/\AItem with the key: \S+ is already scheduled or processing/, error.message)
     assert_nil parked(on_conflict: "reject").perform_async(name)
     assert_equal 1, entries(Sidekiq::DeadSet.new).size
     newer = parked(on_conflict: "replace").perform_async(name)

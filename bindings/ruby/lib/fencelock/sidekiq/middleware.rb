@@ -11,7 +11,9 @@ module Fencelock
 
         def drop(job, action)
           case action
-          when :raise then raise Conflict, "#{job} is a duplicate of a job that is queued or running"
+          when :raise
+            raise Conflict, "Item with the key: #{job.name} is already scheduled or processing; " \
+                            "#{job} is a duplicate of a job that is queued or running"
           when :log then ::Sidekiq.logger.info("skipping #{job}: a duplicate is queued or running")
           when :reject then ::Sidekiq::DeadSet.new.kill(::Sidekiq.dump_json(job.item), notify_failure: false)
           end
