@@ -100,7 +100,7 @@ public class ThreadLock internal constructor(
      * is a [LockLostException]
      */
     override fun unlock() {
-        val hold = currentHold ?: throw notOwnerError()
+        val hold = currentHold ?: throw unlockError(notOwnerError().message)
         hold.counts.compute(sharing) { _, count -> count?.minus(1)?.takeIf { it > 0 } }
         try {
             if (hold.counts.isNotEmpty()) return hold.checkLocally()
@@ -108,7 +108,7 @@ public class ThreadLock internal constructor(
             memoryBarrier.incrementAndGet()
             hold.release()
         } catch (lost: LockLostException) {
-            throw IllegalMonitorStateException(lost.message).apply { initCause(lost) }
+            throw unlockError(lost.message).apply { initCause(lost) }
         }
     }
 
@@ -128,6 +128,10 @@ public class ThreadLock internal constructor(
     override fun toString(): String = "ThreadLock(${printable(name)})"
 
     private fun notOwnerError() = IllegalMonitorStateException("this thread does not hold the lock ${printable(name)}")
+
+    /** The message begins as Redisson's, which programs look for. */
+    private fun unlockError(why: String?) =
+        IllegalMonitorStateException("attempt to unlock lock, not locked by current thread; $why")
 
     private fun toFixedExpiry(leaseTime: Long, unit: TimeUnit): Duration? =
         if (leaseTime > 0) Duration.ofMillis(unit.toMillis(leaseTime)) else null

@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.DAYS;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.awaitility.Awaitility.await;
 
 import io.github.fencelock.Client;
@@ -17,6 +18,7 @@ import io.github.fencelock.shedlock.FencelockLockProvider;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.ConcurrentModificationException;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
@@ -98,6 +100,31 @@ class RolloutTest {
     assertThatThrownBy(registry.obtain("a")::tryLock).isInstanceOf(CannotAcquireLockException.class);
   }
 
+  private List<String> messagesOf(Lock lock, Runnable renew) {
+    List<String> messages = new ArrayList<>();
+    messages.add(catchThrowable(lock::unlock).getMessage());
+    messages.add(catchThrowable(lock::newCondition).getMessage());
+    messages.add(catchThrowable(renew::run).getMessage());
+    lock.lock();
+    redis.cli("del", "shop:a");
+    messages.add(catchThrowable(renew::run).getMessage());
+    messages.add(catchThrowable(lock::unlock).getMessage());
+    redis.cli("config", "set", "maxmemory", "1");
+    messages.add(catchThrowable(lock::tryLock).getMessage());
+    redis.cli("config", "set", "maxmemory", "0");
+    return messages;
+  }
+
+  @Test
+  void theMessagesOfARegistryBeginWithThoseOfSpring() {
+    RedisLockRegistry old = new RedisLockRegistry(factory, "shop");
+    var ours = Version.registry(factory, Duration.ofMinutes(5));
+    List<String> expected = messagesOf(old.obtain("a"), () -> old.renewLock("a"));
+    assertThat(messagesOf(ours.obtain("a"), () -> ours.renewLock("a")))
+        .zipSatisfy(expected, (message, original) -> assertThat(message).startsWith(original));
+    old.destroy();
+  }
+
   @Test
   void otherThreadsOfARegistryStayOutUntilTheUnlock() {
     var registry = Version.registry(factory, Duration.ofMinutes(5));
@@ -122,6 +149,16 @@ class RolloutTest {
       assertThatThrownBy(lock::unlock).isInstanceOf(ConcurrentModificationException.class);
       assertThatThrownBy(lock::unlock).isInstanceOf(IllegalStateException.class);
     }
+  }
+
+  @Test
+  void theMessageOfAFailedUnlockBeginsAsInRedisson() {
+    String original = "attempt to unlock lock, not locked by current thread";
+    ThreadLock lock = Fencelock.shared(factory).lock("a").reentrant();
+    assertThatThrownBy(lock::unlock).hasMessageStartingWith(original);
+    lock.lock();
+    redis.cli("del", "a");
+    assertThatThrownBy(lock::unlock).hasMessageStartingWith(original);
   }
 
   @Test

@@ -85,11 +85,12 @@ public abstract class AbstractFencelockLockRegistry {
   public void renewLock(Object lockKey, Duration ttl) {
     String name = nameOf(lockKey);
     Hold hold = localLocks.holdOf(name);
-    Assert.state(hold != null, () -> threadLock(name) + " can't be renewed, as it is not held");
+    String failure = "Could not renew mutex at " + lockKey + "; ";
+    Assert.state(hold != null, () -> failure + threadLock(name) + " can't be renewed, as it is not held");
     try {
       hold.expireAfter(validTtl(ttl));
     } catch (LockLostException | NotHeldException ended) {
-      throw new IllegalStateException(ended.getMessage(), ended);
+      throw new IllegalStateException(failure + ended.getMessage(), ended);
     } catch (FencelockException failed) {
       throw new DataAccessResourceFailureException(failed.getMessage(), failed);
     }

@@ -5,6 +5,7 @@ import io.github.fencelock.LockLostException;
 import io.github.fencelock.ThreadLock;
 import java.time.Duration;
 import java.util.ConcurrentModificationException;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
@@ -15,6 +16,10 @@ import org.springframework.dao.CannotAcquireLockException;
  * RedisLockRegistry}. The local mutex counts reentries, so this class has no mutable state.
  */
 class RegistryLock implements Lock {
+  /** Each message begins with that of {@code RedisLockRegistry}, as programs may look for it. */
+  private static final String EXPIRED = "Lock was released in the store due to expiration. "
+      + "The integrity of data protected by this lock may have been compromised.";
+
   private final AbstractFencelockLockRegistry registry;
   private final String name;
 
@@ -70,19 +75,20 @@ class RegistryLock implements Lock {
   public void unlock() {
     LocalLocks.Entry local = registry.localLocks.owned(name);
     if (local == null) {
-      throw new IllegalStateException("this thread does not own " + defaultLock);
+      throw new IllegalStateException("You do not own lock at " + name + "; this thread does not own " + defaultLock);
     }
     try {
       if (local.hold() == null) {
         throw new ConcurrentModificationException(
-            "this thread has lost " + defaultLock + ", and another may have held it");
+            EXPIRED + " this thread has lost " + defaultLock + ", and another may have held it");
       }
       if (local.mutex.getHoldCount() == local.depth) {
         local.clearHold();
         defaultLock.unlock();
       }
     } catch (IllegalMonitorStateException lost) {
-      throw new ConcurrentModificationException(lost.getMessage(), lost.getCause());
+      String why = Objects.requireNonNullElse(lost.getCause(), lost).getMessage();
+      throw new ConcurrentModificationException(EXPIRED + " " + why, lost.getCause());
     } finally {
       local.mutex.unlock();
       registry.localLocks.release(name);
@@ -91,7 +97,7 @@ class RegistryLock implements Lock {
 
   @Override
   public Condition newCondition() {
-    return defaultLock.newCondition();
+    throw new UnsupportedOperationException("Conditions are not supported; wait on a queue or a topic instead");
   }
 
   @Override
@@ -136,7 +142,7 @@ class RegistryLock implements Lock {
       }
       return hasEntered;
     } catch (FencelockException failed) {
-      throw new CannotAcquireLockException(failed.getMessage(), failed);
+      throw new CannotAcquireLockException("Failed to lock mutex at " + name + "; " + failed.getMessage(), failed);
     } finally {
       if (!hasEntered) {
         if (hasMutex) {
