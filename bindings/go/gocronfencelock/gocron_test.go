@@ -32,6 +32,12 @@ func expectSkipped(t *testing.T, err error) {
 	}
 }
 
+func TestASkipHasTheTextOfTheOldLocker(t *testing.T) {
+	if !strings.HasPrefix(ErrElsewhere.Error(), "gocron: failed to obtain lock") {
+		t.Fatal(ErrElsewhere)
+	}
+}
+
 // runOnce runs a job that takes no time.
 func runOnce(t *testing.T, locker *Locker) error {
 	lock, err := locker.Lock(t.Context(), "report")

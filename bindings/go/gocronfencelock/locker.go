@@ -19,8 +19,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// ErrElsewhere is the reason to skip a job that is still running, or is left to another host.
-var ErrElsewhere = errors.New("fencelock: the job is running, or is left to another host")
+// ErrElsewhere is the reason to skip a job that is still running, or is left to another host. Its text begins
+// as that of gocron-redis-lock.
+var ErrElsewhere = errors.New(
+	"gocron: failed to obtain lock; fencelock: the job is running, or is left to another host")
 
 // Locker is a [gocron.Locker]. A job's name is the name of its lock, as with gocron-redis-lock. The lease is renewed
 // until the job ends.
