@@ -758,6 +758,21 @@ def test_the_async_lock_acquires_extends_and_releases(
     run(main())
 
 
+@pytest.mark.server
+@pytest.mark.parametrize("tokens", [(None, None), ("first", "second")], ids=["random", "chosen"])
+def test_calls_of_concurrent_tasks_keep_their_order(url: str, name: str, tokens: Any) -> None:
+    async def main() -> None:
+        async with redis.asyncio.Redis.from_url(url) as theirs:
+            first, second = (fencelock.redis.asyncio.Lock(theirs, name, timeout=600) for _ in "12")
+            for _ in range(20):
+                assert await first.acquire(token=tokens[0])
+                calls = first.extend(1), first.release(), second.acquire(False, token=tokens[1])
+                assert list(await asyncio.gather(*calls)) == [True, None, True]
+                await second.release()
+
+    asyncio.run(main())
+
+
 DAEMON_WAITERS = """
 import asyncio, os, sys, threading, time
 import redis, redis.asyncio
