@@ -2,7 +2,6 @@
 // FENCELOCK_SEED chooses the steps. They avoid the differences that docs/migrate/node.md and `Redlock5` list.
 
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
@@ -10,10 +9,9 @@ import { isDeepStrictEqual } from "node:util";
 import { setLog } from "fencelock";
 import type { Lock, default as Redlock } from "fencelock/redlock";
 import { Redis } from "ioredis";
-import { eventually, HANG_LIMIT, LONG, reportProgress, serve, server } from "./server.mjs";
+import { eventually, HANG_LIMIT, LONG, type Picker, picker, reportProgress, SEED, serve, server } from "./server.mjs";
 
 const require = createRequire(import.meta.url);
-const SEED = process.env.FENCELOCK_SEED ?? "1";
 const STEPS = LONG ? 3000 : 150;
 const KEYS = ["a", "b", "c"];
 /** None of these ends during a run. The last two are beyond the limits of a renewed lease and of any lease. */
@@ -83,16 +81,7 @@ class Side {
 
 type Step = [description: string, run: (side: Side) => Promise<Observation | undefined>];
 
-/** Returns a function that picks elements, always the same ones for a seed. */
-function picker(seed: string): <T>(choices: readonly T[]) => T {
-    let count = 0;
-    return (choices) => {
-        const number = createHash("sha256").update(`${seed} ${count++}`).digest().readUInt32BE();
-        return choices[number % choices.length] as (typeof choices)[number];
-    };
-}
-
-function nextStep(pick: ReturnType<typeof picker>): Step {
+function nextStep(pick: Picker): Step {
     const [key, duration, age] = [pick(KEYS), pick(DURATIONS), pick([0, 0, 0, 1, 1, 2, 5])];
     const resources = pick([[key], [key], ["a", "b"], ["c", "b"], ["b", "c", "a"]]);
     const driftFactor = pick([0.01, 0.01, 0.2]);

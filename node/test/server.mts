@@ -1,6 +1,7 @@
 // Test helpers: a private Redis server, and child processes for tests that end a process.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { join } from "node:path";
@@ -29,6 +30,9 @@ export const PATIENT = { connectTimeout: LONG_WAIT, responseTimeout: LONG_WAIT }
 
 /** Whether repeated tests may take minutes, as in `make test-all`. */
 export const LONG = process.env.FENCELOCK_LONG === "1";
+
+/** The seed of tests that make random calls. */
+export const SEED = process.env.FENCELOCK_SEED ?? "1";
 
 /** The package's folder. */
 export const PACKAGE = fileURLToPath(new URL("../..", import.meta.url));
@@ -68,6 +72,17 @@ export async function eventually(condition: () => unknown, what: string): Promis
 
 /** Keeps leases from being garbage-collected while a test only waits for their signals. */
 const awaitedSignals = new Set<AbortSignal>();
+
+export type Picker = <T>(choices: readonly T[]) => T;
+
+/** Returns a function that picks elements, always the same ones for a seed. */
+export function picker(seed: string): Picker {
+    let count = 0;
+    return (choices) => {
+        const number = createHash("sha256").update(`${seed} ${count++}`).digest().readUInt32BE();
+        return choices[number % choices.length] as (typeof choices)[number];
+    };
+}
 
 /** Blocks the event loop for `ms`. */
 export function block(ms: number): void {

@@ -117,7 +117,10 @@ impl Client {
             Command::Connect => {
                 return self.query(call, Query::new(Request::Connect, settings.connect_timeout));
             }
-            Command::Acquire(lock, params) => machine.acquire(call, lock, params, now),
+            Command::Acquire(lock, params) => {
+                self.order.serves_drop_in |= lock.options.tries_first();
+                machine.acquire(call, lock, params, now);
+            }
             Command::Resume(lease) => machine.resume(lease, call, now),
             Command::Release { lease, limit } => {
                 machine.release(lease, call, limit, now);
@@ -136,6 +139,7 @@ impl Client {
             }
             Command::ByToken(request) => {
                 settings.check_name(request.name)?;
+                self.order.serves_drop_in = true;
                 let request =
                     TokenRequest { min_replicas: settings.defaults.min_replicas, ..request };
                 machine.act_on_token(call, request, now).map_err(|error| error.at(request.name))?;

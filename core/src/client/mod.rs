@@ -16,6 +16,7 @@ mod leases;
 mod listings;
 #[cfg(feature = "model")]
 mod observed;
+mod order;
 mod output;
 mod requests;
 mod resets;
@@ -31,6 +32,7 @@ pub(crate) use self::lanes::{Duty, LaneOutput, LaneUser};
 use self::lanes::{HAS_LANES, Lanes};
 #[cfg(feature = "model")]
 pub use self::observed::Held;
+use self::order::Order;
 pub(crate) use self::output::{ConnectionEvent, Outcome, Output};
 pub(crate) use self::requests::Route;
 #[cfg(not(target_family = "wasm"))]
@@ -68,6 +70,7 @@ pub(crate) struct Client {
     /// Whether the protocol may have events, or bytes to send.
     needs_poll: bool,
     requests: Requests,
+    order: Order,
     /// The model checker has too few callers to fill a window.
     flow: Unhashed<Flow>,
     lanes: Lanes,
@@ -119,6 +122,7 @@ impl Client {
             phase: Phase::Open,
             needs_poll: false,
             requests: Requests::default(),
+            order: Order::default(),
             flow: Unhashed::default(),
             lanes: Lanes::default(),
             postponed_resets: Numbered::default(),
@@ -226,6 +230,7 @@ impl Client {
         if self.flow.0.next_deadline() <= now {
             self.run_backlog();
         }
+        self.fail_overdue_turns();
         self.machine.handle_timeout(now);
         self.continue_matching();
         self.dispatch(Route::Background, None);
@@ -243,7 +248,8 @@ impl Client {
         if !self.matching.0.is_empty() {
             return self.now;
         }
-        self.machine.poll_timeout().min(self.lanes.next_check()).min(self.flow.0.next_deadline())
+        let unsent = self.flow.0.next_deadline().min(self.order.next_deadline());
+        self.machine.poll_timeout().min(self.lanes.next_check()).min(unsent)
     }
 
     fn protocol_timeout(&self) -> Moment {

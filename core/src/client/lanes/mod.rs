@@ -247,9 +247,9 @@ impl Client {
         self.outputs.push_back(Output::Lane(connection, output));
     }
 
-    /// Whether a close or a backlog waits for the responses on lanes, whose loops may be blocked.
+    /// Whether a close or an unsent request waits for responses on lanes, whose loops may be blocked.
     fn needs_responses(&self) -> bool {
-        self.machine.is_closing() || self.flow.0.has_backlog()
+        self.machine.is_closing() || self.flow.0.has_backlog() || self.order.has_unsent()
     }
 
     /// Updates all that follows from a lane's state: whether it closes, takes requests, or needs a
@@ -276,7 +276,7 @@ impl Client {
         self.lanes.check_by(check_at);
     }
 
-    /// Has the host read the lanes of blocked event loops, as a backlog waits for their responses.
+    /// Has the host read the lanes of blocked event loops, as unsent requests wait for their responses.
     pub(super) fn check_lanes_now(&mut self) {
         self.lanes.check_by(self.now);
     }

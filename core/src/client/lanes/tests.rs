@@ -11,8 +11,10 @@ use crate::base::expiry::ExpirySupport;
 use crate::base::ids::{CallId, LeaseId, ListenerId, LoopId};
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::base::sync::Mutex;
+use crate::base::token::Token;
 use crate::client::{
-    AcquireParams, Client, Command, Lock, LockDefaults, Outcome, Output, Route, Settings, Tokens,
+    AcquireParams, Client, Command, Lock, LockDefaults, Outcome, Output, Route, Settings,
+    TokenRequest, Tokens,
 };
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::factory::AnyProtocol;
@@ -343,7 +345,10 @@ fn no_attempt_takes_a_lane_while_it_could_overtake_a_release() {
     let (id, response) = (test.script.lock().shared[0].0, Ok(Response::Released(Released::Freed)));
     test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
     test.outputs();
-    test.acquire(LOOP);
+    // An attempt at the same lock would wait for the one on the shared connection.
+    let lock = Arc::new(Lock::single("b".into(), LockOptions::default()));
+    let params = AcquireParams::new(WaitLimit::Forever, false, test.now);
+    test.start(Command::Acquire(&lock, params), LOOP);
     assert_eq!(test.script.lock().on_lane.len(), 1);
 }
 
@@ -398,4 +403,73 @@ fn the_end_of_a_loop_fails_its_acquire_and_closes_its_lane_after_the_withdrawal(
     assert_eq!((ended, test.script.lock().cancelled.len()), (call, 1));
     test.respond(Response::Done);
     assert!(matches!(test.outputs()[..], [Output::Lane(LANE, LaneOutput::Close)]));
+}
+
+/// Starts a release by token, which on this backend is one request that a lane can take.
+fn release_by_token(test: &mut Test) {
+    let token = Token::from_bits(1);
+    let request = TokenRequest::for_lease("a", str::from_utf8(token.as_bytes()).unwrap(), None);
+    test.start(Command::ByToken(request.unwrap()), LOOP);
+}
+
+/// Starts a renewal by token, which takes the shared connection.
+fn renew_by_token(test: &mut Test) {
+    let token = Token::from_bits(1);
+    let ttl = Some(Duration::from_secs(10));
+    let request = TokenRequest::for_lease("a", str::from_utf8(token.as_bytes()).unwrap(), ttl);
+    test.start(Command::ByToken(request.unwrap()), LOOP);
+}
+
+#[test]
+fn an_attempt_does_not_overtake_a_release_from_before_its_lane_was_ready() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    let lease = test.lease(LOOP);
+    let ready = std::mem::take(&mut test.client.lanes.ready);
+    test.start(Command::Release { lease, limit: None }, LOOP);
+    test.client.lanes.ready = ready;
+    test.acquire(LOOP);
+    test.outputs();
+    assert!(test.script.lock().on_lane.is_empty());
+
+    let (id, _) = test.script.lock().shared.pop().unwrap();
+    let response = Ok(Response::Released(Released::Freed));
+    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
+    test.outputs();
+    assert!(matches!(test.respond_queued(), Request::Attempt { .. }));
+}
+
+#[test]
+fn calls_follow_each_other_on_one_connection_and_wait_before_they_take_another() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    release_by_token(&mut test);
+    release_by_token(&mut test);
+    renew_by_token(&mut test);
+    let cancelled = test.acquire(LOOP);
+    release_by_token(&mut test);
+    test.client.cancel(cancelled, LOOP, test.now);
+    assert_eq!(test.script.lock().on_lane.len(), 2);
+    for _ in 0..2 {
+        assert!(test.shared().is_empty());
+        test.respond(Response::Released(Released::NotHeld));
+    }
+    assert!(matches!(test.shared()[..], [Request::Extend { .. }]));
+    assert!(test.script.lock().on_lane.is_empty(), "the cancel lets no later call pass");
+
+    let (id, renewal) = test.script.lock().shared.pop().unwrap();
+    let response = Ok(Response::Extended(vec![(renewal.renewed()[0].clone(), Ok(None))]));
+    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
+    test.outputs();
+    assert!(matches!(test.respond(Response::Released(Released::NotHeld)), Request::Release { .. }));
+    assert!(test.script.lock().on_lane.is_empty() && test.client.order.is_empty());
+}
+
+#[test]
+fn a_call_keeps_its_time_limit_behind_one_without_a_response() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    renew_by_token(&mut test);
+    let lock = Arc::new(Lock::single("a".into(), LockOptions::default()));
+    let params = AcquireParams::new(WaitLimit::Once(Duration::from_millis(100)), true, test.now);
+    let call = test.start(Command::Acquire(&lock, params), LOOP);
+    let has_failed = |output: &Output| matches!(output, Output::Ended(of, Err(_)) if *of == call);
+    assert!(test.advance(100).iter().any(has_failed));
 }

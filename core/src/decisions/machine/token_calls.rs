@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::background_jobs::BackgroundJob;
-use super::{Event, Machine, ReplyTo, Request, Response, why};
+use super::{Action, Event, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport, MAX_EXPIRY_MS, TokenAction, needs_redis};
@@ -314,6 +314,16 @@ impl Machine {
         let mut request = pending.request.clone();
         self.update_age(call, &mut request);
         self.send_request(ReplyTo::Token { call }, request, deadline);
+    }
+
+    /// The id of the request by which a call goes on, right after a response to it.
+    pub(crate) fn next_token_request(&self, call: CallId) -> Option<u64> {
+        match self.actions.back()? {
+            Action::Request { request_id, reply_to: ReplyTo::Token { call: of }, .. } => {
+                (*of == call).then_some(*request_id)
+            }
+            _ => None,
+        }
     }
 
     /// Tells the server how long ago a call began, if its release goes on in the background.
