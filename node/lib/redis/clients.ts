@@ -33,6 +33,8 @@ export interface Settings extends Login {
     hosts: Host[];
     /** The client's credentials provider, which replaces the login. */
     credentials?: CredentialsFunction;
+    /** Whether the client only warns if the server has no password. */
+    isPasswordOptional?: boolean;
     /** A Unix socket, which replaces the hosts. */
     path?: string | undefined;
     db?: number | string | undefined;
@@ -130,7 +132,8 @@ function readIoredis(client: RedisClient & UntypedFields): Settings {
     }
     const { username, password, keyPrefix: prefix } = options;
     const ignored = ignoredParameters([options], { prefix, db: options.db });
-    const common = { username, password, prefix, ignored, db: selectedDatabase(client) ?? options.db };
+    const db = selectedDatabase(client) ?? options.db;
+    const common = { username, password, isPasswordOptional: true, prefix, ignored, db };
     const tls = tlsOfIoredis(options.tls);
     if (!options.sentinels) {
         // The address in the TLS options wins in ioredis.
@@ -183,6 +186,7 @@ function readIoredisCluster({ options, startupNodes }: UntypedFields): Settings 
         hosts,
         username,
         password,
+        isPasswordOptional: true,
         db,
         prefix: options.keyPrefix,
         ignored: ignoredParameters(startupNodes, { prefix: options.keyPrefix, db }),
@@ -232,7 +236,7 @@ function readNodeRedis3(client: UntypedFields): Settings {
     if (options.stream) {
         refuseClient("has a custom stream");
     }
-    const login = { username: client.auth_user, password: client.auth_pass };
+    const login = { username: client.auth_user, password: client.auth_pass, isPasswordOptional: true };
     const tls = options.tls && socket;
     const ignored = ignoredParameters([options], options);
     return {

@@ -28,9 +28,11 @@ function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...setti
             .map(([from, to]) => `${formatAddress(splitAddress(from))}=${formatAddress(to)}`)
             .join(","),
     };
+    const hasPassword = Boolean(settings.password || sentinelLogin?.password);
     const query = Object.entries(parameters)
         .filter(([, value]) => value)
         .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`)
+        .concat(hasPassword && settings.isPasswordOptional ? "_optional_password" : [])
         .join("&");
     if (path && tls) {
         refuseClient("uses TLS on a Unix socket", "leave one of them out");

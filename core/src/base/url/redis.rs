@@ -18,6 +18,10 @@ use crate::base::tls::TlsOptions;
 /// The most addresses in `announced`. No cluster has more servers.
 const MAX_ANNOUNCED: usize = 1000;
 
+/// The parameter by which a binding marks a URL that it has made from a Redis client whose library
+/// accepts a server without a password. It is not for programs.
+const OPTIONAL_PASSWORD: &str = "_optional_password";
+
 /// Where a Redis listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
@@ -53,6 +57,8 @@ pub(crate) struct RedisUrl {
     pub(crate) tls: TlsOptions,
     /// Whether a parameter of another client turns the check of the server's certificate off.
     pub(crate) is_unchecked: bool,
+    /// Whether a server may have no password although the URL has one.
+    pub(crate) is_password_optional: bool,
 }
 
 impl RedisUrl {
@@ -231,6 +237,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         resp2: false,
         tls: TlsOptions::default(),
         is_unchecked: false,
+        is_password_optional: false,
     };
     let (path_group, path_db) = match scheme.kind {
         Kind::Unix => (None, None),
@@ -434,6 +441,10 @@ fn parse_query(
 ) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        if pair == OPTIONAL_PASSWORD {
+            parsed.is_password_optional = true;
+            continue;
+        }
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (written, value) = (value, decode(value)?);
         let name = match parameters::read(given, &value)? {

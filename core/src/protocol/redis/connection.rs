@@ -65,6 +65,7 @@ pub struct ConnectionState<T> {
     needed_reset: bool,
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
+    unused_password: UnusedPassword,
     expected_server: ExpectedServer,
     /// Whether the server has said that it belongs to no cluster.
     is_standalone: bool,
@@ -106,6 +107,14 @@ enum ExpectedServer {
     Primary,
     /// A server of a cluster.
     Shard,
+}
+
+/// What a login with a password does on a server that has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum UnusedPassword {
+    Fails,
+    Warns,
+    Passes,
 }
 
 /// Why a connection must not be used for new requests.
@@ -175,6 +184,7 @@ impl<T> ConnectionState<T> {
             is_server_full: false,
             needed_reset: false,
             password_may_change: false,
+            unused_password: UnusedPassword::Fails,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
             is_logged_in: false,
@@ -212,6 +222,10 @@ impl<T> ConnectionState<T> {
     /// Makes a refused password a retryable error, as the password may be about to change.
     pub fn expect_new_password(&mut self) {
         self.password_may_change = true;
+    }
+
+    pub(super) fn set_unused_password(&mut self, effect: UnusedPassword) {
+        self.unused_password = effect;
     }
 
     /// Whether the server has said that it belongs to no cluster.
@@ -644,6 +658,12 @@ impl<T> ConnectionState<T> {
     }
 
     fn handle_login_error(&mut self, error: &ServerError) {
+        if self.unused_password != UnusedPassword::Fails && error.is_unused_password() {
+            if self.unused_password == UnusedPassword::Warns {
+                log!(warn, "the server does not require a password, but a password was supplied");
+            }
+            return;
+        }
         let why = errors::read(error).maybe_done();
         let why = if self.password_may_change { why.retryable() } else { why };
         if self.outstanding.iter().any(|next| matches!(next.kind, Kind::ServerInfo)) {

@@ -82,6 +82,11 @@ impl ServerError {
         DENIED.contains(&&*self.code)
     }
 
+    /// Whether the server has refused a password because it has none.
+    pub(super) fn is_unused_password(&self) -> bool {
+        self.has_any(&[], &["without any password", "no password is set"])
+    }
+
     /// Whether a server gives this error in place of running a script.
     fn is_refusal(&self) -> bool {
         let is_call_denied = self.code == "NOPERM" && !self.detail.contains("_script");

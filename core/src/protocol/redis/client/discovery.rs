@@ -369,6 +369,12 @@ impl RunningQuery {
                 self.tls_mode = TlsMode::Settled;
                 Ok(self.first_command())
             }
+            Awaiting::OwnLogin | Awaiting::Login
+                if config.url.is_password_optional
+                    && matches!(&reply, Reply::Error(error) if error.is_unused_password()) =>
+            {
+                Ok(self.first_command())
+            }
             Awaiting::OwnLogin => match reply {
                 Reply::Error(error) => {
                     Err(errors::from_sentinel(&sentinel::Name(&self.host), &error))

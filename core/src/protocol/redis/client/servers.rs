@@ -32,8 +32,8 @@ use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
 use crate::protocol::redis::call::Call;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{
-    ConnectionState, Event, RequestId, Times, Undo, UnusableReason, broken, timed_out,
-    unexpected_reply,
+    ConnectionState, Event, RequestId, Times, Undo, UnusableReason, UnusedPassword, broken,
+    timed_out, unexpected_reply,
 };
 use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::resp::Reply;
@@ -490,6 +490,12 @@ impl Servers {
         let mut state = ConnectionState::new(&self.login(server)?, socket.round_trip, times);
         if self.config.login_may_change() {
             state.expect_new_password();
+        }
+        if self.config.url.is_password_optional {
+            // Lanes come and go, and would repeat the shared connection's warning.
+            let effect =
+                if checks_identity { UnusedPassword::Passes } else { UnusedPassword::Warns };
+            state.set_unused_password(effect);
         }
         if server != ServerId::ONLY {
             state.expect_shard();
