@@ -115,7 +115,11 @@ function nextStep(pick: Picker): Step {
         withLock("rebuild from its value", async (side, { resources, value, expiration }) =>
             side.add(new side.library.Lock(side.redlock, resources, value, [], expiration)),
         ),
-        withLock("shorten, and pause beyond the end", async (_, lock) => {
+        withLock("shorten, and pause beyond the end", async ({ redis }, lock) => {
+            // The other resources of a partly lost lock may expire before the drop-in restores their expiries.
+            if (new Set((await redis.mget(lock.resources)).map((value) => value === lock.value)).size > 1) {
+                return undefined;
+            }
             // The lock may end before the response arrives, so only the effect on the keys is compared.
             await lock.extend(BRIEF).catch(() => undefined);
             lock.expiration = 0;

@@ -368,3 +368,23 @@ test("a waiter requests a short lease, and then gets its full duration", async (
     await lock.release();
     assert.equal(await redis.exists("long"), 0);
 });
+
+test("an extension of several resources stays ahead of a later call, however short it is", async () => {
+    const lock = await redlock.acquire(["ahead-1", "ahead-2"], LONG_TTL);
+    const [, longer] = await Promise.all([lock.extend(999), lock.extend(LONG_TTL)]);
+    assert.ok((await redis.pttl("ahead-1")) > 999 && (await redis.pttl("ahead-2")) > 999);
+    await longer.release();
+    await redlock.using(["ahead-1", "ahead-2"], LONG_TTL, async (_, context) => {
+        const { lock } = context;
+        await Promise.all([lock.extend(2 * LONG_TTL), lock.release()]);
+        context.lock = await redlock.acquire(["ahead-1"], LONG_TTL);
+    });
+});
+
+test("an extension that finds a resource lost leaves the others their whole expiry", async () => {
+    const day = 86_400_000;
+    const lock = await redlock.acquire(["kept", "gone"], day);
+    await redis.del("gone");
+    await assert.rejects(lock.extend(2 * day), ExecutionError);
+    assert.ok(Math.abs((await redis.pttl("kept")) - day) < LONG_TTL);
+});

@@ -224,7 +224,8 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
  * - If your routine throws and the release also fails, `using` throws the routine's error.
  * - A call can lock at most 10,000 resources. While a call waits for one resource, its other resources can stay locked for 10 s.
  *   If the wait fails, those resources are freed a few ms after its promise rejects.
- * - `extend` is not atomic: if one resource is lost, a second round trip restores the expiries of the others.
+ * - `extend` is not atomic: if one resource is lost, a second round trip restores the expiries of the others, unless they have
+ *   expired by then. The other resources of a `using` keep the longer expiry until their release.
  */
 export class Redlock5 extends EventEmitter {
     /** The client that was passed to the constructor. */

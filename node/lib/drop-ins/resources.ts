@@ -20,9 +20,6 @@ export interface Timing {
 /** @internal */
 export const DEFAULTS = { driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100 };
 
-/** The shortest expiry in ms that is set before all resources are known to be held. A shorter one might end before it is undone. */
-const MIN_UNDOABLE_MS = 1000;
-
 /** Returns the defaults, each replaced by the given setting if that is a number. @internal */
 export function withNumbers<T extends object>(defaults: T, given: object | null | undefined): T {
     const settings = { ...defaults } as Record<string, unknown>;
@@ -120,15 +117,15 @@ export async function extendAll(
 ): Promise<number | false> {
     checkExpiry(duration);
     closed?.throwIfAborted();
-    // Only Redis can shorten an expiry again.
-    if (names.length > 1 && action === TokenAction.SET && duration >= MIN_UNDOABLE_MS && storesTokens(client)) {
-        return await extendOrUndo(client, names, value, duration, outage);
-    }
-    if (
-        names.length > 1 &&
-        (await actByTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length
-    ) {
-        return false;
+    // Only the leases of a `using` are extended by `AT_LEAST`. They need no undoing, as its end releases them.
+    if (names.length > 1 && action === TokenAction.SET) {
+        // Only Redis can shorten an expiry again.
+        if (storesTokens(client)) {
+            return await extendOrUndo(client, names, value, duration, outage);
+        }
+        if ((await actByTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length) {
+            return false;
+        }
     }
     const held = await actByTokens(client, names, value, action, outage, duration);
     return held.length === names.length && Math.min(...held);
@@ -156,8 +153,10 @@ async function extendOrUndo(
     if (held.length === names.length) {
         return Math.min(...held);
     }
+    // The engine has deducted the drift from each time that it has read.
+    const expiryOf = (safe: number) => Math.max(safe / (1 - DEFAULTS.driftFactor), 1);
     await Promise.allSettled(
-        changes.map(({ act, before }) => before !== false && act(TokenAction.SET, Math.max(before, 1))),
+        changes.map(({ act, before }) => before !== false && act(TokenAction.SET, expiryOf(before))),
     );
     return false;
 }
