@@ -66,8 +66,11 @@ export declare class Lock {
   withName(name: string): Lock | Failure
   /** Returns the error that `withName` would, without making an object. */
   checkName(name: string): Failure | null
-  /** Joins this lock with others. An acquire returns the lease of this one, which has the others. */
-  withOthers(others: Array<Lock>): Lock | Failure
+  /**
+   * Joins this lock with others. An acquire returns the lease of this one, which has the others.
+   * Each of those has the options of its entry in `others`, and the name at that index.
+   */
+  withOthers(others: Array<Lock>, names: Array<string>): Lock | Failure
   /**
    * Makes the lock of a job that runs once for each tick. The end of the job is remembered for
    * `keep` ms.

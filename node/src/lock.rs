@@ -67,9 +67,14 @@ impl Lock {
     }
 
     /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
+    /// Each of those has the options of its entry in `others`, and the name at that index.
     #[napi(catch_unwind)]
-    pub fn with_others(&self, others: Vec<ClassInstance<'_, Lock>>) -> Either<Lock, Failure> {
-        let others = others.iter().map(|other| other.inner.clone());
+    pub fn with_others(
+        &self,
+        others: Vec<ClassInstance<'_, Lock>>,
+        names: Vec<String>,
+    ) -> Either<Lock, Failure> {
+        let others = others.iter().zip(&names).map(|(other, name)| other.inner.with_name(name));
         Self::checked(self.inner.clone().and(others), &self.port)
     }
 

@@ -188,7 +188,11 @@ export class Client implements AsyncDisposable {
 
     /** Creates the lock of a drop-in, which has further options. @internal */
     dropInLock(name: string, options: DropInOptions): Lock {
-        checkText(name, "the name");
+        return this.dropInLocks([name], options)[0] as Lock;
+    }
+
+    /** Like `dropInLock` for several names, whose options are converted only once. @internal */
+    dropInLocks(names: readonly string[], options: DropInOptions): Lock[] {
         // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
         const { ttl, label, slots, confirmRelease, expiry, token, outage = 0 } = options;
         const common = { ttl, label, slots, confirmRelease, renew: expiry === undefined };
@@ -200,7 +204,10 @@ export class Client implements AsyncDisposable {
         if (token !== undefined) {
             named.push(["token", Buffer.from(token)]);
         }
-        return this.#createLock(name, named, common);
+        return names.map((name) => {
+            checkText(name, "the name");
+            return this.#createLock(name, named, common);
+        });
     }
 
     #createLock(name: string, named: NamedOption[], options: LockOptions): Lock {

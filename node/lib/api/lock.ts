@@ -116,7 +116,9 @@ export class Lock {
 
     /** Returns a lock that acquires this one and the others together. `Lease.takeOther` returns the others' leases. @internal */
     withOthers(others: readonly Lock[]): Lock {
-        const handle = unwrap(this.#ownHandle().withOthers(others.map((other) => other.#ownHandle())));
+        const handles = others.map((other) => other.#native);
+        const names = others.map((other) => other.name);
+        const handle = unwrap(this.#ownHandle().withOthers(handles, names));
         const all = new Lock(handle, this.name, this.client, this.#options);
         all.#allLocks = [this, ...others];
         return all;

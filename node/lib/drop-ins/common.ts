@@ -98,18 +98,13 @@ export async function actByTokens(
 
 /** Releases leases, and returns how many were still held. @internal */
 export async function releaseAll(leases: readonly Lease[]): Promise<number> {
-    const held = await Promise.all(inReleaseOrder(leases).map(releaseOne));
-    return held.filter(Boolean).length;
+    const releases = inReleaseOrder(leases).map((lease) => lease.release().then(() => true, falseIfLost));
+    return (await Promise.all(releases)).filter(Boolean).length;
 }
 
-async function releaseOne(lease: Lease): Promise<boolean> {
-    try {
-        await lease.release();
-        return true;
-    } catch (error) {
-        if (error instanceof LockLostError) {
-            return false;
-        }
-        throw error;
+function falseIfLost(error: unknown): false {
+    if (error instanceof LockLostError) {
+        return false;
     }
+    throw error;
 }

@@ -47,9 +47,12 @@ export function isFailure(error: unknown): error is FencelockError {
 
 /** Returns the lock names without duplicates, as redlock allows a resource to be listed twice. @internal */
 export function namesOf(resources: string | readonly string[]): string[] {
-    // `flat` is slow, and skips the holes of a sparse array.
-    const isSingle = Array.isArray(resources) && resources.length === 1 && 0 in resources;
-    return isSingle ? [nameOf(resources[0])] : [...new Set([resources].flat().map(nameOf))];
+    if (!Array.isArray(resources)) {
+        return [nameOf(resources)];
+    }
+    // `filter` drops the holes of a sparse array.
+    const names = resources.map(nameOf).filter(() => true);
+    return names.length > 1 ? [...new Set(names)] : names;
 }
 
 /** Converts a resource to a string, as ioredis does with any key, such as a number or an ID object. */
@@ -93,7 +96,7 @@ export async function acquireAll(
         retryCount === -1
             ? UNLIMITED_WAIT_MS
             : Math.min(Math.max(retryCount * meanPauseOf(timing), 0), UNLIMITED_WAIT_MS);
-    const locks = names.map((name) => client.dropInLock(name, options));
+    const locks = client.dropInLocks(names, options);
     if (locks.length > 1) {
         return await client.lockAll(locks).acquire({ timeout, signal });
     }

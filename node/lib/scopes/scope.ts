@@ -155,10 +155,11 @@ function leaveScopeOfAll(scope: Scope, leases: readonly Lease[]): void {
 
 /** Ends the leases together. Returns the first that was lost, with its error. */
 async function endAll(leases: readonly Lease[]): Promise<{ lease: Lease; loss: LockLostError } | undefined> {
-    const ends = inReleaseOrder(leases).map(async (lease) => [lease, await lease.end()] as const);
-    const losses = new Map(await Promise.all(ends));
-    const lease = leases.find((one) => losses.get(one) !== undefined);
-    return lease && { lease, loss: losses.get(lease) as LockLostError };
+    const ordered = inReleaseOrder(leases);
+    const losses = await Promise.all(ordered.map((lease) => lease.end()));
+    const lost = new Set(ordered.filter((_, at) => losses[at] !== undefined));
+    const lease = leases.find((one) => lost.has(one));
+    return lease && { lease, loss: losses[ordered.indexOf(lease)] as LockLostError };
 }
 
 /** Returns what a `using` throws if it has ended with `error`, and its release has found `loss`. */
