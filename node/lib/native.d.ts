@@ -242,6 +242,8 @@ export interface Failure {
   reason?: string
   /** What sets the error apart from others of its kind. */
   detail?: string
+  /** The code by which Redis has said that it can't serve, such as `OOM`. */
+  outageCode?: string
   /** The lock's holder at a timeout. */
   holder?: HolderParts
 }

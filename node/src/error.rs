@@ -26,6 +26,8 @@ pub struct Failure {
     pub reason: Option<String>,
     /// What sets the error apart from others of its kind.
     pub detail: Option<String>,
+    /// The code by which Redis has said that it can't serve, such as `OOM`.
+    pub outage_code: Option<String>,
     /// The lock's holder at a timeout.
     pub holder: Option<HolderParts>,
 }
@@ -40,6 +42,7 @@ impl From<Error> for Failure {
             ambiguous: error.is_ambiguous(),
             reason: error.loss().map(|reason| reason.name().to_owned()),
             detail: error.detail().map(|detail| detail.name().to_owned()),
+            outage_code: error.outage_code().map(str::to_owned),
             holder: error.holder().cloned().map(HolderParts::from),
         }
     }

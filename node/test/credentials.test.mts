@@ -1,6 +1,8 @@
 // Tests credentials functions and node-redis's providers against a server whose passwords rotate.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { test } from "node:test";
 import { type Client, type CredentialsFunction, connect, DistributedLock, type RedisClient } from "fencelock";
 import { createClient } from "redis";
@@ -151,4 +153,17 @@ test("while the event loop is blocked, new connections use the last credentials"
         while (client.module === "wasm" && !isReported) await new Promise((done) => setTimeout(done, 5));`;
     const { output, errors } = await run(server.url, program);
     assert.equal(output, "true 1\n", errors);
+});
+
+test("a function can start a child process, and stop it by a signal", async () => {
+    await rotate("parent", "secret");
+    const credentials = async () => {
+        const child = spawn("sleep", ["600"]);
+        await once(child, "spawn");
+        child.kill();
+        assert.deepEqual(await once(child, "exit"), [null, "SIGTERM"]);
+        return { username: "parent", password: "secret" };
+    };
+    await using client = await connect(server.url, { ...PATIENT, credentials });
+    await client.inspect("parent");
 });

@@ -3,11 +3,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
+import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import { ClosedError, setLog, UnavailableError } from "fencelock";
+import { ClosedError, connect, DeniedError, FencelockError, setLog, UnavailableError } from "fencelock";
 import { MultiSemaphore, Mutex } from "fencelock/redis-semaphore";
 import Redlock, { ExecutionError, Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
@@ -20,12 +21,14 @@ import {
     LONG_TTL,
     LONG_WAIT,
     RENEWED_TTL,
+    run,
     serve,
     server,
     startServer,
     startServerAt,
 } from "./server.mjs";
 
+const require = createRequire(import.meta.url);
 const SHORT = { retryCount: 1, retryDelay: 10, retryJitter: 0 };
 const MANY_RETRIES = { retryCount: 25, retryDelay: HANG_LIMIT };
 const SHORT_TIMEOUT = { acquireTimeout: 10, lockTimeout: LONG_TTL };
@@ -34,7 +37,7 @@ serve();
 setLog(() => undefined);
 
 /** The drop-ins only read this client, so it never connects. */
-function redisAt(port: number, options: { enableOfflineQueue?: boolean } = {}): Redis {
+function redisAt(port: number, options: { enableOfflineQueue?: boolean; password?: string; db?: number } = {}): Redis {
     return new Redis({ host: "127.0.0.1", port, lazyConnect: true, ...options });
 }
 
@@ -198,5 +201,146 @@ test("a memory: URL is used for test doubles, but not for clients that may reach
     });
     for (const wrapper of [{ evalsha() {} }, { sendCommand() {} }, Promise.resolve({}), server.url]) {
         await assert.rejects(new Mutex(wrapper as never, "n").acquire(), { name: "InvalidArgumentError" });
+    }
+});
+
+/** Programs that take locks whose keys end with `NAME`, and define a function that releases them. */
+const RELEASED_AT_EXIT = {
+    redlock: `const lock = await new Redlock([redis]).acquire(["1:NAME", "2:NAME"], ttl), release = () => lock.release();`,
+    redlock4: `const lock = await new Redlock4([redis]).lock("NAME", ttl), release = () => lock.unlock();`,
+    "a lock of another process, by a client that has yet to connect": `await redis.set("NAME", "theirs", "PX", ttl);
+        const redlock = new Redlock([redis]), release = () => new Lock(redlock, ["NAME"], "theirs", [], 0).release();`,
+    "a mutex with an identifier": `const lock = new Mutex(redis, "NAME", { lockTimeout: ttl, identifier: "chosen" });
+        await lock.acquire(); const release = () => lock.release();`,
+    "a semaphore without renewal": `const lock = new MultiSemaphore(redis, "NAME", 3, 2, { lockTimeout: ttl, refreshInterval: 0 });
+        await lock.acquire(); const release = () => lock.release();`,
+    "a lease without renewal": `const lease = await (await connect(redis)).lock("NAME", { ttl, renew: false }).acquire();
+        const release = () => { lease.check(); lease.release(); };`,
+};
+
+for (const [ending, code, status] of [
+    ["the end of the program", "", 0],
+    ["process.exit()", "process.exit();", 0],
+    ["an uncaught error", 'setImmediate(() => { throw new Error("its own"); });', 1],
+] as const) {
+    test(`a release in an exit handler is delivered after ${ending}`, async () => {
+        // Each lock has a database, and so a fencelock client, of its own.
+        const locks = Object.values(RELEASED_AT_EXIT).map(
+            (take, db) => `{
+                const redis = new Redis(process.env.FENCELOCK_URL.replace(/0$/, "${db + 1}"));
+                ${take.replaceAll("NAME", "at-exit")}
+                process.on("exit", release);
+                await redis.ping();
+                redis.stream.unref();
+            }`,
+        );
+        const result = await run(
+            server.url,
+            `import { connect } from "fencelock";
+            import { MultiSemaphore, Mutex } from "fencelock/redis-semaphore";
+            import Redlock, { Lock } from "fencelock/redlock";
+            import Redlock4 from "fencelock/redlock4";
+            import { Redis } from "ioredis";
+            const ttl = ${LONG_TTL};
+            ${locks.join("\n")}
+            process.on("exit", () => console.log("ends"));
+            ${code}`,
+        );
+        const left: string[] = [];
+        for (const [db, what] of Object.keys(RELEASED_AT_EXIT).entries()) {
+            const redis = new Redis({ host: "127.0.0.1", port: server.port, db: db + 1 });
+            left.push(...(await redis.keys("*at-exit")).map((key) => `${what}: ${key}`));
+            await redis.flushdb();
+            redis.disconnect();
+        }
+        assert.deepEqual([left, result.code, result.output], [[], status, "ends\n"], result.errors);
+    });
+}
+
+test("a password that the server does not need causes a warning, and a wrong one an error", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const messages: string[] = [];
+    setLog(({ message }) => messages.push(message));
+    t.after(() => setLog(() => undefined));
+    await Promise.all(shortWaits(redisAt(own.port, { password: "unused", db: 2 })));
+    await eventually(() => messages.some((message) => /does not require a password/.test(message)), "the warning");
+    assert.match(await own.command("EVAL \"redis.call('SELECT', 2) return redis.call('EXISTS', 'a')\" 0"), /^:1/);
+    await assert.rejects(connect(`redis://:unused@127.0.0.1:${own.port}`), DeniedError);
+    await own.command("CONFIG SET requirepass right");
+    await assert.rejects(new Mutex(redisAt(own.port, { password: "wrong" }), "a").acquire(), DeniedError);
+});
+
+/** Returns the error of a call that has to fail. */
+async function errorOf(call: () => unknown): Promise<Error> {
+    try {
+        await call();
+    } catch (error) {
+        return error as Error;
+    }
+    assert.fail("the call has succeeded");
+}
+
+test("the message of an error begins with that of the original", async (t) => {
+    const redis = new Redis(server.url);
+    t.after(() => redis.disconnect());
+    await redis.mset("text", "theirs", "mutex:text", "theirs");
+    const errorsOf = (five: string, four: string, semaphores: string) => {
+        const [Five, Four] = [require(five), require(four)];
+        const [redlock, old] = [new Five.default([redis], { retryCount: 0 }), new Four([redis], SHORT)];
+        const mutex = (options: object) => new (require(semaphores).Mutex)(redis, "text", options);
+        const calls = [0, Number.POSITIVE_INFINITY].flatMap((expiration) => [
+            () => new Five.Lock(redlock, ["text"], "lost", [], expiration).extend(LONG_TTL),
+            () => new Four.Lock(old, "text", "lost", expiration).extend(LONG_TTL),
+        ]);
+        calls.push(
+            () => redlock.acquire(["text"], LONG_TTL),
+            () => redlock.acquire(["text"], 0.5),
+            () => redlock.using(["text"], LONG_TTL, {}),
+            () => new Five.Lock(redlock, ["text"], "lost", [], 0).release(),
+            () => old.lock("text", LONG_TTL),
+            () => new Four.Lock(old, "text", "lost", 0).unlock(),
+            () => mutex({ acquireAttemptsLimit: 1 }).acquire(),
+            () => mutex({ identifier: "" }),
+            () => mutex({ acquiredExternally: true }),
+            () => mutex({ identifier: "a", externallyAcquiredIdentifier: "b" }),
+        );
+        return Promise.all(calls.map(async (call) => (await errorOf(call)).message));
+    };
+    const expected = await errorsOf("redlock", "redlock4", "redis-semaphore");
+    const actual = await errorsOf("fencelock/redlock", "fencelock/redlock4", "fencelock/redis-semaphore");
+    assert.deepEqual(
+        actual.map((message, at) => message.slice(0, expected[at]?.length)),
+        expected,
+    );
+});
+
+test("a full server causes the original's class of error, which also passes as an UnavailableError", async (t) => {
+    const own = await startServer("--maxmemory", "1");
+    t.after(own.stop);
+    const redis = new Redis(own.url, { enableOfflineQueue: false });
+    t.after(() => redis.disconnect());
+    await once(redis, "ready");
+    const errorsOf = async (five: string, four: string, semaphores: string) => {
+        const { Mutex, RedlockMutex } = require(semaphores);
+        const redlock = new (require(five).default)([redis], { retryCount: 0 });
+        const old = new (require(four))([redis], { retryCount: 0 });
+        const emitted = Promise.all([once(redlock, "error"), once(old, "clientError")]);
+        await assert.rejects(redlock.acquire(["a"], LONG_TTL), require(five).ExecutionError);
+        await assert.rejects(old.lock("a", LONG_TTL), require(four).LockError);
+        const timeout = await errorOf(() => new RedlockMutex([redis], "a", { acquireAttemptsLimit: 1 }).acquire());
+        assert.ok(timeout instanceof require(semaphores).TimeoutError);
+        assert.match(timeout.message, /^Acquire redlock-mutex mutex:a timeout/);
+        const thrown = await errorOf(() => new Mutex(redis, "a", { acquireAttemptsLimit: 1 }).acquire());
+        for (const error of [thrown, ...(await emitted).flat()]) {
+            assert.ok(error instanceof require("ioredis").ReplyError, error);
+            assert.match(error.message, /OOM command not allowed when used memory > 'maxmemory'\./);
+        }
+        return [timeout, thrown, ...(await emitted).flat()];
+    };
+    await errorsOf("redlock", "redlock4", "redis-semaphore");
+    for (const error of await errorsOf("fencelock/redlock", "fencelock/redlock4", "fencelock/redis-semaphore")) {
+        assert.ok(error instanceof UnavailableError && error instanceof FencelockError);
+        assert.deepEqual([error.name, error.kind, error.retryable], ["UnavailableError", "unavailable", true]);
     }
 });

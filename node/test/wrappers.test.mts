@@ -53,7 +53,7 @@ function addPrefix(args: Arguments): Arguments {
 
 for (const [dropIn, methods] of [
     ["redlock", ["sendCommand", "eval", "evalsha"]],
-    ["redlock4", ["sendCommand", "eval"]],
+    ["redlock4", ["sendCommand", "eval", "evalsha"]],
     ["mutex", ["sendCommand", "eval", "evalsha", "set"]],
 ] as const) {
     const acquire = DROP_INS[dropIn];
@@ -105,4 +105,44 @@ test("a signal ends the wait for a check", async (t) => {
     const waiting = new Mutex(redis, "aborted").acquire(controller.signal);
     controller.abort(new Error("enough"));
     await assert.rejects(waiting, /enough/);
+});
+
+/** Objects that pass their calls on to a client, after they have passed the arguments through a function. */
+const FORWARDERS: Record<string, (redis: Redis, change: (args: Arguments) => Arguments) => object> = {
+    "an object with the client in a field": (redis, change) => ({ redis, ...forwardingMethods(redis, change) }),
+    "a service around such an object": (redis, change) =>
+        Object.assign(Object.create(forwardingMethods(redis, change)), { connection: { redis }, sendCommand() {} }),
+    "a proxy without a target": (redis, change) => {
+        const methods = forwardingMethods(redis, change);
+        return new Proxy({}, { get: (_, name) => Reflect.get(name in methods ? methods : redis, name) });
+    },
+};
+
+function forwardingMethods(redis: Redis, change: (args: Arguments) => Arguments): object {
+    const forward =
+        (name: string) =>
+        (...args: Arguments) =>
+            Reflect.get(redis, name).apply(redis, change(args));
+    return Object.fromEntries(["eval", "evalsha", "set"].map((name) => [name, forward(name)]));
+}
+
+for (const [dropIn, acquire] of Object.entries(DROP_INS)) {
+    for (const [what, wrap] of Object.entries(FORWARDERS)) {
+        test(`${dropIn} accepts ${what}, unless it changes the keys`, async (t) => {
+            const redis = new Redis({ host: "127.0.0.1", port: server.port, db: 4, keyPrefix: "shop:" });
+            t.after(() => redis.disconnect());
+            const release = await acquire(wrap(redis, (args) => args) as Redis, "forwarded");
+            assert.equal(await redis.exists("mutex:forwarded"), 1);
+            await release();
+            assert.equal(await redis.exists("mutex:forwarded"), 0);
+            const refusal = { name: "InvalidArgumentError", message: /does not write the keys/ };
+            await assert.rejects(acquire(wrap(redis, addPrefix) as Redis, "forwarded"), refusal);
+        });
+    }
+}
+
+test("an acquire through a wrapper that has passed its check stays ahead of a later release", async (t) => {
+    const redlock = new Redlock([wrapped(t, "evalsha", (args) => args)], { retryCount: 0 });
+    const lock = await redlock.acquire(["ahead"], LONG_TTL);
+    await Promise.all([assert.rejects(redlock.acquire(["ahead"], LONG_TTL)), lock.release()]);
 });

@@ -268,6 +268,8 @@ const ERROR_CLASSES: (new (message: string, details: DetailsWithReason) => Fence
     InternalError,
 ];
 
+const ofFullServers = new WeakSet<object>();
+
 /** Converts a failure of the engine to an error. @internal */
 export function toError(failure: Failure): FencelockError {
     const { message, lock, retryable, ambiguous } = failure;
@@ -275,7 +277,27 @@ export function toError(failure: Failure): FencelockError {
     const detail = failure.detail as ErrorDetail | undefined;
     const holder = failure.holder && toHolder(failure.holder);
     const errorClass = ERROR_CLASSES[failure.number] ?? InternalError;
-    return new errorClass(message, { lock, retryable, ambiguous, reason, detail, holder });
+    const error = new errorClass(message, { lock, retryable, ambiguous, reason, detail, holder });
+    if (failure.outageCode === "OOM") {
+        ofFullServers.add(error);
+    }
+    return error;
+}
+
+/** Whether Redis has refused a call because it is at its `maxmemory`. @internal */
+export function isOfFullServer(error: unknown): error is UnavailableError {
+    return ofFullServers.has(error as object);
+}
+
+/** Copies an error into another library's class, with that library's text first. It still passes as its own class. @internal */
+export function asForeignError(
+    error: UnavailableError,
+    foreign: { prototype: object },
+    text: string,
+): UnavailableError {
+    const copy = new UnavailableError(`${text} ${error.message}`, { ...error });
+    extraClasses.set(copy, [UnavailableError, FencelockError]);
+    return Object.setPrototypeOf(copy, foreign.prototype);
 }
 
 /** Returns the engine's result, or throws its error. @internal */

@@ -2,7 +2,7 @@
 
 import { type Client, URL_VARIABLE } from "../api/client.js";
 import { clientFor, clientOf } from "../api/shared-clients.js";
-import { InvalidArgumentError } from "../base/error.js";
+import { asForeignError, InvalidArgumentError, isOfFullServer } from "../base/error.js";
 import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis/clients.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
@@ -18,12 +18,43 @@ const OUTAGE_RETRY_MS = 30_000;
  * @internal
  */
 export function outageOf(given: AnyClient): number {
-    const { options } = Object(given) as { options?: Record<string, unknown> };
+    const client = unwrapClient(given);
+    const { options } = Object(client) as { options?: Record<string, unknown> };
     const failsAtOnce =
         options?.enableOfflineQueue === false ||
         options?.enable_offline_queue === false ||
         options?.disableOfflineQueue === true;
-    return isRedisClient(given) && !failsAtOnce ? OUTAGE_RETRY_MS : 0;
+    return isRedisClient(client) && !failsAtOnce ? OUTAGE_RETRY_MS : 0;
+}
+
+/** How many levels of a wrapper's fields are searched for its client. */
+const MAX_WRAPPER_DEPTH = 2;
+
+/**
+ * Returns the real client in the fields of a wrapper, and any other value as it is. `checkWrappers` has to confirm that the wrapper
+ * forwards to that client.
+ *
+ * @internal
+ */
+export function unwrapClient(given: AnyClient): AnyClient {
+    if (isKnownRedisClient(given) || isOwnClient(given) || isTestDouble(given)) {
+        return given;
+    }
+    let level: unknown[] = [given];
+    for (let depth = 0; depth < MAX_WRAPPER_DEPTH; depth++) {
+        level = level.flatMap(fieldsOf);
+        const client = level.find(isKnownRedisClient);
+        if (client !== undefined) {
+            return client;
+        }
+    }
+    return given;
+}
+
+/** Returns the values of an object's own fields. No getter is called. */
+function fieldsOf(value: unknown): unknown[] {
+    const hasFields = typeof value === "object" && value !== null && !ArrayBuffer.isView(value);
+    return hasFields ? Reflect.ownKeys(value).map((key) => Object.getOwnPropertyDescriptor(value, key)?.value) : [];
 }
 
 /** Returns the only client of a list. A test double is not refused until its first use, which the test may have mocked too. @internal */
@@ -62,8 +93,9 @@ function isTestDouble(given: unknown): boolean {
  * @internal
  */
 export function lockingClient(given: AnyClient, database?: number): Client {
-    if (isRedisClient(given) || isOwnClient(given)) {
-        return clientOf(given, database);
+    const client = unwrapClient(given);
+    if (isRedisClient(client) || isOwnClient(client)) {
+        return clientOf(client, database);
     }
     const url = process.env[URL_VARIABLE];
     if (isTestDouble(given) && url?.startsWith("memory:")) {
@@ -73,4 +105,23 @@ export function lockingClient(given: AnyClient, database?: number): Client {
         ? `in a test, set ${URL_VARIABLE}=memory:`
         : 'give the client itself, or in a test `await connect("memory:")`';
     throw new InvalidArgumentError(`the client is not one of ioredis, node-redis or fencelock; ${advice}`);
+}
+
+/** Returns the class by which ioredis, iovalkey and node-redis 3 report a server's error. They all depend on its package. */
+function loadReplyError(): { prototype: object } | undefined {
+    try {
+        return require("redis-errors").ReplyError;
+    } catch {
+        return undefined;
+    }
+}
+
+/** Converts the error of a full server to the `ReplyError` that the Redis client throws. Other errors stay as they are. @internal */
+export function asClientError<E>(given: AnyClient, error: E): E {
+    if (!isOfFullServer(error) || isOwnClient(given)) {
+        return error;
+    }
+    const replyError = loadReplyError();
+    const text = "OOM command not allowed when used memory > 'maxmemory'.";
+    return replyError ? (asForeignError(error, replyError, text) as E) : error;
 }

@@ -7,6 +7,7 @@ import { onAbort, reasonOf } from "../base/abort.js";
 import { ClosedError } from "../base/error.js";
 import { setTimeout } from "../base/globals.js";
 import { isKnownRedisClient } from "../redis/clients.js";
+import { type AnyClient, unwrapClient } from "./clients.js";
 
 /** The members of a Redis client that show its state. Each library has only some. */
 interface Closable {
@@ -75,18 +76,19 @@ function watch(client: Closable): void {
 }
 
 /** Returns a signal that aborts with a `ClosedError` when a Redis client is closed; `undefined` for other clients. @internal */
-export function closeSignalOf(given: object): AbortSignal | undefined {
-    if (controllers.has(given)) {
-        checkClosed(given as Closable);
-    } else if (isKnownRedisClient(given)) {
-        watch(given as Closable);
+export function closeSignalOf(given: AnyClient): AbortSignal | undefined {
+    const client = unwrapClient(given);
+    if (controllers.has(client)) {
+        checkClosed(client as Closable);
+    } else if (isKnownRedisClient(client)) {
+        watch(client as Closable);
     }
-    return controllers.get(given)?.signal;
+    return controllers.get(client)?.signal;
 }
 
 /** Runs an acquire with a signal that aborts when the client is closed, or when the caller's own signal aborts. @internal */
 export async function untilClosed<T>(
-    given: object,
+    given: AnyClient,
     own: AbortSignal | undefined,
     acquire: (signal: AbortSignal | undefined) => Promise<T>,
 ): Promise<T> {
@@ -107,10 +109,10 @@ export async function untilClosed<T>(
 }
 
 /** Closes a client of any library. @internal */
-export function quitClient(client: object): Promise<unknown> {
+export function quitClient(client: AnyClient): Promise<unknown> {
     const { quit, close } = client as Closable;
     // The client emits `end` only after its `quit` has returned.
     closeSignalOf(client);
-    markClosed(client);
+    markClosed(unwrapClient(client));
     return Promise.resolve((quit ?? close)?.call(client));
 }

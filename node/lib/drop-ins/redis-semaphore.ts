@@ -11,9 +11,16 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
-import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../base/error.js";
+import {
+    AcquireTimeoutError,
+    asForeignError,
+    ClosedError,
+    InvalidArgumentError,
+    isOfFullServer,
+    LockLostError,
+} from "../base/error.js";
 import { clearInterval, performance, setInterval } from "../base/globals.js";
-import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {
     actByTokens,
@@ -133,10 +140,13 @@ function externalTokens({
 }: LockOptions): string | undefined {
     const isText = identifier === undefined || (identifier && typeof identifier === "string");
     checkThat(isText, "identifier must be not empty random string");
-    checkThat(identifier || !acquiredExternally, "acquiredExternally needs the identifier of the first holder");
+    checkThat(
+        identifier || !acquiredExternally,
+        "acquiredExternally=true meanless without custom identifier; acquiredExternally needs the identifier of the first holder",
+    );
     checkThat(
         !(externallyAcquiredIdentifier && identifier),
-        "give identifier with acquiredExternally, or externallyAcquiredIdentifier",
+        "Invalid usage. Use custom identifier and acquiredExternally: true; give identifier with acquiredExternally, or externallyAcquiredIdentifier",
     );
     return (acquiredExternally ? identifier : externallyAcquiredIdentifier) || undefined;
 }
@@ -256,8 +266,12 @@ export class Mutex implements AsyncDisposable {
      */
     async acquire(abortSignal?: AbortSignal): Promise<void> {
         if (!(await this.tryAcquire(abortSignal))) {
-            throw new TimeoutError(`Acquire ${this._kind} ${this._key} timeout`);
+            throw new TimeoutError(this.#timeoutText());
         }
+    }
+
+    #timeoutText(): string {
+        return `Acquire ${this._kind} ${this._key} timeout`;
     }
 
     /**
@@ -270,7 +284,14 @@ export class Mutex implements AsyncDisposable {
         // The constructor runs before a subclass sets its fields.
         refuseInternalOverrides(this);
         const client = lockingClient(this._client);
-        return await untilClosed(this._client, abortSignal, (signal) => this.#tryAcquire(client, signal));
+        try {
+            return await untilClosed(this._client, abortSignal, (signal) => this.#tryAcquire(client, signal));
+        } catch (error) {
+            // The original's classes for several servers count an error as a refusal.
+            throw isOfFullServer(error) && this._kind.startsWith("redlock-")
+                ? asForeignError(error, TimeoutError, `${this.#timeoutText()}:`)
+                : asClientError(this._client, error);
+        }
     }
 
     async #tryAcquire(client: Client, abortSignal?: AbortSignal): Promise<boolean> {

@@ -10,7 +10,15 @@ import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { isKnownRedisClient, readRedisClient } from "../redis/clients.js";
-import { type AnyClient, isOwnClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import {
+    type AnyClient,
+    asClientError,
+    isOwnClient,
+    lockingClient,
+    onlyClient,
+    outageOf,
+    unwrapClient,
+} from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import {
     actByTokens,
@@ -325,7 +333,8 @@ export class Redlock5 extends EventEmitter {
         return new Array(Math.min(Math.floor(count), MAX_ATTEMPTS)).fill(stats);
     }
 
-    #failure(vote: Error, attempts = 1): ExecutionError {
+    #failure(error: Error, attempts = 1): ExecutionError {
+        const vote = asClientError(this.#givenClient, error);
         this.emit("error", vote);
         const message = vote instanceof ResourceLockedError ? NO_QUORUM : `${NO_QUORUM} The cause: ${vote.message}`;
         return new ExecutionError(message, this.#attempts(vote, attempts), { cause: vote });
@@ -410,7 +419,7 @@ export class Redlock5 extends EventEmitter {
         const [settings, routine] = typeof third === "function" ? [undefined, third] : [third, fourth];
         if (typeof routine !== "function") {
             throw new InvalidArgumentError(
-                "using() has no routine; give it last: using(resources, duration, async (signal) => …)",
+                "INVARIANT: routine is not a function. using() has no routine; give it last: using(resources, duration, async (signal) => …)",
             );
         }
         const controller = new AbortController();
@@ -474,7 +483,7 @@ export class Redlock extends Redlock5 {
     /** @throws {InvalidArgumentError} As for the default export, and if the database is invalid or ambiguous. */
     constructor(clients: Iterable<AnyClient>, settings: Options = {}) {
         super(clients, settings);
-        const [client] = this.clients;
+        const client = unwrapClient([...this.clients][0]);
         const { db } = settings;
         if (db !== undefined && (isOwnClient(client) || !Number.isInteger(db) || db < 0 || db > 15)) {
             throw new InvalidArgumentError("db needs a number from 0 to 15 and a Redis client; otherwise leave it out");

@@ -8,7 +8,7 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { nextTick } from "../base/globals.js";
-import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import { actByTokens, expiringOptions, remainingOf, tokensOf, type Untyped } from "./common.js";
 import {
@@ -71,6 +71,11 @@ function withCallback<T>(work: Promise<T>, callback?: Callback<T>): Promise<T> {
         );
     }
     return promise;
+}
+
+/** Returns redlock's message for an acquire or an extension that the server has refused. */
+function exceededText(retryCount: number, resource: Resource): string {
+    return `Exceeded ${retryCount} attempts to lock the resource "${resource}".`;
 }
 
 /** An acquire, an extension or a release has failed. */
@@ -189,8 +194,7 @@ class Redlock extends EventEmitter {
         const options = expiringOptions(client, ttl, outageOf(this.#givenClient), chosenValue(this));
         const leases = await acquireAll(client, namesOf(resource), options, timing, this.#givenClient, REDLOCK_4).catch(
             (error) => {
-                const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
-                throw this.#failure(error, message, attemptsOf(timing));
+                throw this.#failure(error, exceededText(timing.retryCount, resource), attemptsOf(timing));
             },
         );
         const expiration = expirationOf(Date.now(), remainingOf(leases), ttl, timing);
@@ -203,7 +207,8 @@ class Redlock extends EventEmitter {
         return lock;
     }
 
-    #failure(cause: unknown, message: string, attempts?: number): unknown {
+    #failure(error: unknown, message: string, attempts?: number): unknown {
+        const cause = asClientError(this.#givenClient, error);
         if (!isFailure(cause)) {
             return cause;
         }
@@ -242,10 +247,11 @@ class Redlock extends EventEmitter {
     }
 
     async #extend(lock: Lock, ttl: number): Promise<Lock> {
-        const message = `Cannot extend lock on resource "${lock.resource}" because the lock has already expired.`;
+        const expired = `Cannot extend lock on resource "${lock.resource}" because the lock has already expired.`;
         if (lock.expiration < Date.now()) {
-            throw new LockError(message, 0);
+            throw new LockError(expired, 0);
         }
+        const message = `${exceededText(this.retryCount, lock.resource)} ${expired}`;
         const start = Date.now();
         const [outage, closed] = [outageOf(this.#givenClient), closeSignalOf(this.#givenClient)];
         const request = extendAll(this.#client, namesOf(lock.resource), lock.value, ttl, outage, closed);

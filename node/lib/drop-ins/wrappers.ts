@@ -1,18 +1,17 @@
 /**
- * Checks a Redis client that has its own version of a method which the replaced library calls. fencelock's connections bypass that
- * wrapper. This is harmless if it only traces, but if it changes the keys, old and new processes would not exclude each other.
+ * Checks an object around a Redis client, or a client with its own version of a method which the replaced library calls. fencelock's
+ * connections bypass such a wrapper. If it changes the keys, old and new processes would not exclude each other.
  * Only the server can tell which: a short-lived key is written through the wrapper, and fencelock has to find it.
  */
 
 import { createHash, randomUUID } from "node:crypto";
 import { promisify } from "node:util";
 import { TokenAction } from "../api/client.js";
-import { clientOf } from "../api/shared-clients.js";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
-import { outageOf } from "./clients.js";
+import { type AnyClient, lockingClient, outageOf, unwrapClient } from "./clients.js";
 
 /** How a replaced library calls its client. A wrapper may rely on the form of the arguments. @internal */
 export interface Caller {
@@ -23,9 +22,11 @@ export interface Caller {
 
 /** @internal */
 export const REDLOCK_4: Caller = {
-    commands: ["eval"],
+    commands: ["eval", "evalsha"],
     runScript: (client, command, script, key, value) =>
-        promisify(client[command]).call(client, [script, 1, key, value]),
+        command === "eval"
+            ? promisify(client.eval).call(client, [script, 1, key, value])
+            : promisify(client.evalsha).call(client, script, [1, key, value]),
 };
 
 /** @internal */
@@ -47,19 +48,19 @@ const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_T
 const PROBE_NAME_LENGTH = 100;
 
 /** The checks that are running or have passed. */
-const checks = new WeakMap<RedisClient, Map<Caller, Promise<void>>>();
+const checks = new WeakMap<RedisClient, Map<Caller, Promise<void> | "passed">>();
 
 /**
  * Checks the wrappers of a client, unless they have passed before.
  *
  * @param name The name of the lock that is about to be acquired.
- * @returns `undefined` for a client without a wrapper, whose acquire need not wait.
+ * @returns `undefined` for a client without a wrapper, or whose check has passed. Later calls would overtake an acquire that waits.
  * @throws {InvalidArgumentError} A wrapper changes the keys.
  * @throws {UnavailableError} The client could not send the probe.
  * @internal
  */
 export function checkWrappers(
-    given: unknown,
+    given: AnyClient,
     caller: Caller,
     name: string | undefined,
     signal: AbortSignal | undefined,
@@ -69,26 +70,36 @@ export function checkWrappers(
         return undefined;
     }
     const client = given as RedisClient;
-    const ofClient = checks.get(client) ?? new Map<Caller, Promise<void>>();
+    const ofClient = checks.get(client) ?? new Map<Caller, Promise<void> | "passed">();
     checks.set(client, ofClient);
     let check = ofClient.get(caller);
+    if (check === "passed") {
+        return undefined;
+    }
     if (check === undefined) {
         check = probe(client, caller, name, wrapped);
-        check.catch(() => ofClient.delete(caller));
+        check.then(
+            () => ofClient.set(caller, "passed"),
+            () => ofClient.delete(caller),
+        );
         ofClient.set(caller, check);
     }
     return signal === undefined ? check : untilAborted(check, signal);
 }
 
 /** Returns a method that differs from that of the client's library. Most tracing libraries patch the library's own class. */
-function findWrappedMethod(given: unknown, caller: Caller): string | undefined {
+function findWrappedMethod(given: AnyClient, caller: Caller): string | undefined {
+    if (unwrapClient(given) !== given) {
+        return "evalsha";
+    }
     const kind = kindOf(given);
     // The replaced libraries support no later node-redis than version 3, and only redlock 4 supports that.
     if (!(kind?.startsWith("ioredis") || (kind === "node-redis-3" && caller === REDLOCK_4))) {
         return undefined;
     }
     const client = given as object;
-    let library = client;
+    // A proxy may hide the library's class, and then each method counts as its own.
+    let library = {};
     for (let level: object | null = client; level !== null; level = Object.getPrototypeOf(level)) {
         library = Object.hasOwn(level, "duplicate") ? level : library;
     }
@@ -114,7 +125,7 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
             const message = `lock ${quoted(lock)}: the Redis client could not send the check of its own ${wrapped}()`;
             throw new UnavailableError(`${message} (${String(cause)}); try again`, { lock, cause, retryable: true });
         }
-        if ((await clientOf(client).tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
+        if ((await lockingClient(client).tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
             throw refusal("does not write the keys that it is given");
         }
     }
