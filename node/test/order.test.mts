@@ -4,12 +4,13 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { setLog } from "fencelock";
+import { setTimeout as pause } from "node:timers/promises";
+import { connect, setLog } from "fencelock";
 import type * as Semaphores from "fencelock/redis-semaphore";
 import type * as Five from "fencelock/redlock";
 import type Four from "fencelock/redlock4";
 import { Redis } from "ioredis";
-import { LONG, LONG_TTL, type Picker, picker, reportProgress, SEED, serve, server } from "./server.mjs";
+import { LONG, LONG_TTL, PATIENT, type Picker, picker, reportProgress, SEED, serve, server } from "./server.mjs";
 
 const require = createRequire(import.meta.url);
 const ROUNDS = LONG ? 2000 : 120;
@@ -179,3 +180,19 @@ for (const [name, original, dropIn, open] of [
         }
     });
 }
+
+test("a call at the moment when the connection opens stays behind those that waited for it", async () => {
+    for (let round = 0; round < 10; round++) {
+        reportProgress();
+        await using client = await connect(server.url, { ...PATIENT, lazy: true });
+        const lock = client.lock(`opening-${round}`, { ttl: LONG_TTL });
+        const first = lock.tryAcquire();
+        const later: Promise<unknown>[] = [];
+        // That moment has no event, so the calls are spread over the time of the first one.
+        while (later.length < 50 && (await Promise.race([first.then(() => false), pause(1, true)]))) {
+            later.push(lock.tryAcquire());
+        }
+        await Promise.all(later);
+        assert.notEqual(await first, null);
+    }
+});
