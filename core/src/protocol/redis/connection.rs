@@ -11,12 +11,14 @@
 //! A reply belongs to the oldest outstanding request, even if nobody waits for it any more.
 
 mod bundles;
+mod silence;
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::time::Duration;
 
 use self::bundles::Bundles;
+use self::silence::Silence;
 use super::call::{Call, WatermarkKey};
 use super::command::Command;
 use super::correlation::CorrelationId;
@@ -31,10 +33,6 @@ use crate::base::error::{Error, Result};
 use crate::base::log::log;
 use crate::base::planted_bug::{self, PlantedBug};
 
-/// A server that is silent for a shorter time is busy, and not gone. New connections would give it
-/// more to do, and cut off renewals that are on their way.
-const SHORTEST_SILENCE: Duration = Duration::from_millis(900);
-
 const WATERMARK_REFUSED: &str = "the server refuses the key that ends in watermark:fl:w, so each \
     lock's name stays on it for the fence_retention (7 days by default); allow the user that key";
 
@@ -48,8 +46,7 @@ pub struct ConnectionState<T> {
     unsent: Vec<u8>,
     outstanding: VecDeque<Request<T>>,
     last_id: u64,
-    /// The time without a reply after which the connection counts as dead: some round trips.
-    silence_limit: Duration,
+    silence: Silence,
     /// Whether only messages come on this connection. With RESP2 they are lists, as some replies
     /// are.
     messages_only: bool,
@@ -74,24 +71,8 @@ pub struct ConnectionState<T> {
     unusable_reason: Option<UnusableReason>,
     /// The error that made the connection unusable without ending it.
     unusable_cause: Option<Error>,
-    /// Whether the server has replied at all.
-    has_replied: bool,
-    /// Whether the connection has run a script, or was idle for long. Silence then suggests that
-    /// the server has died since.
-    has_served: bool,
     /// Whether the server has served the client on another connection.
     is_known_primary: bool,
-    /// When the server was last known to be alive.
-    alive_at: Moment,
-    has_received: bool,
-    /// When a check first found the server silent for half of the silence limit.
-    suspect_since: Option<Moment>,
-    /// When the last reply came, if requests were outstanding behind it. [`Moment::NEVER`] until
-    /// [`ConnectionState::measure_round_trip`] has told the time.
-    replied_at: Moment,
-    /// When the request was sent whose reply measures the round trip. Set until
-    /// [`ConnectionState::measure_round_trip`] is called.
-    measured_sent: Option<Moment>,
     /// Whether the server has refused a call only because of the watermark's key.
     refuses_watermark: bool,
     /// `None` unless the connection may send several requests as one call.
@@ -176,7 +157,7 @@ impl<T> ConnectionState<T> {
             unsent: Vec::with_capacity(1024),
             outstanding: VecDeque::new(),
             last_id: 0,
-            silence_limit: (round_trip * 3).max(SHORTEST_SILENCE),
+            silence: Silence::new(round_trip, times.sent),
             messages_only: false,
             ended: None,
             login_error: None,
@@ -190,13 +171,6 @@ impl<T> ConnectionState<T> {
             is_logged_in: false,
             unusable_reason: None,
             unusable_cause: None,
-            has_replied: false,
-            has_served: false,
-            alive_at: times.sent,
-            has_received: false,
-            suspect_since: None,
-            replied_at: Moment::PAST,
-            measured_sent: None,
             refuses_watermark: false,
             is_known_primary: false,
             bundles: None,
@@ -276,16 +250,9 @@ impl<T> ConnectionState<T> {
 
     fn add_outstanding(&mut self, request: Request<T>) {
         if self.outstanding.is_empty() {
-            if !self.has_served && self.has_replied {
-                self.has_served = request.times.sent.since(self.alive_at) >= self.silence_limit;
-            }
-            self.note_alive(request.times.sent);
+            self.silence.end_idle_time(request.times.sent);
         }
         self.outstanding.push_back(request);
-    }
-
-    fn note_alive(&mut self, at: Moment) {
-        (self.alive_at, self.has_received, self.suspect_since) = (at, false, None);
     }
 
     /// Puts ASKING before a script of a lock that is just moving to this server.
@@ -392,7 +359,7 @@ impl<T> ConnectionState<T> {
     /// The stream's errors, and `UnexpectedEof` at its end.
     pub fn receive(&mut self, stream: &mut impl Read) -> io::Result<bool> {
         let more = self.decoder.receive(stream)?;
-        self.has_received = true;
+        self.silence.note_bytes();
         Ok(more)
     }
 
@@ -429,7 +396,7 @@ impl<T> ConnectionState<T> {
                 Ok(Received::Push(parts)) => self.handle_push(parts),
                 Err(Garbled) => {
                     // The peer may be any kind of server, such as a web server.
-                    let why = if self.has_replied {
+                    let why = if self.silence.has_replied() {
                         "an answer"
                     } else {
                         "the server is not a Redis or Valkey: its answer"
@@ -451,7 +418,7 @@ impl<T> ConnectionState<T> {
             self.end(unexpected_reply());
             return None;
         };
-        self.note_reply(times.sent);
+        self.silence.note_reply(times.sent, !self.outstanding.is_empty());
         self.check_usability(&kind, &reply);
         self.hello_error = match (&kind, &reply) {
             (Kind::ServerInfo, Reply::Error(error)) => Some(errors::read(error).maybe_done()),
@@ -516,16 +483,6 @@ impl<T> ConnectionState<T> {
                 | Kind::Abandoned,
                 _,
             ) => None,
-        }
-    }
-
-    /// Notes the arrival of the reply to a request that was `sent` then.
-    fn note_reply(&mut self, sent: Moment) {
-        self.replied_at = if self.outstanding.is_empty() { Moment::PAST } else { Moment::NEVER };
-        // A slow round trip is measured again, as it may have been a passing stall.
-        if !std::mem::replace(&mut self.has_replied, true) || self.silence_limit > SHORTEST_SILENCE
-        {
-            self.measured_sent = Some(sent);
         }
     }
 
@@ -634,7 +591,7 @@ impl<T> ConnectionState<T> {
         };
         // If this server had the locks before, it was replaced, and a retry reaches the new
         // primary. A server that never had them keeps refusing.
-        let replaced = (self.has_served || self.is_known_primary)
+        let replaced = (self.silence.has_served() || self.is_known_primary)
             && self.unusable_reason == Some(UnusableReason::WrongServer);
         // Callers retry at once only after an ambiguous error that is not marked as a refusal.
         match reply {
@@ -645,7 +602,7 @@ impl<T> ConnectionState<T> {
                 Err(errors::read(&error).maybe_done())
             }
             Reply::Error(error) => Err(errors::from_script(&error, self.peer(), once)),
-            reply => reply.into_result().inspect(|_| self.has_served = true),
+            reply => reply.into_result().inspect(|_| self.silence.note_served()),
         }
     }
 
@@ -747,40 +704,24 @@ impl<T> ConnectionState<T> {
     pub fn next_silence_check(&self) -> Moment {
         let mut kinds = self.outstanding.iter().map(|request| &request.kind);
         match kinds.find(|kind| !kind.serves_bundles() && !matches!(kind, Kind::Abandoned)) {
-            Some(Kind::Script(call, _)) if self.has_served && !call.once => {
-                self.suspect_since.unwrap_or(self.alive_at) + self.silence_limit / 2
-            }
+            Some(Kind::Script(call, _)) if !call.once => self.silence.next_check(),
             _ => Moment::NEVER,
         }
-    }
-
-    /// Returns whether the connection counts as dead. That takes two checks, half of the silence
-    /// limit apart. A client that has stalled may not have written its request at the first one, or
-    /// not have read the reply.
-    fn check_silence(&mut self, now: Moment) -> bool {
-        if self.has_received {
-            self.note_alive(now);
-        }
-        if self.suspect_since.is_none() && now.since(self.alive_at) >= self.silence_limit / 2 {
-            self.suspect_since = Some(now);
-        }
-        self.next_silence_check() <= now
     }
 
     /// Abandons the requests whose deadline has passed and, if the connection is dead, all that may
     /// be retried. Returns their purposes.
     pub fn expire(&mut self, now: Moment) -> Vec<T> {
         self.bundle();
-        let is_dead = self.check_silence(now);
-        // A server that works off earlier requests is not silent, however late a request is.
-        let counts_replies = !planted_bug::is_active(PlantedBug::BusyServerSilent);
-        self.replied_at = if counts_replies { self.replied_at.min(now) } else { Moment::PAST };
+        self.silence.check(now);
+        let is_dead = self.next_silence_check() <= now;
+        let busy_until = self.silence.busy_until();
         let mut late = Vec::new();
         let mut not_open = false;
         for request in &mut self.outstanding {
             let is_over = match &request.kind {
                 Kind::Script(call, _) if is_dead => !call.once || request.times.deadline <= now,
-                kind => kind.is_awaited() && request.deadline(self.replied_at) <= now,
+                kind => kind.is_awaited() && request.deadline(busy_until) <= now,
             };
             if !is_over {
                 continue;
@@ -791,8 +732,7 @@ impl<T> ConnectionState<T> {
             }
         }
         let oldest = self.outstanding.front().map(|request| request.times.sent);
-        let silent =
-            oldest.is_some_and(|sent| now.since(sent.max(self.replied_at)) >= self.silence_limit);
+        let silent = oldest.is_some_and(|sent| self.silence.has_lasted(sent, now));
         if not_open {
             self.end(timed_out());
         } else if !late.is_empty() && silent {
@@ -819,7 +759,7 @@ impl<T> ConnectionState<T> {
     /// Returns when to call [`expire`](Self::expire) next.
     pub fn next_deadline(&self) -> Moment {
         let awaited = self.outstanding.iter().filter(|request| request.kind.is_awaited());
-        let deadlines = awaited.map(|request| request.deadline(self.replied_at));
+        let deadlines = awaited.map(|request| request.deadline(self.silence.busy_until()));
         deadlines.fold(self.next_silence_check(), Moment::min)
     }
 
@@ -842,16 +782,13 @@ impl<T> ConnectionState<T> {
     /// Whether a reply has just arrived for which
     /// [`measure_round_trip`](Self::measure_round_trip) is due.
     pub fn needs_round_trip(&self) -> bool {
-        self.measured_sent.is_some() || self.replied_at == Moment::NEVER
+        self.silence.needs_round_trip()
     }
 
     /// Adjusts the silence limit to the round trip of that reply. The time to connect may have been
     /// that of a nearby proxy, or of an outage.
     pub fn measure_round_trip(&mut self, now: Moment) {
-        self.replied_at = self.replied_at.min(now);
-        if let Some(sent) = self.measured_sent.take() {
-            self.silence_limit = SHORTEST_SILENCE.max(now.since(sent) * 3);
-        }
+        self.silence.measure_round_trip(now);
     }
 
     /// Whether any command of the login is outstanding.
@@ -897,7 +834,7 @@ impl<T> ConnectionState<T> {
 
     /// Whether the server has replied at all.
     pub fn has_replied(&self) -> bool {
-        self.has_replied
+        self.silence.has_replied()
     }
 
     /// Why the connection must not be used for new requests, if the server is the reason.

@@ -1,3 +1,4 @@
+use super::silence::SHORTEST_SILENCE;
 use super::*;
 use crate::base::error::ErrorKind;
 use crate::base::ids::ListenerId;
