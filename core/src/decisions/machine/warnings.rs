@@ -1,7 +1,7 @@
 //! Warnings about leases and waits. An outage can cause thousands, so only the first are logged at
 //! once, and the others are summarized.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -15,47 +15,57 @@ use crate::decisions::warnings::{SUMMARY_INTERVAL, Summary};
 const MAX_BURST: usize = 10;
 
 /// Rate-limits a client's warnings.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Warnings {
-    lost: (Summary, Moment),
-    possibly_lost: (Summary, Moment),
-    not_renewed: (Summary, Moment),
-    not_released: (Summary, Moment),
-    bursts: Unhashed<Vec<Burst>>,
+    /// The kinds with recent warnings, by the words that begin their summary.
+    bursts: BTreeMap<&'static str, Burst>,
 }
 
 /// The recent warnings of one kind.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct Burst {
-    what: &'static str,
-    since: Moment,
-    count: usize,
-    summary: (Summary, Moment),
+    since: Unhashed<Moment>,
+    count: Unhashed<usize>,
+    summary: Summary,
+    summary_due: Moment,
 }
 
-impl Default for Warnings {
-    fn default() -> Self {
-        let none = || (Summary::default(), Moment::NEVER);
-        Self {
-            lost: none(),
-            possibly_lost: none(),
-            not_renewed: none(),
-            not_released: none(),
-            bursts: Unhashed::default(),
-        }
+impl Burst {
+    fn is_over(&self, now: Moment) -> bool {
+        self.summary_due == Moment::NEVER && *self.since + SUMMARY_INTERVAL <= now
     }
-}
-
-fn should_log_now((summary, due): &mut (Summary, Moment), lock: &Arc<str>, now: Moment) -> bool {
-    let is_first = summary.should_log_now(lock);
-    if is_first {
-        *due = now + SUMMARY_INTERVAL;
-    }
-    is_first
 }
 
 impl Warnings {
+    /// Whether a warning is among the first `burst_size` of its kind. If not, it goes into the next
+    /// summary, which begins with `what`.
+    fn should_log_now(
+        &mut self,
+        what: &'static str,
+        burst_size: usize,
+        lock: &Arc<str>,
+        now: Moment,
+    ) -> bool {
+        self.bursts.retain(|_, burst| !burst.is_over(now));
+        let burst = self.bursts.entry(what).or_insert_with(|| Burst {
+            since: Unhashed(now),
+            count: Unhashed(0),
+            summary: Summary::default(),
+            summary_due: Moment::NEVER,
+        });
+        *burst.count = burst.count.saturating_add(1);
+        if *burst.count < burst_size {
+            return true;
+        }
+        let begins_summary = burst.summary.should_log_now(lock);
+        if begins_summary {
+            burst.summary_due = now + SUMMARY_INTERVAL;
+        }
+        begins_summary
+    }
+
     /// Returns the warning about a lost lease, or `None` if it goes into the next summary.
     pub(super) fn lost(
         &mut self,
@@ -63,7 +73,7 @@ impl Warnings {
         reason: LossReason,
         now: Moment,
     ) -> Option<LogRecord> {
-        should_log_now(&mut self.lost, lock, now)
+        self.should_log_now("leases lost", 1, lock, now)
             .then(|| LogRecord::warning("lease lost").of(lock).because(reason))
     }
 
@@ -72,7 +82,7 @@ impl Warnings {
     pub(super) fn possibly_lost(&mut self, lock: &Arc<str>, now: Moment) -> Option<LogRecord> {
         let text = "a lease may have been lost before its release: a retry of the release found it \
                     gone. After a restart or a fail-over, another client may have held the lock";
-        should_log_now(&mut self.possibly_lost, lock, now)
+        self.should_log_now("leases possibly lost before their release", 1, lock, now)
             .then(|| LogRecord::warning(text).of(lock))
     }
 
@@ -83,7 +93,7 @@ impl Warnings {
         why: &dyn Display,
         now: Moment,
     ) -> Option<LogRecord> {
-        should_log_now(&mut self.not_renewed, lock, now).then(|| {
+        self.should_log_now("leases not renewed", 1, lock, now).then(|| {
             let text = format!("a lease was not renewed, and the renewal is tried again: {why}");
             LogRecord::warning(text).of(lock)
         })
@@ -98,16 +108,7 @@ impl Warnings {
         now: Moment,
     ) -> Option<LogRecord> {
         let Some(lock) = log_record.warned_lock() else { return Some(log_record) };
-        let bursts = &mut self.bursts.0;
-        bursts.retain(|of| of.summary.1 != Moment::NEVER || now < of.since + SUMMARY_INTERVAL);
-        let Some(burst) = bursts.iter_mut().find(|burst| burst.what == what) else {
-            let summary = (Summary::default(), Moment::NEVER);
-            bursts.push(Burst { what, since: now, count: 1, summary });
-            return Some(log_record);
-        };
-        burst.count = burst.count.saturating_add(1);
-        (burst.count < MAX_BURST || should_log_now(&mut burst.summary, lock, now))
-            .then_some(log_record)
+        self.should_log_now(what, MAX_BURST, lock, now).then_some(log_record)
     }
 
     /// Returns the warning about a failed release, or `None` if it goes into the next summary. A
@@ -118,7 +119,9 @@ impl Warnings {
         error: &Error,
         now: Moment,
     ) -> Option<LogRecord> {
-        if error.kind() == ErrorKind::Closed || !should_log_now(&mut self.not_released, lock, now) {
+        if error.kind() == ErrorKind::Closed
+            || !self.should_log_now("locks with an unconfirmed release", 1, lock, now)
+        {
             return None;
         }
         // The usual advice for an outage is to try again, which the client does by itself.
@@ -132,29 +135,20 @@ impl Warnings {
 
     /// When a summary is due.
     pub(super) fn next_deadline(&self) -> Moment {
-        let first =
-            self.lost.1.min(self.possibly_lost.1).min(self.not_renewed.1).min(self.not_released.1);
-        self.bursts.0.iter().map(|burst| burst.summary.1).fold(first, Moment::min)
+        self.bursts.values().map(|burst| burst.summary_due).fold(Moment::NEVER, Moment::min)
     }
 
     /// Logs the summaries that are due.
     pub(super) fn log_summaries(&mut self, now: Moment, log_records: &mut VecDeque<LogRecord>) {
-        let all = [
-            (&mut self.lost, "leases lost"),
-            (&mut self.possibly_lost, "leases possibly lost before their release"),
-            (&mut self.not_renewed, "leases not renewed"),
-            (&mut self.not_released, "locks with an unconfirmed release"),
-        ];
-        let bursts = self.bursts.0.iter_mut().map(|burst| (&mut burst.summary, burst.what));
-        for ((summary, due), what) in all.into_iter().chain(bursts) {
-            if *due > now {
-                continue;
+        self.bursts.retain(|what, burst| {
+            if burst.summary_due <= now {
+                burst.summary_due = Moment::NEVER;
+                if let Some(line) = burst.summary.next_line(what) {
+                    log_records.push_back(LogRecord::warning(line));
+                    burst.summary_due = now + SUMMARY_INTERVAL;
+                }
             }
-            *due = Moment::NEVER;
-            if let Some(line) = summary.next_line(what) {
-                log_records.push_back(LogRecord::warning(line));
-                *due = now + SUMMARY_INTERVAL;
-            }
-        }
+            !burst.is_over(now)
+        });
     }
 }
