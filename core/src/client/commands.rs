@@ -112,7 +112,7 @@ impl Client {
     }
 
     fn begin(&mut self, call: CallId, command: Command<'_>, now: Moment) -> Result<()> {
-        let (machine, settings) = (&mut self.machine, &*self.settings.0);
+        let (machine, settings) = (&mut self.machine, &*self.settings);
         match command {
             Command::Connect => {
                 return self.query(call, Query::new(Request::Connect, settings.connect_timeout));
@@ -182,8 +182,8 @@ impl Client {
     /// is released. An inspection that waits in a backlog fails. Any other call continues.
     pub(crate) fn cancel(&mut self, call: CallId, route: Route, now: Moment) {
         self.now = now;
-        if self.listings.0.remove(&call).is_some() {
-            self.matching.0.retain(|other| *other != call);
+        if self.listings.remove(&call).is_some() {
+            self.matching.retain(|other| *other != call);
         }
         self.drop_inspection(call);
         self.machine.give_up(call, now);

@@ -20,15 +20,15 @@ const MAX_INSPECTIONS_WITH_BACKLOG: usize = 8;
 
 impl Client {
     pub(super) fn begin_listing(&mut self, call: CallId, listing: Listing) -> Result<()> {
-        let timeout = self.settings.0.response_timeout.saturating_mul(NAMES_TIMEOUTS);
+        let timeout = self.settings.response_timeout.saturating_mul(NAMES_TIMEOUTS);
         self.query(call, Query::for_listing(Request::Names, timeout))?;
-        self.listings.0.insert(call, listing);
+        self.listings.insert(call, listing);
         Ok(())
     }
 
     /// Handles a response for a listing, which may have failed or been cancelled meanwhile.
     pub(super) fn continue_listing(&mut self, call: CallId, response: Result<Response>) {
-        let Some(listing) = self.listings.0.get_mut(&call) else { return };
+        let Some(listing) = self.listings.get_mut(&call) else { return };
         match listing.handle_response(response) {
             Ok(()) => self.advance_listing(call),
             Err(error) => self.end_listing(call, Err(error)),
@@ -37,22 +37,22 @@ impl Client {
 
     /// Gives the next listing that is matching names a turn.
     pub(super) fn continue_matching(&mut self) {
-        if let Some(call) = self.matching.0.pop_front() {
+        if let Some(call) = self.matching.pop_front() {
             self.advance_listing(call);
         }
     }
 
     /// Ends the listings that are matching names. They have no request that a close would fail.
     pub(super) fn fail_matching(&mut self) {
-        while let Some(call) = self.matching.0.pop_front() {
+        while let Some(call) = self.matching.pop_front() {
             self.end_listing(call, Err(Error::closed()));
         }
     }
 
     fn advance_listing(&mut self, call: CallId) {
-        let Some(listing) = self.listings.0.get_mut(&call) else { return };
-        if !listing.match_some(&self.settings.0.prefix) {
-            self.matching.0.push_back(call);
+        let Some(listing) = self.listings.get_mut(&call) else { return };
+        if !listing.match_some(&self.settings.prefix) {
+            self.matching.push_back(call);
             if self.is_closing() {
                 self.fail_matching();
             }
@@ -64,25 +64,25 @@ impl Client {
     }
 
     fn end_listing(&mut self, call: CallId, outcome: Result<Outcome>) {
-        self.listings.0.remove(&call);
+        self.listings.remove(&call);
         self.end_call(call, outcome);
     }
 
     fn send_inspections(&mut self, call: CallId) -> Result<()> {
         while let Some(request) = self.next_request_of_listing(call) {
-            self.query(call, Query::for_listing(request, self.settings.0.response_timeout))?;
+            self.query(call, Query::for_listing(request, self.settings.response_timeout))?;
         }
         Ok(())
     }
 
     fn next_request_of_listing(&mut self, call: CallId) -> Option<Request> {
-        let count = self.listings.0.len();
-        let listing = self.listings.0.get_mut(&call)?;
-        if self.settings.0.backend.inspects_in_bulk {
+        let count = self.listings.len();
+        let listing = self.listings.get_mut(&call)?;
+        if self.settings.backend.inspects_in_bulk {
             return listing.next_batch();
         }
         let shared =
-            if self.flow.0.has_backlog() { MAX_INSPECTIONS_WITH_BACKLOG } else { MAX_INSPECTIONS };
+            if self.flow.has_backlog() { MAX_INSPECTIONS_WITH_BACKLOG } else { MAX_INSPECTIONS };
         listing.next_inspection((shared / count).max(1))
     }
 }

@@ -134,7 +134,7 @@ impl Client {
     }
 
     pub(crate) fn settings(&self) -> &Arc<Settings> {
-        &self.settings.0
+        &self.settings
     }
 
     /// Replaces the source of owner tokens.
@@ -191,7 +191,7 @@ impl Client {
         (self.now, self.needs_poll) = (now, true);
         match &input {
             Input::Broken(id, _) => _ = self.postponed_resets.remove(id),
-            Input::Received(..) => self.flow.0.heard_at = Some(now),
+            Input::Received(..) => self.flow.heard_at = Some(now),
             _ => {}
         }
         self.protocol.handle(input, now);
@@ -210,7 +210,7 @@ impl Client {
             self.lanes.close_retired_soon(self.now);
         }
         if matches!(signal, Signal::Suspect(_)) {
-            self.flow.0.distrust_windows();
+            self.flow.distrust_windows();
         }
         let protocol = &self.protocol;
         self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);
@@ -227,7 +227,7 @@ impl Client {
             self.run_lane_timers();
         }
         // The backlog goes first, so that a call that has timed out in it gets an error that says so.
-        if self.flow.0.next_deadline() <= now {
+        if self.flow.next_deadline() <= now {
             self.run_backlog();
         }
         self.fail_overdue_turns();
@@ -245,10 +245,10 @@ impl Client {
     /// As [`poll_timeout`](Self::poll_timeout), but in constant time, and without the protocol's
     /// timeout. That changes only together with [`needs_poll`](Self::needs_poll).
     pub(crate) fn next_deadline(&self) -> Moment {
-        if !self.matching.0.is_empty() {
+        if !self.matching.is_empty() {
             return self.now;
         }
-        let unsent = self.flow.0.next_deadline().min(self.order.next_deadline());
+        let unsent = self.flow.next_deadline().min(self.order.next_deadline());
         self.machine.poll_timeout().min(self.lanes.next_check()).min(unsent)
     }
 
@@ -303,7 +303,7 @@ impl Client {
     /// themselves, a stalled host would make a healthy connection look dead.
     pub(crate) fn submit_queued(&mut self, now: Moment) {
         self.now = now;
-        if self.flow.0.has_backlog() {
+        if self.flow.has_backlog() {
             self.run_backlog();
         }
         while let Some(submission) = self.requests.queue.pop_front() {

@@ -71,22 +71,22 @@ impl Client {
 
     /// Opens a lane at each miss, as a simulated client makes too few requests for more than one.
     pub(crate) fn open_lanes_eagerly(&mut self) {
-        let limits = &mut self.lanes.limits.0;
+        let limits = &mut self.lanes.limits;
         (limits.misses_for_first, limits.misses_for_further) = (1, 1);
     }
 
     /// Fixes the size of all windows, so that a few callers have a backlog.
     pub(crate) fn set_window(&mut self, size: usize) {
-        self.flow.0.sizes = Sizes { uncounted: 0, min: size, initial: size, max: size };
+        self.flow.sizes = Sizes { uncounted: 0, min: size, initial: size, max: size };
     }
 
     pub(crate) fn has_backlog(&self) -> bool {
-        self.flow.0.has_backlog()
+        self.flow.has_backlog()
     }
 
     /// Keeps `count` lanes open, and sets timers only for requests, as each multiplies the states.
     pub(crate) fn keep_lanes_open(&mut self, count: usize, subscribes: bool) {
-        self.lanes.limits.0 = Limits {
+        *self.lanes.limits = Limits {
             max_lanes: count,
             misses_for_first: 1,
             misses_for_further: 1,

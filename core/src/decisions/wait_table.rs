@@ -275,7 +275,7 @@ impl<C> WaitTable<C> {
             // A new loop plans at once.
             LockWaiters { index: Unhashed::default(), next: Moment::PAST, withdrawals: Vec::new() }
         });
-        wait_loop.index.0.move_waiter(id, Places::default(), Places::of(waiter));
+        wait_loop.index.move_waiter(id, Places::default(), Places::of(waiter));
         // Waking the engine's thread is as expensive as the rest of the acquire, so avoid it.
         if waiter.next_deadline() < wait_loop.next {
             effects.push(WaitEffect::WakeLoop(name));
@@ -290,7 +290,7 @@ impl<C> WaitTable<C> {
         if waiter.in_loop
             && let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name)
         {
-            wait_loop.index.0.move_waiter(id, before, Places::of(waiter));
+            wait_loop.index.move_waiter(id, before, Places::of(waiter));
             if matches!(waiter.stage, WaitStage::Queued { .. }) {
                 wait_loop.withdrawals.extend(self.replaced.remove(&id).unwrap_or_default());
             }
@@ -300,7 +300,7 @@ impl<C> WaitTable<C> {
 
     /// The ids in one of a lock's lists, up to and including this moment.
     fn due_by(&self, name: &str, list: List, moment: Moment) -> Vec<u64> {
-        self.loops.get(name).map(|of| of.index.0.due_by(list, moment)).unwrap_or_default()
+        self.loops.get(name).map(|of| of.index.due_by(list, moment)).unwrap_or_default()
     }
 
     /// The ids of all matching waiters, in order.
@@ -458,16 +458,16 @@ impl<C> WaitTable<C> {
     /// flight. Returns `None`, which ends the loop, if the lock has no more waiters.
     pub(crate) fn plan(&mut self, name: &str, now: Moment, idle: bool) -> Option<Plan<C>> {
         let LockWaiters { index, withdrawals, .. } = self.loops.get(name)?;
-        if index.0.is_empty() && withdrawals.is_empty() && idle {
+        if index.is_empty() && withdrawals.is_empty() && idle {
             self.loops.remove(name);
             return None;
         }
         let mut effects = Vec::new();
-        for id in index.0.due_by(List::Timers, now) {
+        for id in index.due_by(List::Timers, now) {
             effects.extend(self.handle_timer(id, now));
         }
         let task = if idle { self.next_task(name, now) } else { None };
-        let LockWaiters { index: Unhashed(index), next, withdrawals } = self.loops.get_mut(name)?;
+        let LockWaiters { index, next, withdrawals } = self.loops.get_mut(name)?;
         for Replaced { claim, maybe_in_flight } in withdrawals.drain(..) {
             self.replaced_tokens.remove(&claim.token);
             effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
@@ -496,7 +496,7 @@ impl<C> WaitTable<C> {
 
     /// Returns the request that is due for a lock, and records it as sent.
     fn next_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
-        let index = &mut self.loops.get_mut(name)?.index.0;
+        let index = &mut self.loops.get_mut(name)?.index;
         let must_poll = index.earliest(List::Polls) <= now;
         match index.first_due_join(now).map(|id| self.next_join(name, id)) {
             Some(Some(id)) => self.join_task(id, now),
@@ -608,7 +608,7 @@ impl<C> WaitTable<C> {
         let Some(failed) = self.waiters.get(&id).filter(|waiter| waiter.failures > 0) else {
             return Some(id);
         };
-        match self.loops.get(name)?.index.0.first_with_longer_ttl(failed.claim.ttl_ms) {
+        match self.loops.get(name)?.index.first_with_longer_ttl(failed.claim.ttl_ms) {
             Some((at, other)) if at < failed.next_request() => {
                 matches!(self.waiters.get(&other)?.stage, WaitStage::Join { .. }).then_some(other)
             }
@@ -626,7 +626,7 @@ impl<C> WaitTable<C> {
     /// Builds a poll for the waiters that are due now or soon, which saves polls. All waiters in
     /// one poll must have the same listener.
     fn poll_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
-        let queued = self.loops.get(name)?.index.0.entries(List::Polls).take(MAX_POLL_CANDIDATES);
+        let queued = self.loops.get(name)?.index.entries(List::Polls).take(MAX_POLL_CANDIDATES);
         let mut ids = Vec::new();
         let mut claims: Vec<Arc<Claim>> = Vec::new();
         for (poll_at, id) in queued {
@@ -652,7 +652,7 @@ impl<C> WaitTable<C> {
         if !waiter.in_loop {
             self.attempting.remove(&id);
         } else if let Some(wait_loop) = self.loops.get_mut(&waiter.claim.name) {
-            wait_loop.index.0.move_waiter(id, Places::of(&waiter), Places::default());
+            wait_loop.index.move_waiter(id, Places::of(&waiter), Places::default());
             wait_loop.withdrawals.extend(self.replaced.remove(&id).unwrap_or_default());
         }
         Some(waiter)

@@ -67,7 +67,7 @@ impl Budgets {
             self.0.retain(|budget| !budget.is_unused(now));
             self.of(group, &address)
         };
-        let demand = &mut budget.demand.0;
+        let demand = &mut budget.demand;
         if now >= demand.window_ends {
             (demand.misses, demand.window_ends) = (0, now + WINDOW);
         }
@@ -90,13 +90,13 @@ impl Budgets {
     ) {
         let budget = self.of(group, address);
         budget.sockets.push((connection, user == LaneUser::Thread));
-        (budget.opening, budget.demand.0.misses) = (Some(connection), 0);
+        (budget.opening, budget.demand.misses) = (Some(connection), 0);
     }
 
     /// Notes that a lane has logged in, or has failed to. The next one opens at `next` at the earliest.
     pub(super) fn finish_opening(&mut self, connection: ConnectionId, next: Moment) {
         if let Some(budget) = self.0.iter_mut().find(|budget| budget.opening == Some(connection)) {
-            (budget.opening, budget.demand.0.paused_until) = (None, next);
+            (budget.opening, budget.demand.paused_until) = (None, next);
         }
     }
 
@@ -116,7 +116,7 @@ impl Budgets {
 impl Budget {
     /// Whether a new budget would decide as this one does.
     fn is_unused(&self, now: Moment) -> bool {
-        let Demand { window_ends, paused_until, .. } = self.demand.0;
+        let Demand { window_ends, paused_until, .. } = *self.demand;
         self.sockets.is_empty() && now >= window_ends.max(paused_until)
     }
 }

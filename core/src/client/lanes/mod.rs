@@ -249,7 +249,7 @@ impl Client {
 
     /// Whether a close or an unsent request waits for responses on lanes, whose loops may be blocked.
     fn needs_responses(&self) -> bool {
-        self.machine.is_closing() || self.flow.0.has_backlog() || self.order.has_unsent()
+        self.machine.is_closing() || self.flow.has_backlog() || self.order.has_unsent()
     }
 
     /// Updates all that follows from a lane's state: whether it closes, takes requests, or needs a

@@ -155,7 +155,7 @@ impl Machine {
         let deadline = self.attempt_deadline(&attempt);
         let claim = attempt.sent_claim().clone();
         let request = Request::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
-        (attempt.sent.0, attempt.listener) = (self.now, ENGINE);
+        (*attempt.sent, attempt.listener) = (self.now, ENGINE);
         attempt.request_id =
             Some(self.send_request(ReplyTo::Attempt { caller, claim }, request, deadline));
         self.attempts.insert(caller, attempt);
@@ -295,7 +295,7 @@ impl Machine {
 
     /// Hands an attempt that was not granted to the wait loop.
     fn start_waiting(&mut self, caller: Caller, mut attempt: Attempt, response: &Result<Answer>) {
-        self.note_queued(caller, response, attempt.sent.0);
+        self.note_queued(caller, response, *attempt.sent);
         self.replace_if_queued(caller, response);
         let (until, listener) = (attempt.wait_limit.until(attempt.since), attempt.listener);
         let waiter =

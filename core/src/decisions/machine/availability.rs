@@ -13,7 +13,7 @@ use crate::decisions::wait_table::WaitTask;
 impl Machine {
     /// Sets the URL that the log names in an outage. It must have no password.
     pub(crate) fn set_url(&mut self, url: &str) {
-        self.outages.0.set_url(url);
+        self.outages.set_url(url);
     }
 
     /// Notes the response to a request about `lock` that the host has sent by itself.
@@ -25,7 +25,7 @@ impl Machine {
         now: Moment,
     ) {
         let line = Contact::of(response, false).and_then(|contact| {
-            self.outages.0.note(lock, &contact, |lock| servers.number_of(lock), now)
+            self.outages.note(lock, &contact, |lock| servers.number_of(lock), now)
         });
         self.log_records.extend(line);
     }
@@ -42,7 +42,7 @@ impl Machine {
             ReplyTo::Attempt { .. } | ReplyTo::Wait { task: WaitTask::Join { .. }, .. }
         );
         if let Some(mut contact) = Contact::of(response, is_acquire)
-            && !self.outages.0.ignores(&contact)
+            && !self.outages.ignores(&contact)
             && let Some(lock) = self.lock_of(reply_to, response)
         {
             // A periodic job does not retry its first request, so no second failure follows soon.
@@ -53,7 +53,7 @@ impl Machine {
                 contact.sent = Some(acquire.since);
             }
             let server_of = |lock: &str| servers.number_of(lock);
-            self.log_records.extend(self.outages.0.note(&lock, &contact, server_of, self.now));
+            self.log_records.extend(self.outages.note(&lock, &contact, server_of, self.now));
         }
     }
 

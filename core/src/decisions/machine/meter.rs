@@ -164,21 +164,21 @@ impl Meter {
 impl Machine {
     /// Sets the value of the attribute `fencelock.backend`.
     pub(crate) fn set_backend(&mut self, backend: &'static str) {
-        self.meter.0.backend = backend;
+        self.meter.backend = backend;
     }
 
     /// Turns measuring on or off.
     pub(crate) fn set_measuring(&mut self, is_on: bool) {
-        self.meter.0.is_on = is_on;
+        self.meter.is_on = is_on;
     }
 
     pub(crate) fn has_measurements(&self) -> bool {
-        !self.meter.0.measurements.is_empty()
+        !self.meter.measurements.is_empty()
     }
 
     /// Takes the measurements since the last call.
     pub(crate) fn take_measurements(&mut self) -> Vec<Measurement> {
-        std::mem::take(&mut self.meter.0.measurements)
+        std::mem::take(&mut self.meter.measurements)
     }
 
     /// Starts to measure a request that the host sends now. Pass the result to
@@ -188,7 +188,7 @@ impl Machine {
         reply_to: &ReplyTo,
         request: &Request,
     ) -> Option<RequestTimer> {
-        if !self.meter.0.is_on {
+        if !self.meter.is_on {
             return None;
         }
         let operation = match request {
@@ -225,7 +225,7 @@ impl Machine {
             Ok(Response::Replicated(each)) => common_error(each),
             Ok(_) => None,
         };
-        let (meter, subject) = (&mut self.meter.0, Subject::Operation(timed.operation));
+        let (meter, subject) = (&mut self.meter, Subject::Operation(timed.operation));
         let outcome = error.map_or("answered", |error| error.kind().name());
         meter.record(Instrument::Requests, subject.clone(), Some(outcome), ONE);
         if error.is_none() && timed.sent != Moment::NEVER {
@@ -262,11 +262,11 @@ impl Machine {
         };
         // A replacement joins the queue even as a single attempt.
         let queues = acquire.wait_limit.waits() || acquire.lock.options.replaces.is_some();
-        if acquire.wait.0.is_none() && queues {
-            let is_counted = self.meter.0.is_on;
-            acquire.wait.0 = Some(Wait { since: since.max(acquire.since), is_counted });
+        if acquire.wait.is_none() && queues {
+            let is_counted = self.meter.is_on;
+            *acquire.wait = Some(Wait { since: since.max(acquire.since), is_counted });
             if is_counted {
-                self.meter.0.record_for_lock(
+                self.meter.record_for_lock(
                     &acquire.current_lock(),
                     Instrument::ActiveWaiters,
                     None,
@@ -280,8 +280,8 @@ impl Machine {
     /// resume.
     pub(super) fn note_offer(&mut self, caller: Caller) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
-        if acquire.wait.0.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
-            self.meter.0.record_for_lock(
+        if acquire.wait.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
+            self.meter.record_for_lock(
                 &acquire.current_lock(),
                 Instrument::ActiveWaiters,
                 None,
@@ -293,14 +293,14 @@ impl Machine {
     /// Records that a caller that began at `since` has acquired a lock.
     #[inline]
     pub(super) fn note_acquired(&mut self, lease: LeaseId, since: Moment, wait: Option<Wait>) {
-        if self.meter.0.is_on || wait.is_some() {
+        if self.meter.is_on || wait.is_some() {
             self.count_acquired(lease, since, wait);
         }
     }
 
     #[cold]
     fn count_acquired(&mut self, lease: LeaseId, since: Moment, wait: Option<Wait>) {
-        let (meter, now) = (&mut self.meter.0, self.now);
+        let (meter, now) = (&mut self.meter, self.now);
         let Some((lock, holding, is_held)) = self.leases.holding(lease) else { return };
         holding.waited = meter.acquire_ended(lock, "acquired", (since, wait), now);
         holding.is_counted = meter.is_on && is_held;
@@ -311,7 +311,7 @@ impl Machine {
 
     /// Records that a caller did not get its current lock. Without an `error`, the lock was taken.
     pub(super) fn note_not_acquired(&mut self, acquire: &PendingAcquire, error: Option<ErrorKind>) {
-        if !self.meter.0.is_on && acquire.wait.0.is_none() {
+        if !self.meter.is_on && acquire.wait.is_none() {
             return;
         }
         let outcome = match error {
@@ -320,6 +320,6 @@ impl Machine {
             None => "busy",
         };
         let lock: Arc<Lock> = acquire.current_lock();
-        self.meter.0.acquire_ended(&lock, outcome, (acquire.since, acquire.wait.0), self.now);
+        self.meter.acquire_ended(&lock, outcome, (acquire.since, *acquire.wait), self.now);
     }
 }

@@ -372,7 +372,7 @@ impl Machine {
             acquire.replica_backoff = ReplicaBackoff::default();
             return self.add_lease(caller, lease);
         }
-        let (since, wait) = (acquire.since, acquire.wait.0);
+        let (since, wait) = (acquire.since, *acquire.wait);
         if let Caller::Call(_) = caller {
             self.note_acquired(lease, since, wait);
         }
@@ -397,7 +397,7 @@ impl Machine {
         if !is_offer {
             acquire.marker_retries = None;
             let since = acquire.since;
-            let wait = acquire.wait.0.take();
+            let wait = acquire.wait.take();
             self.note_acquired(lease, since, wait);
         }
     }

@@ -105,9 +105,9 @@ impl Unconfirmed {
             return;
         }
         if self.all.insert(undo) {
-            self.last_number.0 += 1;
+            *self.last_number += 1;
             let queue = self.by_lock.entry(lock.clone()).or_default().queue_of(undo);
-            queue.push_back((self.last_number.0, undo));
+            queue.push_back((*self.last_number, undo));
         }
     }
 
@@ -116,7 +116,7 @@ impl Unconfirmed {
         if self.by_lock.is_empty() || planted_bug::is_active(PlantedBug::ReleaseOvertaken) {
             return Undos::default();
         }
-        self.by_lock.get(lock).map(|of| of.up_to(self.last_number.0)).unwrap_or_default()
+        self.by_lock.get(lock).map(|of| of.up_to(*self.last_number)).unwrap_or_default()
     }
 
     /// Removes a request, and returns the attempts that waited only for it.

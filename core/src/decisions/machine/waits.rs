@@ -200,9 +200,9 @@ impl Machine {
 
     /// Logs a long wait for a lock that has no expiry, or that this client holds.
     fn warn_of_long_wait(&mut self, name: &Arc<str>, is_endless: bool) {
-        let Waits { loops, names, held_names: Unhashed(held), .. } = &mut self.waits;
+        let Waits { loops, names, held_names: held, .. } = &mut self.waits;
         let wait_loop = names.get(name).and_then(|id| loops.get_mut(&id));
-        let Some(wait_loop) = wait_loop.filter(|of| !of.has_warned.0) else { return };
+        let Some(wait_loop) = wait_loop.filter(|of| !*of.has_warned) else { return };
         held.take_if(|(at, _)| self.now.since(*at) >= HELD_NAMES_LIFETIME);
         let (_, held) = held.get_or_insert_with(|| (self.now, self.leases.held_names()));
         let (what, text) = if is_endless {
@@ -214,7 +214,7 @@ impl Machine {
         } else {
             return;
         };
-        wait_loop.has_warned.0 = true;
+        *wait_loop.has_warned = true;
         self.log_limited(what, LogRecord::warning(text).of(name).waited(LONG_WAIT));
     }
 

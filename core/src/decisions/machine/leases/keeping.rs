@@ -250,11 +250,7 @@ impl Machine {
             _ => Moment::NEVER,
         };
         if let Some(lease) = lease.filter(|lease| lease.is_held() && lease.renews) {
-            self.meter.0.renewal(
-                &lease.lock,
-                &response,
-                (lease.state.until.since(now), lease.lasts),
-            );
+            self.meter.renewal(&lease.lock, &response, (lease.state.until.since(now), lease.lasts));
         }
         let response = response.map(|until| until.map(|until| until.min(max_until)));
         let outcome = self.leases.schedule.handle_renewal_response(&claim.token, response, now);
@@ -360,7 +356,7 @@ impl Machine {
         let reason =
             lease.loss_reason(self.leases.state(lease).overdue(self.now).unwrap_or(reason));
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
-        if lease.end(LeaseEvent::Lost(reason), &mut self.meter.0, self.now) && !lease.is_offer {
+        if lease.end(LeaseEvent::Lost(reason), &mut self.meter, self.now) && !lease.is_offer {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renew_calls = std::mem::take(&mut lease.renew_calls);
             if is_outer {
@@ -392,7 +388,7 @@ impl Machine {
 
     fn count_loss(&mut self, id: LeaseId, reason: LossReason) {
         if let Some(lease) = self.leases.all.get(&id) {
-            self.meter.0.lost(&lease.lock, reason);
+            self.meter.lost(&lease.lock, reason);
         }
     }
 

@@ -98,7 +98,7 @@ impl Machine {
     ) {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
         found.has_handle = false;
-        if found.end(LeaseEvent::LeftToLapse, &mut self.meter.0, self.now) {
+        if found.end(LeaseEvent::LeftToLapse, &mut self.meter, self.now) {
             let (claim, sublease) = (found.claim.clone(), found.sublease);
             if found.lock.options.renew && !found.lock.options.is_outer && call.is_none() {
                 let text = "a lease was discarded without release, so the lock stays taken until \
