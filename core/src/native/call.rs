@@ -53,7 +53,8 @@ pub(crate) struct Call {
     /// From this moment on, a blocked thread checks whether the engine is stalled.
     expected_end: Moment,
     is_over: bool,
-    /// Whether a drop spares an outcome that the callback already has.
+    /// Whether dropping this call leaves a lease alone that [`Call::on_end`]'s callback has already
+    /// received. If not, the drop cancels the call, which releases that lease.
     spares_delivered: bool,
 }
 

@@ -176,8 +176,8 @@ pub(crate) fn run(data: &[u8]) {
     let trusted = case.certificates.iter().zip(&sent).filter(|(one, _)| one.is_trusted);
     let trusted: Vec<_> = trusted.map(|(_, bytes)| bytes.clone()).collect();
     let file = (!case.lists.is_empty()).then(|| ListFile::write(&case.lists));
-    let lists = file.as_ref().map(|file| &*file.0);
-    let verification = Verification { trusted: &trusted, lists, host: HOST, now: NOW };
+    let revocation_file = file.as_ref().map(|file| &*file.0);
+    let verification = Verification { trusted: &trusted, revocation_file, host: HOST, now: NOW };
     for rules in
         [Rules::Given, Rules::OpenSsl { needs_root: true }, Rules::OpenSsl { needs_root: false }]
     {

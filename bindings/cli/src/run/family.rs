@@ -32,8 +32,8 @@ pub(super) enum SignalScope {
 
 /// The family, as this process knows it.
 pub(super) struct Family {
-    is_tracked: bool,
-    /// If tracked, the members' ids, which are also the ids of the groups that they have created.
+    loses_orphans: bool,
+    /// If orphans are lost, the members' ids. They are also the ids of the groups that they created.
     known: RefCell<HashSet<Pid>>,
     /// Until when `refresh` does not scan.
     fresh_until: Cell<Instant>,
@@ -42,20 +42,20 @@ pub(super) struct Family {
 impl Family {
     pub(super) fn new() -> Self {
         Self {
-            is_tracked: !adopts_orphans(),
+            loses_orphans: !adopts_orphans(),
             known: RefCell::default(),
             fresh_until: Cell::new(Instant::now()),
         }
     }
 
     /// Whether the family may have members that are no longer our descendants.
-    pub(super) fn is_tracked(&self) -> bool {
-        self.is_tracked
+    pub(super) fn loses_orphans(&self) -> bool {
+        self.loses_orphans
     }
 
     /// Adds the command, which may exit before the first scan and leave its group behind.
     pub(super) fn add(&self, command: Pid) {
-        if self.is_tracked {
+        if self.loses_orphans {
             self.known.borrow_mut().insert(command);
         }
     }
@@ -67,7 +67,7 @@ impl Family {
     /// fall ever further behind events that come faster than scans.
     pub(super) fn refresh(&self) {
         let begun = Instant::now();
-        if self.is_tracked && begun >= self.fresh_until.get() {
+        if self.loses_orphans && begun >= self.fresh_until.get() {
             self.scan(SignalScope::Session);
             self.fresh_until.set(begun + 2 * begun.elapsed());
         }
@@ -100,7 +100,7 @@ impl Family {
     pub(super) fn has_exited(&self) -> bool {
         // Check twice, as a member may have left an orphan during the first scan.
         (0..2).all(|_| {
-            if self.is_tracked {
+            if self.loses_orphans {
                 // The init process of a container may never reap a zombie.
                 self.scan(SignalScope::All).iter().all(|member| member.is_zombie)
             } else {
@@ -137,7 +137,7 @@ impl Family {
                 }
             }
         }
-        if self.is_tracked {
+        if self.loses_orphans {
             known.retain(|&id| is_in_use(id));
             known.extend(found.iter().map(|member| member.pid));
         }

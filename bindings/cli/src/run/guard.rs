@@ -158,7 +158,7 @@ impl Guard {
     }
 
     fn signal_family(&self, signal: Signal) -> bool {
-        if !self.family.is_tracked() {
+        if !self.family.loses_orphans() {
             return self.family.signal(signal, SignalScope::Session, self.pid);
         }
         let is_permitted = self.family.may_signal(SignalScope::Session);
@@ -169,7 +169,7 @@ impl Guard {
 
     pub(super) fn kill_family(&self) {
         self.family.signal(Signal::KILL, SignalScope::All, self.pid);
-        if self.family.is_tracked() {
+        if self.family.loses_orphans() {
             // The guard scans more often, so it may know further members.
             self.send_line(&format!("signal {}", Signal::KILL.as_raw()));
         }
@@ -182,7 +182,7 @@ impl Guard {
             loop {
                 match wait(WaitOptions::NOHANG) {
                     Ok(Some(_)) | Err(Errno::INTR) => {}
-                    Err(_) if !self.family.is_tracked() => return,
+                    Err(_) if !self.family.loses_orphans() => return,
                     Ok(None) | Err(_) => break,
                 }
             }

@@ -280,7 +280,7 @@ impl Parent {
             self.family.refresh();
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let is_over = has_run_exited || left.is_some_and(|left| left.is_zero());
-            let should_scan = is_over || has_ended || may_detach || self.family.is_tracked();
+            let should_scan = is_over || has_ended || may_detach || self.family.loses_orphans();
             let max = if is_over { POLL_INTERVAL } else { Duration::MAX };
             let pause = should_scan.then(|| backoff.remaining().min(max));
             let pause = [pause, left.filter(|left| !left.is_zero())].into_iter().flatten().min();
@@ -300,7 +300,7 @@ impl Parent {
                     };
                     self.family.signal(signal, scope, None);
                 }
-                Ok(Event::NoChildren) if self.family.is_tracked() => {}
+                Ok(Event::NoChildren) if self.family.loses_orphans() => {}
                 Ok(Event::Run(_)) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Event::CommandExited(code)) => {
                     send_line(&self.socket, &format!("ended {code}"));

@@ -57,8 +57,8 @@ pub(super) struct Call {
     pub(super) renews: Option<Duration>,
     /// For a release, when it gets its last try, even if `Retry-After` asks for a longer pause.
     pub(super) retry_by: Option<Moment>,
-    /// Whether the request may reach the server after its connection was given up, as it only reads,
-    /// or ends a claim that never returns.
+    /// Whether the request may reach the server after its connection was given up. That is
+    /// harmless for a read, and for the removal of a holder or waiter whose id is never used again.
     pub(super) may_arrive_late: bool,
 }
 

@@ -127,7 +127,9 @@ impl<'a, E: TransactionError> Ledger<'a, E> {
         if queue {
             return self.join(request, requester, window_ns);
         }
-        Ok(ClaimStatus::Busy { remaining: self.remaining(request.name, sharers::SAMPLE)?.0 })
+        Ok(ClaimStatus::Busy {
+            remaining: self.remaining(request.name, sharers::MAX_SHARERS_READ)?.0,
+        })
     }
 
     /// Takes a detached lease over, with a new token and a new fence.

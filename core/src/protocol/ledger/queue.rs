@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustc_hash::FxHashSet;
 
-use super::sharers::{MAX_READERS, SAMPLE};
+use super::sharers::{MAX_READERS, MAX_SHARERS_READ};
 use super::{
     AcquireRequest, ClaimStatus, Ledger, QueuePosition, Requester, TransactionError, WaiterRow,
     int, unsigned,
@@ -165,7 +165,8 @@ impl<E: TransactionError> Ledger<'_, E> {
         let before = self.tables.waiter_processes_ahead(name, ticket, token)?;
         let rank = u64::try_from(before.len()).unwrap_or(u64::MAX);
         // Only the first waiters poll at the end of a lease, and so need its exact time.
-        let most = if at_expiry(Duration::ZERO, rank).is_some() { MAX_READERS } else { SAMPLE };
+        let most =
+            if at_expiry(Duration::ZERO, rank).is_some() { MAX_READERS } else { MAX_SHARERS_READ };
         let (remaining, holding) = self.remaining(name, most)?;
         let mut ahead: Vec<String> = Vec::new();
         for other in before.into_iter().chain(holding) {

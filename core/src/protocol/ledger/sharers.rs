@@ -12,7 +12,7 @@ use crate::protocol::{Granted, Mode};
 /// The most readers that can hold a lock at a time.
 pub(super) const MAX_READERS: u16 = 10_000;
 /// How many sharers a request reads, unless its outcome depends on all of them.
-pub(super) const SAMPLE: u16 = 16;
+pub(super) const MAX_SHARERS_READ: u16 = 16;
 
 impl<E: TransactionError> Ledger<'_, E> {
     /// Returns the modes of up to `most` holders that share a lock. Removes those that it passes
@@ -57,13 +57,13 @@ impl<E: TransactionError> Ledger<'_, E> {
             Mode::Slots(count) => count,
         };
         let name = request.name;
-        let mut others = self.sharers(name, most.min(SAMPLE))?;
+        let mut others = self.sharers(name, most.min(MAX_SHARERS_READ))?;
         if others.first().is_some_and(|&other| !is_same_kind(other, mode)) {
             return Ok(None);
         }
         // In a crowd, the holders that have ended are searched only when their room is needed.
         let may_be_full = match mode {
-            _ if others.len() < usize::from(SAMPLE) => false,
+            _ if others.len() < usize::from(MAX_SHARERS_READ) => false,
             Mode::Shared => !self.tables.reserve_reader(name, most.into())?,
             _ => self.tables.count_sharers(name)? >= most.into(),
         };

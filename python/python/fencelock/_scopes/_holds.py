@@ -38,7 +38,7 @@ class Hold:
     has_scope: bool = True
     """Whether the lease is in a scope, so that a wait of the transaction's thread is refused."""
     longest_limit: float = 0.0
-    """The longest `max_hold` of the further uses, in seconds; infinite if one has lifted it."""
+    """The longest `max_hold` in seconds of the calls that reused the lease; `inf` for no limit."""
     given_up_at: float | None = None
     """The monotonic time at which a stalled wait has released the lease."""
     loss: LockLostError | None = None

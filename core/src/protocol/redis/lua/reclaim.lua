@@ -85,7 +85,7 @@ if sharing then
     call('DEL', L, H, I)
   elseif holder ~= mark then
     convert_to_shared(holder, mark)
-    -- A sole holder now has its end in h, and a shorter renewal must not lower it.
+    -- The conversion has put the sole holder's lease end into h. Read it, so that a shorter renewal can't lower it.
     score = tonumber(call('ZSCORE', H, token) or nil)
   end
   if sharing == 's' and not (score and score % SLOTS == slot) and not clear_slot() then return 0 end

@@ -27,7 +27,7 @@ pub struct Verification<'a> {
     /// The trusted certificates, in DER.
     pub trusted: &'a [Vec<u8>],
     /// A file of revocation lists, in PEM.
-    pub lists: Option<&'a Path>,
+    pub revocation_file: Option<&'a Path>,
     /// The server's name or address.
     pub host: &'a str,
     /// The time since 1970.
@@ -56,7 +56,8 @@ impl Verification<'_> {
             return Ok(GivenRoots { roots, certificates }.check(&presented)?);
         };
         let certificates = certificates.iter().filter_map(Certificate::read).collect();
-        let lists = ListFiles { file: self.lists.map(Path::to_owned), ..ListFiles::default() };
+        let lists =
+            ListFiles { file: self.revocation_file.map(Path::to_owned), ..ListFiles::default() };
         let authorities = Authorities { certificates, needs_root };
         Ok(OpenSslRules { authorities, lists, checks_name: true }.check(&presented)?)
     }
