@@ -15,7 +15,9 @@ unset VIRTUAL_ENV PYTHONPATH PYTHONHOME
 has() { command -v "$1" >/dev/null; }
 # is_at_least NUMBER PREFIX COMMAND…: compares the number that follows PREFIX in the output of COMMAND.
 is_at_least() { [[ "$("${@:3}" 2>/dev/null)" =~ $2([0-9]+) && "${BASH_REMATCH[1]}" -ge "$1" ]]; }
-is_supported_rust() { is_at_least 90 "$1 1\\." "$1" --version; }
+OLDEST_RUST=
+[[ ! "$(<"$ROOT/Cargo.toml")" =~ rust-version\ =\ \"(1\.[0-9]+) ]] || OLDEST_RUST="${BASH_REMATCH[1]}"
+is_supported_rust() { is_at_least "${OLDEST_RUST#1.}" "$1 1\\." "$1" --version; }
 
 # A shell that was opened before rustup ran lacks its folder, and may find the system's older Rust.
 rustup_bin="${CARGO_HOME:-$HOME/.cargo}/bin"

@@ -16,7 +16,7 @@ check() {
     local python
     case "$1" in
     linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo and make test also run on macOS" ;;
-    rust) is_supported_rust cargo || lacks "Rust 1.90 or later: run rustup update, or install it from https://rustup.rs" ;;
+    rust) is_supported_rust cargo || lacks "Rust $OLDEST_RUST or later: run rustup update, or install it from https://rustup.rs" ;;
     cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
     clone) git ls-files --error-unmatch Makefile >/dev/null 2>&1 || lacks "git, and a clone of the repository" ;;
     conda) conda_installer >/dev/null || lacks "micromamba, from https://mamba.readthedocs.io" ;;

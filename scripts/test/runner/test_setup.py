@@ -17,7 +17,7 @@ def write_program(path, code):
 
 
 def copy_into(folder, *names):
-    for name in ("scripts/common.sh", *names):
+    for name in ("scripts/common.sh", "Cargo.toml", *names):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
 
