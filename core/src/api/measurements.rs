@@ -2,7 +2,7 @@
 //! trips.
 //!
 //! Nothing is measured before the first call of [`subscribe`]. With the feature `metrics`,
-//! `report_to_metrics` passes everything to the recorder of the crate `metrics`.
+//! `report_to_metrics` passes everything to the recorder of the crate `metrics` 0.24.
 //! [`Lock::group`](crate::Lock::group) keeps kinds of locks apart.
 //!
 //! ```
@@ -36,6 +36,9 @@ pub fn subscribe(listener: impl Fn(&Measurement) + Send + Sync + 'static) {
 
 /// Passes every measurement to the global recorder of the crate [`metrics`]. Install the recorder
 /// first. Further calls do nothing.
+///
+/// This serves `metrics` 0.24. Each version has its own global recorder, so one of 0.25 receives
+/// nothing. For that version, copy `docs/examples/metrics.rs` of fencelock's repository.
 ///
 /// Levels are gauges there. [`Instrument::buckets`] has the buckets for a recorder that needs some.
 #[cfg(feature = "metrics")]

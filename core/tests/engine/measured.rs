@@ -103,97 +103,124 @@ fn each_acquire_has_a_span_within_the_callers() {
     }
 }
 
+/// Defines a recorder for one version of the crate `metrics`.
 #[cfg(feature = "metrics")]
-mod crate_metrics {
-    use metrics::{
-        Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata,
-        Recorder, SharedString, Unit,
-    };
+macro_rules! define_recorder {
+    ($metrics:ident) => {
+        use std::sync::{Arc, Mutex};
 
-    use super::{Arc, Mutex, client, measurements};
+        use $metrics::{
+            Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata,
+            Recorder, SharedString, Unit,
+        };
 
-    static CALLS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+        pub(super) static CALLS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-    /// Records each update of a series that belongs to the test's group.
-    struct Series(Key);
+        /// Records each update of a series that belongs to the test's group.
+        struct Series(Key);
 
-    impl Series {
-        fn note(&self, call: &str) {
-            let labels: Vec<_> = self.0.labels().map(metrics::Label::value).collect();
-            if labels.contains(&"recorded") {
-                CALLS.lock().unwrap().push(format!(
-                    "{} {} {call}",
-                    self.0.name(),
-                    labels.join(",")
-                ));
+        impl Series {
+            fn note(&self, call: &str) {
+                let labels: Vec<_> = self.0.labels().map($metrics::Label::value).collect();
+                if labels.contains(&"recorded") {
+                    CALLS.lock().unwrap().push(format!(
+                        "{} {} {call}",
+                        self.0.name(),
+                        labels.join(",")
+                    ));
+                }
             }
         }
+
+        impl CounterFn for Series {
+            fn increment(&self, value: u64) {
+                self.note(&format!("+{value}"));
+            }
+
+            fn absolute(&self, _: u64) {}
+        }
+
+        impl GaugeFn for Series {
+            fn increment(&self, value: f64) {
+                self.note(&format!("by {value}"));
+            }
+
+            fn decrement(&self, _: f64) {}
+
+            fn set(&self, _: f64) {}
+        }
+
+        impl HistogramFn for Series {
+            fn record(&self, _: f64) {
+                self.note("value");
+            }
+        }
+
+        pub(super) struct TestRecorder;
+
+        impl Recorder for TestRecorder {
+            fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+            fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+            fn describe_histogram(&self, name: KeyName, unit: Option<Unit>, _: SharedString) {
+                CALLS.lock().unwrap().push(format!("{} in {unit:?}", name.as_str()));
+            }
+
+            fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+                Counter::from_arc(Arc::new(Series(key.clone())))
+            }
+
+            fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+                Gauge::from_arc(Arc::new(Series(key.clone())))
+            }
+
+            fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+                Histogram::from_arc(Arc::new(Series(key.clone())))
+            }
+        }
+    };
+}
+
+#[cfg(feature = "metrics")]
+mod crate_metrics {
+    use super::{client, measurements};
+
+    mod on_0_24 {
+        define_recorder!(metrics);
     }
 
-    impl CounterFn for Series {
-        fn increment(&self, value: u64) {
-            self.note(&format!("+{value}"));
-        }
-
-        fn absolute(&self, _: u64) {}
+    mod on_0_25 {
+        define_recorder!(metrics_0_25);
     }
 
-    impl GaugeFn for Series {
-        fn increment(&self, value: f64) {
-            self.note(&format!("by {value}"));
-        }
+    mod recipe {
+        use metrics_0_25 as metrics;
 
-        fn decrement(&self, _: f64) {}
-
-        fn set(&self, _: f64) {}
-    }
-
-    impl HistogramFn for Series {
-        fn record(&self, _: f64) {
-            self.note("value");
-        }
-    }
-
-    struct TestRecorder;
-
-    impl Recorder for TestRecorder {
-        fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-        fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-        fn describe_histogram(&self, name: KeyName, unit: Option<Unit>, _: SharedString) {
-            CALLS.lock().unwrap().push(format!("{} in {unit:?}", name.as_str()));
-        }
-
-        fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-            Counter::from_arc(Arc::new(Series(key.clone())))
-        }
-
-        fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-            Gauge::from_arc(Arc::new(Series(key.clone())))
-        }
-
-        fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-            Histogram::from_arc(Arc::new(Series(key.clone())))
-        }
+        include!("../../../docs/examples/metrics.rs");
     }
 
     #[test]
-    fn the_recorder_receives_each_measurement_once() {
-        assert!(metrics::set_global_recorder(TestRecorder).is_ok());
+    fn the_recorder_of_each_version_receives_each_measurement_once() {
+        assert!(metrics::set_global_recorder(on_0_24::TestRecorder).is_ok());
+        assert!(metrics_0_25::set_global_recorder(on_0_25::TestRecorder).is_ok());
         measurements::report_to_metrics();
         measurements::report_to_metrics();
+        recipe::report_to_metrics();
         client("recorded:").lock("a").group("recorded").acquire().unwrap().release().unwrap();
-        let calls = CALLS.lock().unwrap().clone();
-        for call in [
-            "fencelock.hold.duration in Some(Seconds)",
-            "fencelock.losses memory,recorded,expired +0",
-            "fencelock.acquires memory,recorded,acquired +1",
-            "fencelock.lease.active memory,recorded by 1",
-            "fencelock.lease.active memory,recorded by -1",
-            "fencelock.hold.duration memory,recorded value",
-        ] {
-            assert_eq!(calls.iter().filter(|made| *made == call).count(), 1, "{call}: {calls:#?}");
+        for (version, calls) in [("0.24", &on_0_24::CALLS), ("0.25", &on_0_25::CALLS)] {
+            let calls = calls.lock().unwrap().clone();
+            for call in [
+                "fencelock.hold.duration in Some(Seconds)",
+                "fencelock.losses memory,recorded,expired +0",
+                "fencelock.acquires memory,recorded,acquired +1",
+                "fencelock.lease.active memory,recorded by 1",
+                "fencelock.lease.active memory,recorded by -1",
+                "fencelock.hold.duration memory,recorded value",
+            ] {
+                let count = calls.iter().filter(|made| *made == call).count();
+                assert_eq!(count, 1, "{call} on {version}: {calls:#?}");
+            }
         }
     }
 }
