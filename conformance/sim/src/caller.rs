@@ -49,6 +49,8 @@ pub(crate) struct Caller {
     pub(crate) call: Option<Call>,
     /// When the last call began.
     called: Duration,
+    /// How often the task's acquire was resumed.
+    resumes: u32,
     leases: Vec<Lease>,
     /// The lease whose release is in progress, unless its loss was reported.
     released: Option<Holding>,
@@ -109,6 +111,7 @@ impl Caller {
             next,
             call: None,
             called: now,
+            resumes: 0,
             leases: Vec::new(),
             released: None,
             extension: None,
@@ -166,6 +169,7 @@ impl Caller {
         } else if self.role == Role::Adopter && !self.receive_text(&mut task, cx) {
             return self.end_task(cx);
         }
+        self.resumes = 0;
         self.record_acquire(&mut task, cx);
         let lock = match describe(&task, process) {
             Ok(lock) => lock,
@@ -321,6 +325,7 @@ impl Caller {
                 Wait::Forever => Duration::MAX,
             };
             let call = self.begin_call(process, now, rest.saturating_add(RESPONSE_TIMEOUT * 3));
+            self.resumes += 1;
             cx.history.acquires.set_pending(self.id, true);
             return process.client.resume(first, call, moment);
         }

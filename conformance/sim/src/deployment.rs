@@ -114,6 +114,8 @@ pub struct LockState {
     pub entries: Vec<Entry>,
     /// Whether the servers neither grant the lock nor cancel claims, as while its slot moves.
     pub is_frozen: bool,
+    /// Whether a waiter may find no slot but that of a disconnected holder without an entry.
+    pub lacks_free_slot: bool,
 }
 
 /// A holder or a waiter of a lock.

@@ -201,8 +201,7 @@ impl Caller {
             && faults.clone().any(|one| one.breaks_exclusion && self.called <= one.until);
         drop(faults);
         // If two leases of a try end before it returns, its second resume fails without a request.
-        let has_given_up =
-            self.called == now && self.task.as_ref().is_some_and(|(_, began)| *began < now);
+        let has_given_up = self.called == now && self.resumes >= 2;
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
         let (rule, problem) = match (result, self.released.as_ref(), extended) {

@@ -42,7 +42,7 @@ impl Locks {
         let entries = holder.into_iter().chain(waiters).collect();
         self.0.insert(
             name.to_owned(),
-            (spec.clone(), changed, LockState { entries, is_frozen: false }),
+            (spec.clone(), changed, LockState { entries, ..LockState::default() }),
         );
     }
 

@@ -29,6 +29,7 @@ impl Postgres {
         Some(LockState {
             entries: owner.into_iter().chain(sharers).chain(waiters).collect(),
             is_frozen,
+            ..LockState::default()
         })
     }
 }

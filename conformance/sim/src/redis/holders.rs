@@ -70,6 +70,7 @@ impl Redis {
                     return LockState {
                         entries: vec![Entry::holder("", "", until)],
                         is_frozen: true,
+                        ..LockState::default()
                     };
                 };
                 entries.extend(sharers.iter().filter_map(|(score, token)| {
@@ -93,7 +94,7 @@ impl Redis {
             entries
                 .extend(queue.iter().map(|(_, token)| Entry::waiter(text(token), &label(token))));
         }
-        LockState { entries, is_frozen: target.is_some() }
+        LockState { entries, is_frozen: target.is_some(), ..LockState::default() }
     }
 
     /// The exclusive holder of a lock, as one server has it.

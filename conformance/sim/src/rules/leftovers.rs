@@ -138,13 +138,16 @@ fn deadline(
     let fail_overs = recent.clone().filter(|one| one.repeats_releases && is_repeated);
     let repeated_at = fail_overs.map(|one| one.from).max();
     // A fail-over can also bring back the holder's old place in the queue. The client cancels it
-    // when a message reports its grant, and another fault may lose that message.
+    // when a message reports its grant. If another fault loses that message, the grant expires.
     let granted_at = repeated_at.and(sighting.waited_at);
-    if granted_at.is_some_and(|at| {
+    let may_be_missed = |&at: &Duration| {
         faults.affecting(subject, at, cx.io.now).any(|one| !one.pauses_grants && at <= one.until)
-    }) {
-        return Duration::MAX;
-    }
+    };
+    let expired_at = granted_at.filter(may_be_missed).map(|at| {
+        let ttl = if owner.lingers { cx.profile.longest_ttl() } else { owner.ttl };
+        // No look sees a grant while no server is in charge.
+        at.max(frozen_at.unwrap_or_default()) + LOOK_INTERVAL + ttl
+    });
     let repeated_at = repeated_at.max(granted_at.map(|at| at + LOOK_INTERVAL));
     let has_dead_connections = recent.clone().any(|one| one.leaves_dead_connections);
     // A closed client retries only releases, and only in its grace period.
@@ -159,7 +162,7 @@ fn deadline(
     }
     let is_freed_at_once = was_released && owner.access == Access::Exclusive && !owner.is_fixed;
     let thawed = frozen_at.filter(|_| !is_freed_at_once).map(|at| at + RETRY_TIME);
-    let since = since.max(thawed.max(repeated_at).unwrap_or_default());
+    let since = since.max(thawed.max(repeated_at).max(expired_at).unwrap_or_default());
     // A release that is sent on a dead connection is retried after the response timeout.
     let bound = if has_dead_connections { PROMPT + RESPONSE_TIMEOUT } else { PROMPT };
     // A client gives up a session that it can't reach for its timeout, which a new leader restarts.

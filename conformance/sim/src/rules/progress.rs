@@ -127,7 +127,7 @@ impl Acquires {
     fn note(&mut self, number: usize, lock: &str, state: Option<&LockState>, io: &Io) {
         let mut entries = state.iter().flat_map(|state| &state.entries);
         let own = entries.clone().find(|entry| self.owner(lock, entry) == Some(number));
-        let has_rival = state.is_none_or(|state| state.is_frozen)
+        let has_rival = state.is_none_or(|state| is_withheld(&self.all[number], state))
             || entries.any(|entry| self.is_rival(number, lock, entry, io));
         let progress = &mut self.all[number].progress;
         progress.has_had_rival |= has_rival;
@@ -138,6 +138,11 @@ impl Acquires {
             progress.ungranted_at.insert(lock.to_owned(), io.now);
         }
     }
+}
+
+/// Whether the servers can't grant an acquire its lock, even if no entry is in its way.
+fn is_withheld(own: &Acquire, state: &LockState) -> bool {
+    state.is_frozen || state.lacks_free_slot && matches!(own.access, Access::Slot(_))
 }
 
 pub(super) fn note_rivals_and_places(cx: &mut Context<'_>) {
@@ -160,7 +165,8 @@ pub(super) fn check(lock: &Rc<str>, state: Option<&LockState>, cx: &mut Context<
     let is_meant = |&at: &usize| acquires.all[at].is_pending && acquires.all[at].wants(lock);
     for number in acquires.current.values().copied().filter(is_meant).collect::<Vec<_>>() {
         cx.history.acquires.note(number, lock, state, cx.io);
-        let way = state.filter(|state| !state.is_frozen).map(|state| way(number, lock, state, cx));
+        let open = state.filter(|state| !is_withheld(&cx.history.acquires.all[number], state));
+        let way = open.map(|state| way(number, lock, state, cx));
         let Way { is_blocked, silent_end, next_behind } = way.unwrap_or(Way::UNKNOWN);
         let own = &mut cx.history.acquires.all[number];
         let progress = &mut own.progress;

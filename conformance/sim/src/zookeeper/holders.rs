@@ -22,6 +22,6 @@ impl Tree {
             slot: None,
         };
         let entries = self.children(&format!("/{lock}")).into_iter().map(entry).collect();
-        LockState { entries, is_frozen: false }
+        LockState { entries, ..LockState::default() }
     }
 }

@@ -28,6 +28,7 @@ use crate::ms;
 use crate::network::{NodeId, SocketId};
 use crate::plan::{Fault, Feature};
 use crate::rng::Rng;
+use crate::workload::SLOTS;
 
 const SIZE: usize = 3;
 const HOSTS: [&str; SIZE] = ["zk0.test", "zk1.test", "zk2.test"];
@@ -200,9 +201,11 @@ impl Deployment for Ensemble {
     fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
         let tree = &self.servers[self.working_leader(now)?].tree;
         // After a forced release, only the holder's client or the end of its session frees a slot.
-        let owners = tree.owners_of_orphaned_slots(lock);
-        let is_frozen = owners.into_iter().any(|session| !self.is_connected(session));
-        Some(LockState { is_frozen, ..tree.lock_state(lock) })
+        let has_stuck_slot = (tree.slots(lock))
+            .any(|slot| tree.is_orphaned(lock, slot) && !self.is_connected(slot.stat.owner));
+        let lacks_free_slot = has_stuck_slot
+            && (tree.slots(lock).count() >= SLOTS.into() || tree.has_later_reservation(lock));
+        Some(LockState { lacks_free_slot, ..tree.lock_state(lock) })
     }
 
     fn entry_id(&self, token: &str) -> String {

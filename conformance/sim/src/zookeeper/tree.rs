@@ -47,9 +47,9 @@ pub(super) enum Watched {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Node {
+pub(super) struct Node {
     data: Vec<u8>,
-    stat: Stat,
+    pub(super) stat: Stat,
     is_container: bool,
     children: BTreeSet<String>,
     /// The number of children that were ever created, which is the next sequence number.
@@ -75,15 +75,27 @@ pub(super) fn split(path: &str) -> (&str, &str) {
 }
 
 impl Tree {
-    /// The sessions that still have a slot of this lock, although their claim's node is gone.
-    pub(super) fn owners_of_orphaned_slots(&self, lock: &str) -> Vec<SessionId> {
+    /// The nodes of this lock's slots that are taken.
+    pub(super) fn slots(&self, lock: &str) -> impl Iterator<Item = &Node> {
         let prefix = format!("/{lock}%slot");
-        let slots = self.nodes.range(prefix.clone()..);
-        let is_orphaned = |slot: &&Node| {
-            !self.nodes.contains_key(&format!("/{lock}/{}", String::from_utf8_lossy(&slot.data)))
-        };
-        let slots = slots.take_while(|(path, _)| path.starts_with(&prefix)).map(|(_, node)| node);
-        slots.filter(is_orphaned).map(|slot| slot.stat.owner).collect()
+        let nodes = self.nodes.range(prefix.clone()..);
+        nodes.take_while(move |(path, _)| path.starts_with(&prefix)).map(|(_, node)| node)
+    }
+
+    /// Whether the node of the claim that has this slot is gone.
+    pub(super) fn is_orphaned(&self, lock: &str, slot: &Node) -> bool {
+        !self.nodes.contains_key(&format!("/{lock}/{}", String::from_utf8_lossy(&slot.data)))
+    }
+
+    /// Whether a slot was reserved for a claim behind the lock's first one. A claim never moves to
+    /// a slot that a later one has had, so it can depend on one particular slot.
+    pub(super) fn has_later_reservation(&self, lock: &str) -> bool {
+        let path = format!("/{lock}");
+        let Some(node) = self.nodes.get(&path) else { return false };
+        let number = |name: &String| name.get(name.len().checked_sub(10)?..)?.parse::<u32>().ok();
+        let Some(first) = node.children.iter().filter_map(number).min() else { return false };
+        let table = String::from_utf8_lossy(&node.data);
+        table.split([' ', '~']).any(|word| word.parse::<u32>().is_ok_and(|claim| first < claim))
     }
 
     pub(super) fn new() -> Self {
