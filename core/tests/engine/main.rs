@@ -42,6 +42,7 @@ mod recovery_pause;
 mod redis_clients;
 mod released;
 mod released_stores;
+mod renewal_backlog;
 mod replicas;
 mod resets;
 mod resp2;

@@ -158,6 +158,33 @@ fn a_lingering_lock_gets_one_attempt_after_its_timeout() {
     assert_eq!(error.kind(), ErrorKind::AcquireTimeout);
 }
 
+#[test]
+fn a_try_finds_its_lock_taken_only_after_two_ended_leases() {
+    let mut machine = Machine::new(TTL, true, ExpirySupport::Stored, Tokens::draw(), START);
+    let lock =
+        Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
+    let call = CallId(1);
+    let mut now = START;
+    machine.acquire(call, &lock, AcquireParams::new(WaitLimit::Once(TTL), true, now), now);
+    for attempt in 1..=2 {
+        serve(&mut machine, now, |request| match request {
+            Request::Attempt { .. } => Ok(Response::Attempt(Answer::Granted {
+                grant: Granted::alone(attempt),
+                valid_until: now + TTL,
+            })),
+            _ => Ok(Response::Released(Released::NotHeld)),
+        });
+        let Some(Event::Acquired { lease, .. }) = machine.events.pop_back() else {
+            panic!("attempt {attempt} got no lease")
+        };
+        // The caller runs only after its lease has ended.
+        now = now + 2 * TTL;
+        assert!(!machine.accept(lease, now));
+        machine.resume(lease, call, now);
+    }
+    assert!(matches!(machine.events.pop_back(), Some(Event::Busy { .. })));
+}
+
 /// Returns a machine with a lease whose acquire may still be in flight.
 fn holding() -> (Machine, LeaseId) {
     let mut machine = Machine::new(TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
