@@ -202,11 +202,11 @@ impl Default for Lanes {
 
 impl Lanes {
     pub(super) fn next_check(&self) -> Moment {
-        self.next_check.0
+        *self.next_check
     }
 
     fn check_by(&mut self, moment: Moment) {
-        self.next_check.0 = self.next_check.0.min(moment);
+        *self.next_check = self.next_check.min(moment);
     }
 }
 
@@ -221,7 +221,7 @@ impl Open {
         if self.loan != Loan::None {
             return Moment::NEVER;
         }
-        let times = &mut self.times.0;
+        let times = &mut self.times;
         if !self.lane.is_busy() {
             (times.timeout_at, times.read_at) = (Moment::NEVER, Moment::NEVER);
             return times.used_at + limits.idle_time;
@@ -272,7 +272,7 @@ impl Client {
         if !is_ready && !is_lent && open.in_flight == 0 && is_over() {
             return self.close_lane(connection);
         }
-        let check_at = open.plan_check(&self.lanes.limits.0, needs_responses, self.now);
+        let check_at = open.plan_check(&self.lanes.limits, needs_responses, self.now);
         self.lanes.check_by(check_at);
     }
 
@@ -289,15 +289,15 @@ impl Client {
 
     /// Has the lanes read whose requests may be late, and closes the sockets whose time is over.
     pub(super) fn run_lane_timers(&mut self) {
-        if self.lanes.next_check.0 > self.now {
+        if *self.lanes.next_check > self.now {
             return;
         }
-        self.lanes.next_check.0 = Moment::NEVER;
+        *self.lanes.next_check = Moment::NEVER;
         self.close_overdue_sockets(self.now);
         for connection in self.lanes.open.keys().copied().collect::<Vec<_>>() {
             let needs_responses = self.needs_responses();
             let Some(open) = self.lanes.open.get_mut(&connection) else { continue };
-            if open.plan_check(&self.lanes.limits.0, needs_responses, self.now) > self.now {
+            if open.plan_check(&self.lanes.limits, needs_responses, self.now) > self.now {
                 self.settle_lane(connection);
             } else if open.lane.is_busy() {
                 // The response may be there, so nothing times out before the lane was read.
@@ -328,10 +328,10 @@ impl Lanes {
         self.ready.sort_unstable_by_key(|(.., connection)| std::cmp::Reverse(*connection));
         let connecting = self.connecting.values().map(|connecting| connecting.deadline);
         let open = self.open.values_mut().filter(|open| open.loan == Loan::None).map(|open| {
-            open.times.0.timeout_at = open.lane.poll_timeout();
-            open.times.0.timeout_at
+            open.times.timeout_at = open.lane.poll_timeout();
+            open.times.timeout_at
         });
         let all = connecting.chain(open).chain(self.retired.values().copied());
-        self.next_check.0 = all.fold(Moment::NEVER, Moment::min);
+        *self.next_check = all.fold(Moment::NEVER, Moment::min);
     }
 }
