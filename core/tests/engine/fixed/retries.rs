@@ -24,9 +24,9 @@ fn failing_once(
     let instead = Mutex::new(Some(instead));
     let port = proxy::start(vec![stage.server.port()], move |words| {
         let is_meant = words[0].starts_with(b"EVAL") && words.contains(&action.into());
-        let Some(instead) = instead.lock().unwrap().take_if(|_| is_meant) else {
-            return Action::Pass(0);
-        };
+        // If `instead` is slow, the client retries on a new connection. The guard holds that back.
+        let mut guard = instead.lock().unwrap();
+        let Some(instead) = guard.take_if(|_| is_meant) else { return Action::Pass(0) };
         instead(redis::Cmd::new().arg(&*words));
         Action::Refuse("upstream failure")
     });
