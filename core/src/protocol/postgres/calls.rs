@@ -12,6 +12,7 @@ use super::statements::{Call, CommandBuilder};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::MAX_TTL;
+use crate::base::sync::Mutex;
 use crate::protocol::release::Tries;
 use crate::protocol::tasks::{InFlight, InFlightGuard, now, sleep, spawn, withdraw};
 use crate::protocol::withdrawal::Withdrawal;
@@ -19,6 +20,8 @@ use crate::protocol::{Answer, Claim, Released, Response, SetAnswer};
 
 /// The timeout of a background call, unless the response timeout is longer.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a call of `use()`, the server is ready for at least this long.
+const READY_TIME: Duration = Duration::from_secs(30);
 /// After each `tidy()` call, the cleanup pauses for this many times as long as the call took.
 const TIDY_PAUSE_FACTOR: u32 = 3;
 
@@ -37,6 +40,8 @@ pub(super) struct PostgresService {
     /// Whether an acquire was sent. The first one asks whether the cleanup is due: `use()` says so
     /// to only one client in a minute, and short-lived clients make just one `tidy()` call each.
     has_attempted: AtomicBool,
+    /// Until when the server is expected to be ready, and up to which TTL in ms.
+    readiness: Mutex<(Moment, u64)>,
 }
 
 impl PostgresService {
@@ -50,6 +55,7 @@ impl PostgresService {
             background: InFlight::default(),
             is_tidying: AtomicBool::new(false),
             has_attempted: AtomicBool::new(false),
+            readiness: Mutex::new((Moment::PAST, 0)),
         }
     }
 
@@ -118,6 +124,26 @@ impl PostgresService {
         Ok(())
     }
 
+    /// Sends `use()` ahead of an acquire if the server may have been idle. The reply `unready` would
+    /// cost each call of a burst two more round trips.
+    fn record_ttl_ahead(self: &Arc<Self>, claim: &Claim, deadline: Moment) {
+        let leases = claim.with_followers().filter(|claim| claim.ttl() <= MAX_TTL);
+        let ttl_ms = leases.map(|claim| claim.ttl_ms).max().unwrap_or(0);
+        let mut readiness = self.readiness.lock();
+        let (until, longest) = *readiness;
+        if now() < until && ttl_ms <= longest {
+            return;
+        }
+        *readiness = (now() + READY_TIME, ttl_ms.max(longest));
+        let mut recording = self.main.send(Call::record_ttl(ttl_ms), deadline);
+        let service = self.clone();
+        spawn(async move {
+            if recording.outcome().await.is_ok_and(|is_due| is_due.text() == "t") {
+                service.tidy();
+            }
+        });
+    }
+
     /// Returns the deadline for a background call.
     fn background_deadline(&self) -> Moment {
         now() + BACKGROUND_TIMEOUT.max(self.context.response_timeout)
@@ -159,6 +185,7 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Response> {
         let sent = now();
+        self.record_ttl_ahead(claim, deadline);
         loop {
             let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
             let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);

@@ -44,6 +44,16 @@ fn a_direct_connection_prepares_the_statement() {
     assert!(stage.server.log().contains("execute acquire_set:"), "{}", stage.server.log());
 }
 
+#[test]
+fn the_first_acquire_on_an_idle_server_is_sent_once() {
+    let stage = Stage::new();
+    drop(stage.client());
+    stage.session().run("ALTER DATABASE postgres SET log_statement = 'all'");
+    let client = connect(&stage.server.url()).unwrap();
+    release(&set(&client, "a b").acquire().unwrap());
+    assert_eq!(stage.server.log().matches("WITH RECURSIVE walk").count(), 1);
+}
+
 /// Makes a single attempt at the locks `a` and `b`, always with the same tokens.
 fn attempt(session: &mut Session, ttls: &str) -> String {
     let sql = include_str!("../../../src/protocol/postgres/sql/acquire_set.sql");
