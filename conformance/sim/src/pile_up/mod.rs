@@ -275,7 +275,7 @@ impl PileUp {
         self.has_overflowed |= error.to_string().contains("could not be sent in time");
         match call.wish {
             Some(Wish::Impatient { timeout: Some(_), .. }) => {
-                self.note_failure(call.lock, call.wish)
+                self.note_failure(call.lock, call.wish);
             }
             Some(Wish::Try(within)) if error.is_retryable() && self.late_tries <= FIRST_WINDOW => {
                 if self.io.now > call.since + within + ms(20)

@@ -178,7 +178,7 @@ fn a_refusal_is_reported_until_the_server_serves_an_attempt() {
     }
 }
 
-/// A server that sends one reply every 20 ms. Of a set, it grants only the first lock.
+/// A server that sends one reply every 10 ms. Of a set, it grants only the first lock.
 #[derive(Default)]
 struct SlowServer {
     time: Duration,
@@ -212,7 +212,7 @@ impl SlowServer {
                 grant(token)
             }
         }));
-        self.time += Duration::from_millis(20);
+        self.time += Duration::from_millis(10);
         assert!(self.time.as_secs() < 15, "the awaited event does not come");
         if let Some((connection, reply)) = self.unsent.pop_front() {
             client.received(connection, reply.as_bytes(), START + self.time);
@@ -238,7 +238,7 @@ fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
     let mut client = crowd(50, None);
     let mut server = SlowServer::default();
     server.run_until(&mut client, |event| matches!(event, Event::Acquired { call: 50, .. }));
-    // The server needs longer for the first window of these calls than a close waits for a reply.
+    // The first window of these calls and their cancels take longer than a close waits for a reply.
     server.time += Duration::from_secs(1);
     let now = START + server.time;
     (51..1000).for_each(|call| client.acquire(call, &lock(&client, call), None, now));

@@ -45,7 +45,7 @@ pub(super) struct Window {
     pub(super) sizes: Sizes,
     size: usize,
     size_expires: Moment,
-    /// Whether the window has shrunk since it was last forgotten. The server's limit is then known.
+    /// Whether the window has shrunk since the server was last idle. Its limit is then known.
     has_shrunk: bool,
     /// How long a response takes with few requests ahead of it.
     round_trip: Duration,
@@ -75,6 +75,12 @@ impl Window {
 
     pub(super) fn size(&self, now: Moment) -> usize {
         if now < self.size_expires { self.size } else { self.sizes.initial }
+    }
+
+    /// Undoes the shrinking, as the server has caught up.
+    pub(super) fn rest(&mut self) {
+        self.size = self.size.max(self.sizes.initial);
+        self.has_shrunk = false;
     }
 
     /// Undoes the growth, as the server may have been replaced by a slower one.
@@ -207,10 +213,10 @@ mod tests {
         let mut window = Window::new(Sizes::default());
         size_after(&mut window, 1, 20, 100_000);
         window.note_timeout(100, Duration::from_secs(1), START);
-        for (rest, size) in [(0, 50), (1, MAX_LEAP)] {
-            let now = START + Duration::from_secs(rest);
-            (0..=RATE_SAMPLE).for_each(|_| window.leap(1, 50, 5000, now));
-            assert_eq!(window.size(now), size);
+        for size in [50, MAX_LEAP] {
+            (0..=RATE_SAMPLE).for_each(|_| window.leap(1, 50, 5000, START));
+            assert_eq!(window.size(START), size);
+            window.rest();
         }
     }
 
