@@ -42,13 +42,13 @@ pub(crate) fn parse_password_file(
         )
     })?;
     let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if text.is_empty() {
+    if text.is_empty() || text.contains('\n') && text.trim().is_empty() {
         return Err(failed("is empty".to_owned(), "write the password into the file"));
     }
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     // A file's only line is the password, even if it consists of spaces.
     let password = lines.next().unwrap_or(text);
-    if lines.next().is_some() || password.contains('\n') {
+    if lines.next().is_some() {
         return Err(failed("has several lines".to_owned(), "give a file with only the password"));
     }
     Ok(password.to_owned())
@@ -86,6 +86,7 @@ mod tests {
             assert_eq!(read(bytes.as_bytes()).unwrap(), " p ", "{bytes:?}");
         }
         assert_eq!(read(b"  \n").unwrap(), "  ");
+        assert!(read(b" \n \n").unwrap_err().to_string().contains("is empty"));
     }
 
     #[test]
