@@ -35,6 +35,7 @@ pub(crate) enum Address {
 
 /// A parsed Redis URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent parameters")]
 pub(crate) struct RedisUrl {
     pub(crate) address: Address,
     pub(crate) db: u32,
@@ -237,7 +238,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         resp2: false,
         tls: TlsOptions::default(),
         is_unchecked: false,
-        is_password_optional: false,
+        is_password_optional: query.split('&').any(|pair| pair == OPTIONAL_PASSWORD),
     };
     let (path_group, path_db) = match scheme.kind {
         Kind::Unix => (None, None),
@@ -440,11 +441,7 @@ fn parse_query(
     values: &mut UrlValues,
 ) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        if pair == OPTIONAL_PASSWORD {
-            parsed.is_password_optional = true;
-            continue;
-        }
+    for pair in query.split('&').filter(|pair| !matches!(*pair, "" | OPTIONAL_PASSWORD)) {
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (written, value) = (value, decode(value)?);
         let name = match parameters::read(given, &value)? {

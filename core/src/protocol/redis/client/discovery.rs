@@ -375,10 +375,8 @@ impl RunningQuery {
             {
                 Ok(self.first_command())
             }
-            Awaiting::OwnLogin => match reply {
-                Reply::Error(error) => {
-                    Err(errors::from_sentinel(&sentinel::Name(&self.host), &error))
-                }
+            Awaiting::OwnLogin => match &reply {
+                Reply::Error(why) => Err(errors::from_sentinel(&sentinel::Name(&self.host), why)),
                 _ => Ok(self.first_command()),
             },
             Awaiting::Login => {
