@@ -18,14 +18,21 @@ export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | 
 /**
  * Calls a function every `ms`, and at the exit of this thread. It does not keep the thread alive.
  *
+ * @param beforeLast Runs before the call at the exit, unless another exit handler follows.
  * @returns A function that ends the calls.
  * @internal
  */
-export function repeat(call: () => void, ms: number): () => void {
+export function repeat(call: () => void, ms: number, beforeLast: () => void): () => void {
     const timer = emptyContext.runInAsyncScope(() => setInterval(call, ms).unref());
-    process.on("exit", call);
+    const atExit = () => {
+        if (process.listeners("exit").at(-1) === atExit) {
+            beforeLast();
+        }
+        call();
+    };
+    process.on("exit", atExit);
     return () => {
         clearInterval(timer);
-        process.off("exit", call);
+        process.off("exit", atExit);
     };
 }

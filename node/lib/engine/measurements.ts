@@ -9,6 +9,7 @@ import { InvalidArgumentError } from "../base/error.js";
 import type { Instrument, Series } from "../base/series.js";
 import type { Meter } from "../native.js";
 import { warnOfObserverError } from "./log.js";
+import { port } from "./port.js";
 
 export type { Instrument, Series };
 
@@ -43,7 +44,8 @@ export function subscribe(listener: Listener): () => void {
         throw new InvalidArgumentError("subscribe() takes a function: measurements.subscribe((series) => …)");
     }
     const subscriber = { listener, hasFailed: false };
-    collector ??= { meter: native.Meter.start(), end: repeat(flush, FLUSH_INTERVAL_MS) };
+    // The clients are closed before the last flush, so that it counts the leases that the exit ends.
+    collector ??= { meter: native.Meter.start(), end: repeat(flush, FLUSH_INTERVAL_MS, () => port.end()) };
     subscribers.add(subscriber);
     return () => {
         if (subscribers.has(subscriber)) {
