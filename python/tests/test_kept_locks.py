@@ -32,12 +32,13 @@ class Wait:
         self.wanted, self.is_down = {"a"}, False
         self.awaited: int | None = 0
         self.next_lookup_time = 0.0
+        self.fence = 1
 
     def inspect(self, lock: fencelock.Lock) -> fencelock.Inspection:
         if self.is_down:
             raise fencelock.UnavailableError
         self.now, self.next_lookup_time = self.now + self.next_lookup_time, 0
-        holder = fencelock.Holder(self.holder, self.holder == "foreign", 1, 1, 1, "")
+        holder = fencelock.Holder(self.holder, self.holder == "foreign", self.fence, 1, 1, "")
         return fencelock.Inspection(lock.name, holder, int(lock.name in self.wanted))
 
     def begin(self, timeout: float | None = None) -> None:
@@ -104,6 +105,15 @@ def test_one_slow_lookup_is_no_stall(wait: Wait, slow_at: int) -> None:
     wait.until(slow_at)
     with pytest.raises(fencelock.WouldDeadlockError):
         wait.until(31)
+
+
+def test_holders_that_choose_one_token_are_a_moving_queue(wait: Wait) -> None:
+    lease = keep(wait.client)
+    wait.begin()
+    for second in range(5, 60, 5):
+        wait.until(second)
+        wait.fence += 1
+    assert lease.is_held()
 
 
 def test_a_call_that_has_its_grant_is_not_stalled(wait: Wait) -> None:

@@ -61,8 +61,9 @@ class StallWatch:
         self._stall_time = STALL_TIME if limit is None else min(STALL_TIME, STALL_SHARE * limit)
         self.interval = min(LOOKUP_INTERVAL, self._stall_time / 4)
         self._has_warned = False
-        # The holders at the last lookup, each as its lock's position and its id, and since when.
-        self._holders: set[tuple[int, str]] | None = None
+        # The holders at the last lookup, as their lock's position, id and fence, and since when.
+        # Successive holders have one id if they choose the same token.
+        self._holders: set[tuple[int, str, int | None]] | None = None
         self._since = 0.0
 
     def check(self) -> float:
@@ -93,7 +94,7 @@ class StallWatch:
         The server may have looked at any moment of a slow lookup. So that time counts from the end
         of one lookup to the start of a later one.
         """
-        holders = {(position, holder.id) for holder in inspection.holders}
+        holders = {(position, holder.id, holder.fence) for holder in inspection.holders}
         if self._holders is None:
             # The wait had lasted for an interval before the first lookup.
             self._since = monotonic() - self.interval
