@@ -404,6 +404,12 @@ def test_a_wrapper_that_only_forwards_is_accepted(
     asyncio.run(main())
 
 
+def test_an_unused_password_is_accepted(own_server: Server, name: str) -> None:
+    url = own_server.url.replace("://", "://:unused@")
+    with redis.Redis.from_url(url, protocol=3) as raw, UNTYPED(raw, name, timeout=600):
+        assert raw.exists(name)
+
+
 def test_a_wrapper_that_changes_keys_is_refused(url: str, raw: Any, name: str) -> None:
     def set_for_tenant(_self: object, key: str, *args: Any, **options: Any) -> Any:
         return raw.set(f"tenant:{key}", *args, **options)
@@ -463,6 +469,7 @@ def test_a_refusal_has_the_librarys_class_and_is_a_connection_error(
                 await done(theirs.lock("a").acquire())
             with pytest.raises(old.type) as new:
                 await done(drop_in_of(library)(theirs, "a").acquire(blocking=False))
+        assert setting != "maxmemory" or str(new.value).startswith(str(old.value))
         copy = pickle.loads(pickle.dumps(new.value))
         assert (type(copy), str(copy)) == (new.type, str(new.value))
         assert isinstance(copy, exceptions.ConnectionError)

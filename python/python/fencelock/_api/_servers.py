@@ -54,16 +54,22 @@ def server_of(client: object) -> Server:
     return cached[1]
 
 
-def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
-    """Returns the process-wide lazy client for a server. The first call creates it."""
+def shared_client(
+    client_class: type[ClientT], server: Server, *, is_password_optional: bool = False
+) -> ClientT:
+    """Returns the process-wide lazy client for a server. The first call creates it.
+
+    With `is_password_optional`, it accepts a Redis without a password, as redis-py does by RESP3.
+    """
     clients: dict[Any, ClientT] = _clients
     key: object = client_class, server
     if server.provider is not None:
         clients, key = _provider_clients.setdefault(server, {}), client_class
     client = clients.get(key)
     if client is None:
-        created = client_class._open(
-            server.url, tls=server.tls, lazy=True, provider=server.provider
-        )
+        url = server.url
+        if is_password_optional:
+            url += ("&" if "?" in url else "?") + "_optional_password"
+        created = client_class._open(url, tls=server.tls, lazy=True, provider=server.provider)
         client = clients.setdefault(key, created)
     return client

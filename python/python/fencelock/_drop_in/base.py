@@ -15,7 +15,7 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._drop_in.refusals import make_refusal
+from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
 from fencelock._redis._clients import (
     find_replaced_command,
     is_fake,
@@ -181,7 +181,8 @@ class DropInBase(Generic[ClientT]):
         # `connect` refuses a client with its own `execute_command`, while an acquire probes it.
         source = source_of(self._library_client)
         try:
-            return _servers.shared_client(self._client_class, _servers.server_of(source))
+            server = _servers.server_of(source)
+            return _servers.shared_client(self._client_class, server, is_password_optional=True)
         except InvalidArgumentError as error:
             raise self._invalid_argument(
                 f"{error}. For a client of fencelock, write lock_class=functools.partial(Lock, "
@@ -226,7 +227,8 @@ class DropInBase(Generic[ClientT]):
             # Only the release of a lease fails so. An action by token has a result instead.
             return self._not_owned_error("release", str(error))
         if error._outage_code is not None:
-            return make_refusal(self._library, error._outage_code, str(error))
+            text = OOM_TEXT + str(error) if error._outage_code == "OOM" else str(error)
+            return make_refusal(self._library, error._outage_code, text)
         if error.detail == "no_permission":
             return self._library_error("NoPermissionError", str(error))
         return self._library_error(_ERRORS.get(error.kind, "ResponseError"), str(error))

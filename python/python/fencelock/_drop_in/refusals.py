@@ -6,6 +6,9 @@ import functools
 from importlib import import_module
 from typing import Final
 
+OOM_TEXT: Final = "command not allowed when used memory > 'maxmemory'. "
+"""The library's text for a full server, which comes before ours."""
+
 _CLASSES: Final = {
     "OOM": "OutOfMemoryError",
     "READONLY": "ReadOnlyError",
