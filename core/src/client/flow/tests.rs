@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::Sizes;
 use crate::base::error::Error;
 use crate::base::options::ClientOptions;
 use crate::base::test_cost::assert_linear;
@@ -230,7 +231,8 @@ fn a_set_that_holds_a_lock_passes_the_backlog() {
     (1..1000).for_each(|call| client.acquire(call, &lock(&client, call), None, START));
     let mut server = SlowServer::default();
     server.run_until(&mut client, |event| matches!(event, Event::Acquired { call: 1000, .. }));
-    assert!(server.holders.len() < 100, "{} calls went first", server.holders.len());
+    let granted = server.holders.len() - server.unsent.len();
+    assert!(granted <= Sizes::default().initial, "{granted} calls went first");
 }
 
 #[test]
