@@ -232,7 +232,8 @@ fn a_set_that_holds_a_lock_passes_the_backlog() {
     let mut server = SlowServer::default();
     server.run_until(&mut client, |event| matches!(event, Event::Acquired { call: 1000, .. }));
     let granted = server.holders.len() - server.unsent.len();
-    assert!(granted <= Sizes::default().initial, "{granted} calls went first");
+    // Only the calls in flight go first: a window, the uncounted calls, and the window's growth.
+    assert!(granted < 2 * Sizes::default().initial, "{granted} calls went first");
 }
 
 #[test]
