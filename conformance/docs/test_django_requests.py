@@ -45,11 +45,11 @@ def _simulate_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def tick_and_check(watch: _stalled_waits.StallWatch) -> float:
         clock.now += bool(clock.tick())
-        return check(watch)
+        check(watch)
+        return 0.01
 
     monkeypatch.setattr(_stalled_waits.StallWatch, "check", tick_and_check)
     monkeypatch.setattr(_stalled_waits, "monotonic", lambda: clock.now)
-    monkeypatch.setattr(_stalled_waits, "LOOKUP_INTERVAL", 0.01)
 
 
 @pytest.fixture(params=["redis_url", pytest.param("postgres_url", marks=pytest.mark.long)])
