@@ -30,7 +30,8 @@ export function instruments(): Instrument[] {
 
 /**
  * Calls a function with the measurements of all clients: every second, at each {@link flush}, and at the exit. Edge workers only have
- * `flush`. Leases and waits that began before the first subscription are not counted.
+ * `flush`. Leases and waits that began before the first subscription are not counted. If you add an exit handler after subscribing,
+ * the native module does not count the leases that the exit ends.
  *
  * Every subscriber of a thread receives all series. The native module measures the whole process, and only the thread with the oldest
  * subscription receives its series. With the WebAssembly module, each thread receives those of its own clients.
