@@ -30,6 +30,8 @@ pub struct Failure {
     pub retryable: bool,
     /// Whether the server may have executed the command.
     pub ambiguous: bool,
+    /// Whether Redis has refused the call because it is at its `maxmemory`.
+    pub is_server_full: bool,
     /// Why the lease was lost.
     pub loss: Option<LossReason>,
     /// What distinguishes the error from others of its kind.
@@ -52,6 +54,7 @@ impl From<Error> for Failure {
             lock: error.lock().map(ToOwned::to_owned),
             retryable: error.is_retryable(),
             ambiguous: error.is_ambiguous(),
+            is_server_full: error.outage_code() == Some("OOM"),
             loss: error.loss(),
             detail: error.detail(),
             inspection: error.inspection().cloned().map(Box::new),
@@ -68,6 +71,7 @@ impl Failure {
             lock: None,
             retryable: false,
             ambiguous: false,
+            is_server_full: false,
             loss: None,
             detail: None,
             inspection: None,
@@ -198,6 +202,22 @@ pub unsafe extern "C" fn fencelock_error_ambiguous(
     run_export("fencelock_error_ambiguous", std::ptr::null_mut(), || {
         let ambiguous = Out::new(ambiguous, "ambiguous")?;
         ambiguous.set(i32::from(handle::find::<ErrorState>(error)?.failure.ambiguous));
+        Ok(())
+    })
+}
+
+/// Whether Redis has refused the call because it is at its `maxmemory`: 1 or 0. Only Go's drop-ins
+/// need this, so the header leaves it out.
+///
+/// cbindgen:ignore
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_internal_error_server_full(
+    error: *const fencelock_error,
+    is_full: *mut i32,
+) -> i32 {
+    run_export("fencelock_internal_error_server_full", std::ptr::null_mut(), || {
+        let is_full = Out::new(is_full, "is_full")?;
+        is_full.set(i32::from(handle::find::<ErrorState>(error)?.failure.is_server_full));
         Ok(())
     })
 }

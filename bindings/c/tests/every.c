@@ -89,6 +89,9 @@ CALL(error_loss, handle, &out.number)
 CALL(error_detail, handle, &out.number)
 CALL(error_holder, handle, &out.inspection)
 CALL(error_free, handle)
+// The header leaves this export out.
+int32_t fencelock_internal_error_server_full(const fencelock_error *error, int32_t *is_full);
+CALL(internal_error_server_full, handle, &out.number)
 CALL(cancel_new, &out.cancel, where)
 CALL(cancel_fire, handle, where)
 CALL(cancel_free, handle)
@@ -252,6 +255,7 @@ static const struct export EXPORTS[] = {
     EXPORT(error_detail, ERROR, 0),
     EXPORT(error_holder, ERROR, 0),
     EXPORT(error_free, ERROR, 1),
+    EXPORT(internal_error_server_full, ERROR, 0),
     EXPORT(cancel_new, NONE, 0),
     EXPORT(cancel_fire, CANCEL, 0),
     EXPORT(cancel_free, CANCEL, 1),

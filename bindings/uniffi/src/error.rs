@@ -25,6 +25,9 @@ pub struct ErrorDetails {
     /// The lock's holder at a timeout.
     #[uniffi(default = None)]
     pub holder: Option<HolderDetails>,
+    /// Whether Redis has refused the call because it is at its `maxmemory`.
+    #[uniffi(default = false)]
+    pub server_full: bool,
 }
 
 /// The error of every exported call.
@@ -56,6 +59,7 @@ impl From<Failure> for ErrorDetails {
             retryable: failure.retryable,
             ambiguous: failure.ambiguous,
             holder: failure.inspection.and_then(|seen| seen.holder).map(HolderDetails::from),
+            server_full: failure.is_server_full,
         }
     }
 }

@@ -96,6 +96,7 @@ impl Records {
         let lock = error.lock().unwrap_or("");
         let loss = error.loss().map_or(0, |loss| loss as u32);
         let marks = u32::from(error.is_retryable()) + 2 * u32::from(error.is_ambiguous());
+        let marks = marks + 128 * u32::from(error.outage_code() == Some("OOM"));
         let more = marks + 4 * error.detail().map_or(0, |detail| detail as u32) + 256 * loss;
         let detail = error.kind().code().unsigned_abs();
         let number = f64::from(u32::try_from(lock.len()).unwrap_or(0));

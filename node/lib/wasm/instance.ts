@@ -211,7 +211,7 @@ export class Instance {
         const [from, length] = [view.getUint32(at + Field.TEXT, true), view.getUint32(at + Field.LENGTH, true)];
         const name = view.getFloat64(at + Field.NUMBER, true);
         const loss = more >>> 8;
-        const code = DETAILS[(more & 0xff) >>> 2];
+        const code = DETAILS[(more & 0x7f) >>> 2];
         return {
             number: detail,
             message: this.text(from, length - name),
@@ -220,6 +220,7 @@ export class Instance {
             ...(name === 0 ? {} : { lock: this.text(from + length - name, name) }),
             ...(loss === 0 ? {} : { reason: lossName(loss) }),
             ...(code === undefined ? {} : { detail: code }),
+            ...((more & 0x80) === 0 ? {} : { outageCode: "OOM" }),
         };
     }
 

@@ -260,6 +260,7 @@ private_constant :UniffiHandleMap
 
 
     RustBuffer.check_lower_OptionalTypeHolderDetails(v.holder)
+
   end
 
   def self.alloc_from_TypeErrorDetails(v)
@@ -727,7 +728,8 @@ class RustBufferStream
       loss: read_i32,
       retryable: read_bool,
       ambiguous: read_bool,
-      holder: read_OptionalTypeHolderDetails
+      holder: read_OptionalTypeHolderDetails,
+      server_full: read_bool
     )
   end
 
@@ -1069,6 +1071,7 @@ class RustBufferBuilder
     self.write_bool(v.retryable)
     self.write_bool(v.ambiguous)
     self.write_OptionalTypeHolderDetails(v.holder)
+    self.write_bool(v.server_full)
   end
 
   # The Record type HolderDetails.
@@ -1991,9 +1994,9 @@ end
 
   # Record type ErrorDetails
 class ErrorDetails
-  attr_reader :code, :reason, :lock, :loss, :retryable, :ambiguous, :holder
+  attr_reader :code, :reason, :lock, :loss, :retryable, :ambiguous, :holder, :server_full
 
-  def initialize(code:, reason:, lock:, loss:, retryable:, ambiguous:, holder: nil)
+  def initialize(code:, reason:, lock:, loss:, retryable:, ambiguous:, holder: nil, server_full: false)
     @code = code
     @reason = reason
     @lock = lock
@@ -2001,6 +2004,7 @@ class ErrorDetails
     @retryable = retryable
     @ambiguous = ambiguous
     @holder = holder
+    @server_full = server_full
   end
 
   def ==(other)
@@ -2023,6 +2027,9 @@ class ErrorDetails
       return false
     end
     if @holder != other.holder
+      return false
+    end
+    if @server_full != other.server_full
       return false
     end
 

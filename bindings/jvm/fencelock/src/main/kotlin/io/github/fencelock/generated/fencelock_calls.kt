@@ -1407,6 +1407,11 @@ data class ErrorDetails (
      * The lock's holder at a timeout.
      */
     val `holder`: HolderDetails? = null
+    ,
+    /**
+     * Whether Redis has refused the call because it is at its `maxmemory`.
+     */
+    val `serverFull`: kotlin.Boolean = false
 
 ){
 
@@ -1430,6 +1435,7 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterBoolean.read(buf),
             FfiConverterBoolean.read(buf),
             FfiConverterOptionalTypeHolderDetails.read(buf),
+            FfiConverterBoolean.read(buf),
         )
     }
 
@@ -1440,7 +1446,8 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterInt.allocationSize(value.`loss`) +
             FfiConverterBoolean.allocationSize(value.`retryable`) +
             FfiConverterBoolean.allocationSize(value.`ambiguous`) +
-            FfiConverterOptionalTypeHolderDetails.allocationSize(value.`holder`)
+            FfiConverterOptionalTypeHolderDetails.allocationSize(value.`holder`) +
+            FfiConverterBoolean.allocationSize(value.`serverFull`)
     )
 
     override fun write(value: ErrorDetails, buf: ByteBuffer) {
@@ -1451,6 +1458,7 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
             FfiConverterBoolean.write(value.`retryable`, buf)
             FfiConverterBoolean.write(value.`ambiguous`, buf)
             FfiConverterOptionalTypeHolderDetails.write(value.`holder`, buf)
+            FfiConverterBoolean.write(value.`serverFull`, buf)
     }
 }
 
