@@ -77,6 +77,10 @@ impl Window {
         if now < self.size_expires { self.size } else { self.sizes.initial }
     }
 
+    fn has_shrunk(&self, now: Moment) -> bool {
+        self.has_shrunk && now < self.size_expires
+    }
+
     /// Undoes the shrinking, as the server has caught up.
     pub(super) fn rest(&mut self) {
         self.size = self.size.max(self.sizes.initial);
@@ -136,8 +140,7 @@ impl Window {
         // The grants just served will need room for their releases.
         let wanted = (wanted + served).min(MAX_LEAP);
         let size = scale(cost.max(RATE_SAMPLE), time, self.target()).min(safe).min(wanted);
-        let is_prompt =
-            self.latency < self.target() && !(self.has_shrunk && now < self.size_expires);
+        let is_prompt = self.latency < self.target() && !self.has_shrunk(now);
         if size > self.size(now) && is_prompt && !is_active(PlantedBug::NoLeap) {
             self.resize(size, now);
         }
@@ -152,7 +155,7 @@ impl Window {
     }
 
     fn resize(&mut self, size: usize, now: Moment) {
-        self.has_shrunk = size < self.size(now) || self.has_shrunk && now < self.size_expires;
+        self.has_shrunk = size < self.size(now) || self.has_shrunk(now);
         self.size = size.clamp(self.sizes.min, self.sizes.max);
         self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
     }

@@ -127,8 +127,7 @@ impl PostgresService {
     /// Sends `use()` ahead of an acquire if the server may have been idle. The reply `unready` would
     /// cost each call of a burst two more round trips.
     fn record_ttl_ahead(self: &Arc<Self>, claim: &Claim, deadline: Moment) {
-        let leases = claim.with_followers().filter(|claim| claim.ttl() <= MAX_TTL);
-        let ttl_ms = leases.map(|claim| claim.ttl_ms).max().unwrap_or(0);
+        let ttl_ms = longest_ttl(claim.with_followers());
         let mut readiness = self.readiness.lock();
         let (until, longest) = *readiness;
         if now() < until && ttl_ms <= longest {
@@ -274,7 +273,9 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Vec<Answer>> {
         let (sent, poll) = (now(), || self.commands.poll(claims));
-        let reply = self.lease_call(&self.main, poll, longest_ttl(claims), deadline).await;
+        let reply = self
+            .lease_call(&self.main, poll, longest_ttl(claims.iter().map(Arc::as_ref)), deadline)
+            .await;
         let reply = reply.map_err(Failure::into_error)?;
         if reply.text().split(',').count() != claims.len() {
             return Err(unparsable_reply("poll"));
@@ -335,13 +336,8 @@ fn has_time_for_retry(deadline: Moment) -> bool {
 }
 
 /// Returns the longest TTL in ms, ignoring the claims of done markers.
-pub(super) fn longest_ttl(claims: &[Arc<Claim>]) -> u64 {
-    claims
-        .iter()
-        .filter(|claim| claim.ttl() <= MAX_TTL)
-        .map(|claim| claim.ttl_ms)
-        .max()
-        .unwrap_or(0)
+pub(super) fn longest_ttl<'a>(claims: impl Iterator<Item = &'a Claim>) -> u64 {
+    claims.filter(|claim| claim.ttl() <= MAX_TTL).map(|claim| claim.ttl_ms).max().unwrap_or(0)
 }
 
 /// An acquire in flight. If it is dropped before its outcome, a cancel follows on the same link.

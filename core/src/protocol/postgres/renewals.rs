@@ -65,7 +65,7 @@ impl PostgresService {
             self.lease_call(
                 link,
                 move || self.commands.extend(claims, fences, skip),
-                longest_ttl(claims),
+                longest_ttl(claims.iter().map(Arc::as_ref)),
                 deadline,
             )
         };
