@@ -181,6 +181,17 @@ for (const [name, original, dropIn, open] of [
     });
 }
 
+test("a release stays behind an acquire that waits in a backlog", async (t) => {
+    const { default: Redlock }: typeof Five = require("fencelock/redlock");
+    const redis = new Redis(server.url, { keyPrefix: "backlog:" });
+    t.after(() => redis.disconnect());
+    const redlock = new Redlock([redis], { retryCount: 0 });
+    const held = await redlock.acquire(["a"], UNIT);
+    const crowd = Array.from({ length: 300 }, (_, at) => redlock.acquire([`other-${at}`], UNIT));
+    const refused = assert.rejects(redlock.acquire(["a"], UNIT), { name: "ExecutionError" });
+    await Promise.all([held.release(), refused, ...crowd]);
+});
+
 test("a call at the moment when the connection opens stays behind those that waited for it", async () => {
     for (let round = 0; round < 10; round++) {
         reportProgress();

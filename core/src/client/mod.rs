@@ -191,7 +191,7 @@ impl Client {
         (self.now, self.needs_poll) = (now, true);
         match &input {
             Input::Broken(id, _) => _ = self.postponed_resets.remove(id),
-            Input::Received(..) => self.flow.heard_at = Some(now),
+            Input::Received(..) => self.note_heard(),
             _ => {}
         }
         self.protocol.handle(input, now);

@@ -179,7 +179,7 @@ fn a_refusal_is_reported_until_the_server_serves_an_attempt() {
     }
 }
 
-/// A server that sends one reply every 10 ms. Of a set, it grants only the first lock.
+/// A server that sends one reply every 20 ms. Of a set, it grants only the first lock.
 #[derive(Default)]
 struct SlowServer {
     time: Duration,
@@ -213,7 +213,7 @@ impl SlowServer {
                 grant(token)
             }
         }));
-        self.time += Duration::from_millis(10);
+        self.time += Duration::from_millis(20);
         assert!(self.time.as_secs() < 15, "the awaited event does not come");
         if let Some((connection, reply)) = self.unsent.pop_front() {
             client.received(connection, reply.as_bytes(), START + self.time);

@@ -12,6 +12,7 @@ use crate::base::ids::{CallId, LeaseId, ListenerId, LoopId};
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::base::sync::Mutex;
 use crate::base::token::Token;
+use crate::client::flow::Sizes;
 use crate::client::{
     AcquireParams, Client, Command, Lock, LockDefaults, Outcome, Output, Route, Settings,
     TokenRequest, Tokens,
@@ -472,4 +473,60 @@ fn a_call_keeps_its_time_limit_behind_one_without_a_response() {
     let call = test.start(Command::Acquire(&lock, params), LOOP);
     let has_failed = |output: &Output| matches!(output, Output::Ended(of, Err(_)) if *of == call);
     assert!(test.advance(100).iter().any(has_failed));
+}
+
+const BUSY: Response = Response::Attempt(Answer::Busy { retry_at: Moment::NEVER });
+
+/// Returns the client of a drop-in, whose window has room for one request.
+fn with_small_window() -> Test {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    test.client.flow.sizes = Sizes { uncounted: 0, min: 1, initial: 1, max: 1 };
+    test.client.order.serves_drop_in = true;
+    test
+}
+
+fn try_acquire(test: &mut Test, name: &str) {
+    let lock = Arc::new(Lock::single(name.into(), LockOptions::default()));
+    let params = AcquireParams::new(WaitLimit::Once(Duration::from_secs(1)), true, test.now);
+    test.start(Command::Acquire(&lock, params), LOOP);
+}
+
+#[test]
+fn a_release_follows_a_single_attempt_at_its_lock_out_of_the_backlog() {
+    let mut test = with_small_window();
+    ["b", "c", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    release_by_token(&mut test);
+    let shared = test.shared();
+    assert!(matches!(&shared[..], [Request::Attempt { claim, .. }] if &*claim.name == "a"));
+}
+
+#[test]
+fn a_release_passes_a_waiter_in_the_backlog() {
+    let mut test = with_small_window();
+    try_acquire(&mut test, "b");
+    test.acquire(LOOP);
+    release_by_token(&mut test);
+    assert!(matches!(test.shared()[..], [Request::Release { .. }]));
+}
+
+#[test]
+fn a_release_takes_no_lane_behind_an_attempt_from_the_backlog() {
+    let mut test = with_small_window();
+    ["b", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    test.respond(BUSY);
+    assert_eq!(test.shared().len(), 1);
+    release_by_token(&mut test);
+    assert!(matches!(test.shared()[..], [Request::Attempt { .. }, Request::Release { .. }]));
+}
+
+#[test]
+fn a_call_enters_no_backlog_behind_one_on_a_lane() {
+    let mut test = with_small_window();
+    ["a", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    release_by_token(&mut test);
+    assert!(test.shared().is_empty());
+    test.respond(BUSY);
+    test.outputs();
+    assert!(matches!(test.respond(BUSY), Request::Attempt { .. }));
+    assert!(matches!(test.respond(Response::Released(Released::NotHeld)), Request::Release { .. }));
 }
