@@ -20,6 +20,7 @@ import {
     HANG_LIMIT,
     LONG_TTL,
     LONG_WAIT,
+    PATIENT,
     RENEWED_TTL,
     run,
     serve,
@@ -256,6 +257,56 @@ for (const [ending, code, status] of [
         assert.deepEqual([left, result.code, result.output], [[], status, "ends\n"], result.errors);
     });
 }
+
+/** Programs that call `end` as they end, and then kill themselves. */
+const SELF_KILLING = {
+    "an exit handler": 'process.on("exit", () => { end(); process.kill(process.pid, "SIGKILL"); }); process.exit();',
+    // The package signal-exit does this.
+    "a signal's listener": `process.once("SIGTERM", () => { end(); process.kill(process.pid, "SIGTERM"); });
+        process.kill(process.pid, "SIGTERM");`,
+};
+
+const DROP_IN_IMPORTS = `import { connect } from "fencelock";
+    import { MultiSemaphore, Mutex } from "fencelock/redis-semaphore";
+    import Redlock, { Lock } from "fencelock/redlock";
+    import Redlock4 from "fencelock/redlock4";
+    import { Redis } from "ioredis";
+    const ttl = ${LONG_TTL}, redis = new Redis(process.env.FENCELOCK_URL);`;
+
+for (const [handler, code] of Object.entries(SELF_KILLING)) {
+    test(`a release is delivered although ${handler} then kills the process`, async (t) => {
+        const redis = new Redis(server.url);
+        t.after(() => redis.disconnect());
+        for (const [what, take] of Object.entries(RELEASED_AT_EXIT)) {
+            const name = `killed by ${handler}`;
+            const program = `${DROP_IN_IMPORTS} ${take.replaceAll("NAME", name)} const end = release; ${code}`;
+            const { signal, errors } = await run(server.url, program);
+            assert.notEqual(signal, null, errors);
+            await eventually(async () => (await redis.keys(`*${name}`)).length === 0, `the release of ${what}`);
+        }
+    });
+}
+
+test("releases in a signal's listener don't block for a frozen server, and settle when it is back", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    // A second of blocking for each release would outlast the hang limit.
+    const program = `import { connect } from "fencelock";
+        const client = await connect(undefined, ${JSON.stringify(PATIENT)}), leases = [];
+        for (let at = 0; at < 100; at++) leases.push(await client.lock("frozen" + at, { ttl: ${LONG_TTL} }).acquire());
+        const alive = setInterval(() => undefined, 1000);
+        process.once("SIGTERM", async () => {
+            const first = leases.pop().release();
+            process.kill(${own.process.pid}, "SIGSTOP");
+            const others = leases.map((lease) => lease.release());
+            process.kill(${own.process.pid}, "SIGCONT");
+            console.log((await Promise.all([first, ...others])).length);
+            clearInterval(alive);
+        });
+        process.kill(process.pid, "SIGTERM");`;
+    const { code, output, errors } = await run(own.url, program);
+    assert.deepEqual([code, output], [0, "100\n"], errors);
+});
 
 test("a password that the server does not need causes a warning, and a wrong one an error", async (t) => {
     const own = await startServer();
