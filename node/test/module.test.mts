@@ -15,6 +15,7 @@ import {
     run,
     serve,
     server,
+    startServer,
 } from "./server.mjs";
 
 serve();
@@ -40,6 +41,21 @@ test("a trap in the module ends every call and every lease, and the next call wo
     const { output, errors, code } = await run(server.url, program);
     assert.equal(output, "InternalError false expired\ntrue\n", errors);
     assert.equal(code, 0);
+});
+
+test("a full server causes the Redis client's class of error in a drop-in", async (t) => {
+    const own = await startServer("--maxmemory", "1");
+    t.after(own.stop);
+    const program = `${BEGIN}
+        const { Redis, ReplyError } = inside("ioredis");
+        const { Mutex } = await import("fencelock/redis-semaphore");
+        const redis = new Redis(${JSON.stringify(own.url)}, { enableOfflineQueue: false });
+        await new Promise((resolve) => redis.once("ready", resolve));
+        const error = await new Mutex(redis, "a", { acquireAttemptsLimit: 1 }).acquire().catch((error) => error);
+        console.log(error instanceof ReplyError, error.kind, error.detail, error.message.slice(0, 3));
+        redis.disconnect();`;
+    const { output, errors } = await run(own.url, program);
+    assert.equal(output, "true unavailable undefined OOM\n", errors);
 });
 
 test("the exports that take a lock's options by position still work, for hosts of earlier modules", async () => {
