@@ -2,6 +2,7 @@ package fencelock
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"time"
 
@@ -46,4 +47,8 @@ func init() {
 		}}
 	}
 	dropin.Invalid = invalidArgument
+	dropin.IsOfFullServer = func(err error) bool {
+		var ours *Error
+		return errors.As(err, &ours) && ours.isServerFull
+	}
 }

@@ -107,6 +107,8 @@ type Error struct {
 	causes  []error
 	// isBusy is true if a single attempt found the lock taken, which TryLock doesn't report as an error.
 	isBusy bool
+	// isServerFull is true if Redis has refused the call because it is at its maxmemory.
+	isServerFull bool
 	// measuredCode is the code under which the engine counted a failed acquire, or 0. It differs from Code if a context's
 	// deadline turned a cancellation into a timeout.
 	measuredCode int
@@ -129,14 +131,15 @@ func publicError(err error) error {
 		return err
 	}
 	e := &Error{
-		Kind:      kinds[failure.Code],
-		Code:      failure.Code,
-		Message:   failure.Message,
-		Lock:      failure.Lock,
-		Loss:      LossReason(failure.Loss),
-		Retryable: failure.Retryable,
-		Ambiguous: failure.Ambiguous,
-		Holder:    (*Holder)(failure.Holder),
+		Kind:         kinds[failure.Code],
+		Code:         failure.Code,
+		Message:      failure.Message,
+		Lock:         failure.Lock,
+		Loss:         LossReason(failure.Loss),
+		Retryable:    failure.Retryable,
+		Ambiguous:    failure.Ambiguous,
+		Holder:       (*Holder)(failure.Holder),
+		isServerFull: failure.IsServerFull,
 	}
 	if e.Kind == ErrTimeout {
 		e.causes = []error{context.DeadlineExceeded}

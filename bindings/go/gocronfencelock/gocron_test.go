@@ -38,6 +38,21 @@ func TestASkipHasTheTextOfTheOldLocker(t *testing.T) {
 	}
 }
 
+func TestAFailureHasTheTextOfTheOldLocker(t *testing.T) {
+	t.Parallel()
+	err := runOnce(t, NewLocker(connect(t, testredis.Start(t, "maxmemory 1"))))
+	if !errors.Is(err, fencelock.ErrUnavailable) || !strings.HasPrefix(err.Error(), "gocron: failed to obtain lock") {
+		t.Error(err)
+	}
+	lock, err := NewLocker(connect(t, testredis.Start(t))).Lock(t.Context(), "report")
+	must(t, err)
+	must(t, lock.Unlock(t.Context()))
+	err = lock.Unlock(t.Context())
+	if !errors.Is(err, fencelock.ErrNotHeld) || !strings.HasPrefix(err.Error(), "gocron: failed to release lock") {
+		t.Error(err)
+	}
+}
+
 // runOnce runs a job that takes no time.
 func runOnce(t *testing.T, locker *Locker) error {
 	lock, err := locker.Lock(t.Context(), "report")

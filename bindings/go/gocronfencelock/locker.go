@@ -11,6 +11,7 @@ package gocronfencelock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
@@ -56,7 +57,13 @@ func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, err
 // [ErrElsewhere], or as [fencelock.Client.TryLock] does. The scheduler then skips this run. Errors other than
 // ErrElsewhere are also logged.
 func (l *Locker) Lock(ctx context.Context, job string) (_ gocron.Lock, err error) {
-	defer func() { warnIfSkipped(ctx, job, err) }()
+	defer func() {
+		warnIfSkipped(ctx, job, err)
+		if err != nil && !errors.Is(err, ErrElsewhere) {
+			// gocron-redis-lock has this text for every failure.
+			err = fmt.Errorf("gocron: failed to obtain lock; %w", err)
+		}
+	}()
 	if err := l.recentStarts.claim(ctx, job); err != nil {
 		return nil, err
 	}
@@ -84,7 +91,10 @@ type jobLock struct {
 
 func (r jobLock) Unlock(ctx context.Context) error {
 	r.locker.running.CompareAndDelete(r.lease.Name(), r.lease)
-	return r.lease.Unlock(ctx)
+	if err := r.lease.Unlock(ctx); err != nil {
+		return fmt.Errorf("gocron: failed to release lock; %w", err)
+	}
+	return nil
 }
 
 // tryLock is [fencelock.Client.TryLock], but fails with ErrElsewhere if the lock is taken.

@@ -2,9 +2,12 @@ package redsync
 
 import (
 	"errors"
+	"fmt"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	original "github.com/go-redsync/redsync/v4"
+	"github.com/redis/go-redis/v9"
 )
 
 // The errors are redsync's own, so that code which still imports redsync recognizes them.
@@ -43,6 +46,12 @@ func isRetryable(err error) bool {
 func toRedsyncError(err error) error {
 	if errors.Is(err, fencelock.ErrInvalidArgument) {
 		return err
+	}
+	if dropin.IsOfFullServer(err) {
+		// go-redis doesn't export the type of its error replies, which is also that of Nil.
+		reply := redis.Nil
+		reply = "OOM command not allowed when used memory > 'maxmemory'."
+		err = fmt.Errorf("%w %w", reply, err)
 	}
 	return &RedisError{Err: err}
 }

@@ -16,6 +16,9 @@ import (
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/fencelock/fencelock/bindings/go/redsync"
+	"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9"
+	original "github.com/go-redsync/redsync/v4"
+	"github.com/redis/go-redis/v9"
 )
 
 // proxy is a TCP proxy that can delay, block or drop the server's responses.
@@ -223,5 +226,22 @@ func TestZooKeeperIsRefusedBeforeAnythingIsLocked(t *testing.T) {
 	defer client.Close()
 	if err := redsync.New(redsync.NewPool(client)).NewMutex("a").TryLock(); !errors.Is(err, fencelock.ErrInvalidArgument) {
 		t.Fatal(err)
+	}
+}
+
+func TestAFullServerCausesTheErrorOfGoRedisWhichIsAlsoOurs(t *testing.T) {
+	t.Parallel()
+	rdb := redis.NewClient(&redis.Options{Addr: testredis.Start(t, "maxmemory 1").Address})
+	defer rdb.Close()
+	pool := goredis.NewPool(rdb)
+	theirs := original.New(pool).NewMutex("a", original.WithExpiry(time.Hour), original.WithTries(2))
+	ours := redsync.New(pool).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithTries(2))
+	for i, err := range []error{theirs.TryLock(), theirs.Lock(), ours.TryLock(), ours.Lock()} {
+		var failed *redsync.RedisError
+		if !errors.As(err, &failed) || !redis.IsOOMError(err) || !redis.HasErrorPrefix(err, "OOM") ||
+			!strings.HasPrefix(failed.Error(), "node #0: OOM command not allowed when used memory > 'maxmemory'.") ||
+			errors.Is(err, fencelock.ErrUnavailable) != (i >= 2) {
+			t.Error(i, err)
+		}
 	}
 }

@@ -30,4 +30,6 @@ var (
 	FixedExpiry func(expiry time.Duration, token *string) any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error
+	// IsOfFullServer reports whether Redis has refused a call because it is at its maxmemory.
+	IsOfFullServer func(err error) bool
 )

@@ -202,6 +202,8 @@ type Failure struct {
 	// Loss is the numeric reason why a lease was lost; 0 for other errors.
 	Loss                 int
 	Retryable, Ambiguous bool
+	// IsServerFull is true if Redis has refused the call because it is at its maxmemory.
+	IsServerFull bool
 	// Holder is who held the lock at a Timeout, if that is known.
 	Holder *Holder
 	// ByContext is true if the caller's context ended the call before its response came.

@@ -30,12 +30,13 @@ func takeError(status C.int32_t, native *C.fencelock_error) error {
 		holder = &takeInspection(seen).Holders[0]
 	}
 	return &engine.Failure{
-		Code:      int(status),
-		Message:   C.GoString(C.fencelock_error_message(native)),
-		Lock:      string(unsafe.Slice((*byte)(unsafe.Pointer(lock)), int(lockLen))),
-		Loss:      int(loss),
-		Retryable: retryable != 0,
-		Ambiguous: ambiguous != 0,
-		Holder:    holder,
+		Code:         int(status),
+		Message:      C.GoString(C.fencelock_error_message(native)),
+		Lock:         string(unsafe.Slice((*byte)(unsafe.Pointer(lock)), int(lockLen))),
+		Loss:         int(loss),
+		Retryable:    retryable != 0,
+		Ambiguous:    ambiguous != 0,
+		IsServerFull: C.fencelock_go_is_server_full(native) != 0,
+		Holder:       holder,
 	}
 }

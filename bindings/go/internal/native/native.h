@@ -142,6 +142,22 @@ static inline int32_t fencelock_go_next_leader(fencelock_leader_watch *watch,
   return fencelock_leader_watch_begin_next(watch, cancel, (void *)call, error);
 }
 
+// fencelock.h leaves this function out. On Linux it is always weak, so a library without it links.
+int32_t fencelock_internal_error_server_full(const fencelock_error *error, int32_t *is_full);
+#ifdef __linux__
+#pragma weak fencelock_internal_error_server_full
+#endif
+
+static inline int32_t fencelock_go_is_server_full(const fencelock_error *error) {
+  int32_t is_full = 0;
+#ifdef __linux__
+  if (!fencelock_internal_error_server_full)
+    return 0;
+#endif
+  fencelock_internal_error_server_full(error, &is_full);
+  return is_full;
+}
+
 // Returns whether the library is linked, and has the ABI that fencelock.h describes.
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED

@@ -61,12 +61,13 @@ func (s *session) readRecord(at int32) record {
 func decodeFailure(result *record, text []byte) error {
 	split := len(text) - int(result.numericValue)
 	return &engine.Failure{
-		Code:      int(result.detail),
-		Message:   string(text[:split]),
-		Lock:      string(text[split:]),
-		Loss:      int(result.more >> 8),
-		Retryable: result.more&1 != 0,
-		Ambiguous: result.more&2 != 0,
+		Code:         int(result.detail),
+		Message:      string(text[:split]),
+		Lock:         string(text[split:]),
+		Loss:         int(result.more >> 8),
+		Retryable:    result.more&1 != 0,
+		Ambiguous:    result.more&2 != 0,
+		IsServerFull: result.more&128 != 0,
 	}
 }
 
