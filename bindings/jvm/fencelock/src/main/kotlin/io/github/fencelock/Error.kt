@@ -49,7 +49,24 @@ public class LockLostException internal constructor(
 ) : FencelockException(message, 4)
 
 /** The server can't be reached, or can't serve at the moment. */
-public class UnavailableException internal constructor(message: String) : FencelockException(message, 5)
+public class UnavailableException internal constructor(message: String) : FencelockException(message, 5) {
+    /** Whether Redis has refused the call because it is at its `maxmemory`. */
+    @get:JvmSynthetic
+    @set:JvmSynthetic
+    internal var isServerFull: Boolean = false
+}
+
+/** Returns a copy that begins with another library's `text` if the server is full, and otherwise this exception. */
+@InternalFencelockApi
+@JvmSynthetic
+public fun UnavailableException.withFullServerText(text: String): UnavailableException {
+    if (!isServerFull) return this
+    return UnavailableException("$text $message").also {
+        it.lock = lock
+        it.isRetryable = isRetryable
+        it.isAmbiguous = isAmbiguous
+    }
+}
 
 /** The server refused the password, the user or a command. */
 public class DeniedException internal constructor(message: String) : FencelockException(message, 6)
@@ -113,6 +130,7 @@ internal fun ErrorDetails.toException(): FencelockException {
     exception.isRetryable = retryable
     exception.isAmbiguous = ambiguous
     if (exception is AcquireTimeoutException) exception.holder = holder?.let(::Holder)
+    if (exception is UnavailableException) exception.isServerFull = serverFull
     return exception
 }
 

@@ -14,6 +14,7 @@ import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.ThreadLock;
 import io.github.fencelock.ThreadReadWriteLock;
+import io.github.fencelock.UnavailableException;
 import io.github.fencelock.shedlock.FencelockLockProvider;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -359,6 +360,18 @@ class RolloutTest {
       }
     }
     assertThat(secondsOf("job-lock:default:a")).isBetween(501L, 600L);
+  }
+
+  @Test
+  void aFullServerCausesTheTextOfShedLocksProvider() throws Exception {
+    try (Client client = Fencelock.connect(factory)) {
+      redis.cli("config", "set", "maxmemory", "1");
+      Throwable original = catchThrowable(() -> new RedisLockProvider(factory).lock(job("a", Duration.ZERO)));
+      assertThatThrownBy(() -> new FencelockLockProvider(client).lock(job("a", Duration.ZERO)))
+          .hasMessageStartingWith(original.getMessage())
+          .hasMessageContaining("OOM command not allowed when used memory > 'maxmemory'.")
+          .isInstanceOfSatisfying(UnavailableException.class, ours -> assertThat(ours.isRetryable()).isTrue());
+    }
   }
 
   @Test

@@ -9,8 +9,10 @@ import io.github.fencelock.InternalFencelockApi
 import io.github.fencelock.Lease
 import io.github.fencelock.Lock
 import io.github.fencelock.LockLostException
+import io.github.fencelock.UnavailableException
 import io.github.fencelock.UnsupportedException
 import io.github.fencelock.registerJob
+import io.github.fencelock.withFullServerText
 import net.javacrumbs.shedlock.core.AbstractSimpleLock
 import net.javacrumbs.shedlock.core.ClockProvider
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider
@@ -43,6 +45,9 @@ private const val MAX_WARNED_JOBS = 1000
 
 /** The default key prefix, as in ShedLock's providers for Redis. */
 private const val DEFAULT_PREFIX = "job-lock:default:"
+
+/** What ShedLock's provider for Spring Data Redis throws if the server is full: its message, and that of its cause. */
+private const val FULL_SERVER_TEXT = "Error in execution; OOM command not allowed when used memory > 'maxmemory'."
 
 /** The metrics group of every lock except the job's own. */
 private const val AUX_GROUP = "lockAtLeastFor"
@@ -138,6 +143,8 @@ public class FencelockLockProvider private constructor(
         // The service is being stopped, so another host runs the job.
         Thread.currentThread().interrupt()
         Optional.empty()
+    } catch (failed: UnavailableException) {
+        throw failed.withFullServerText(FULL_SERVER_TEXT)
     }
 
     /** Returns a configuration whose times count from now. Those of a stored one may have passed, or nearly so. */
