@@ -216,6 +216,23 @@ class TestActiveJob < Minitest::Test
     ActiveJob::Uniqueness.config.redlock_servers = [Servers.url]
   end
 
+  def test_a_full_server_raises_the_error_of_redlock_which_also_passes_as_an_outage
+    redis.config(:set, "maxmemory", 1)
+    outage = defined?(RedisClient) ? RedisClient::CannotConnectError : Fencelock::UnavailableError
+    error = assert_raises(outage) { job(:until_executed).perform_later(17) }
+    assert_match(/\Afailed to acquire lock on 'Too many Redis errors prevented lock acquisition:\n.*OOM/, error.message)
+    return unless defined?(RedisClient)
+
+    original = Class.new(StandardError) { def initialize(message, _errors) = super(message) }
+    Object.const_set(:Redlock, Module.new).const_set(:Client, Class.new)
+    Redlock.const_set(:LockAcquisitionError, original)
+    [original, outage].each { |rescued| assert_raises(rescued) { ReportJob.perform_later(17) } }
+    assert_equal false, job(:until_executed, on_redis_connection_error: proc {}).perform_later(17)
+  ensure
+    Object.send(:remove_const, :Redlock) if defined?(Redlock)
+    redis.config(:set, "maxmemory", 0)
+  end
+
   def test_wrong_options_are_refused
     assert_raises(ActiveJob::Uniqueness::StrategyNotFound) { job(:never) }
     assert_raises(ActiveJob::Uniqueness::InvalidOnConflictAction) { job(:until_executed, on_conflict: :shrug) }

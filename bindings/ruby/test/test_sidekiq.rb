@@ -381,6 +381,20 @@ class TestSidekiq < Minitest::Test
     SidekiqUniqueJobs.client = nil
   end
 
+  def test_a_full_server_raises_the_error_of_sidekiq_which_also_passes_as_an_outage
+    SidekiqUniqueJobs.client = Servers.url("--maxmemory", "1")
+    is_new = Sidekiq::VERSION.to_i >= 7
+    library, original = is_new ? [RedisClient, RedisClient::OutOfMemoryError] : [Redis, Redis::CommandError]
+    [original, library::CannotConnectError, library::CannotConnectError.superclass].each do |rescued|
+      error = assert_raises(rescued) { parked.perform_async(name) }
+      assert_kind_of rescued, error
+      assert_match(/\AOOM command not allowed when used memory > 'maxmemory'\. lock /, error.message)
+    end
+    refute_operator library::CannotConnectError, :===, original.new("of another call")
+  ensure
+    SidekiqUniqueJobs.client = nil
+  end
+
   def test_the_options_of_sidekiq_in_an_active_job
     2.times { Wrapped.perform_later(name) }
     started && order("fail")

@@ -52,8 +52,20 @@ module Fencelock
   class NotHeldError < Error; end
   # The lease ended while it was in use. {#reason} says why.
   class LockLostError < Error; end
+
   # The server can't be reached, or can't serve at the moment.
-  class UnavailableError < Error; end
+  class UnavailableError < Error
+    # @api private
+    def initialize(details)
+      super
+      @server_full = details.server_full
+    end
+
+    # Whether Redis has refused the call because it is at its `maxmemory`.
+    # @api private
+    def server_full? = @server_full
+  end
+
   # The server refused the password, the user or a command.
   class DeniedError < Error; end
   # The caller cancelled the wait.

@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require_relative "../fencelock"
+require_relative "full_server"
 require_relative "job_fetch"
 require_relative "job_reservation"
 
@@ -72,14 +73,17 @@ module Fencelock
     # Whether a copy of the job may be in a queue. {#run} then leaves the lock to that copy.
     attr_writer :copy_queued
 
-    # `unavailable` is the error class to raise in place of {UnavailableError}.
-    def initialize(client, name, id, strategy: :until_executed, ttl: DEFAULT_TTL, unavailable: UnavailableError)
+    # `unavailable` is the error class to raise in place of {UnavailableError}. `full_server` is a proc that returns the
+    # replaced gem's error for a full server, or only its text.
+    def initialize(client, name, id, strategy: :until_executed, ttl: DEFAULT_TTL, unavailable: UnavailableError,
+                   full_server: nil)
       @client = client
       @name = name
       @id = id
       @strategy = strategy
       @ttl = ttl
       @unavailable = unavailable
+      @full_server = full_server
     end
 
     def lease = @exclusive || @running
@@ -91,12 +95,13 @@ module Fencelock
     def fields = {NAME => @name, TERMS => [@strategy.to_s, @ttl]}
 
     # Replaces the terms of the payload by those of the job's class, which a deploy may have changed.
-    def update(strategy:, ttl:, unavailable:)
+    def update(strategy:, ttl:, unavailable:, full_server:)
       finish(again: false) if @strategy && !ends_with_job?(strategy)
       logging_failure { abandon_running } unless ttl == @ttl
       @strategy = strategy
       @ttl = ttl
       @unavailable = unavailable
+      @full_server = full_server
     end
 
     def ends_with_job?(strategy = @strategy) = !%i[until_expired while_executing].include?(strategy)
@@ -340,9 +345,10 @@ module Fencelock
     def translate_outage
       yield
     rescue UnavailableError => e
-      raise if e.is_a?(@unavailable)
+      original = @full_server&.call if e.server_full?
+      raise FullServer.error(original, e.message, @unavailable) if original.is_a?(Exception)
 
-      raise @unavailable, e.message
+      raise e.is_a?(@unavailable) ? e : @unavailable, [*original, e.message].join(" ")
     end
 
     def logging_failure

@@ -73,11 +73,24 @@ module Fencelock
 
       def lock
         @lock ||= JobFetch.lock(ActiveJobLocks.config.client, @name ||= @job.lock_key, @job.job_id,
-                                @job.provider_job_id, strategy:, ttl:, unavailable:)
+                                @job.provider_job_id,
+                                strategy:, ttl:, unavailable:, full_server: method(:full_server_error))
       end
 
       # Returns the error class for an outage. Code for activejob-uniqueness rescues that of redis-client.
       def unavailable = defined?(::RedisClient::Config) ? ::RedisClient::CannotConnectError : UnavailableError
+
+      # Returns the error that activejob-uniqueness passes on from redlock if the server is full. Without that gem, it
+      # returns only the text.
+      def full_server_error
+        text = "Too many Redis errors prevented lock acquisition:\nRedisClient::OutOfMemoryError: #{FullServer::REPLY}"
+        # Naming the client autoloads the file that defines the error.
+        if defined?(::Redlock::Client) && ::Redlock::Client && defined?(::Redlock::LockAcquisitionError)
+          ::Redlock::LockAcquisitionError.new(text, [::RedisClient::CommandError.parse(FullServer::REPLY)])
+        else
+          "failed to acquire lock on '#{text}'"
+        end
+      end
 
       def conflict(event, resource, action)
         message = "Not unique#{" runtime" if event == :runtime_conflict} #{@job.class.name} " \

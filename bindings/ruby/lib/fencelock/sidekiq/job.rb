@@ -52,8 +52,15 @@ module Fencelock
       def lock(pool)
         # Sidekiq 7 went from redis-rb to redis-client.
         library = ::Sidekiq::VERSION.to_i >= 7 ? ::RedisClient : ::Redis
+        full_server = method(:full_server_error)
         JobFetch.lock(SidekiqLocks.client_for(pool), name, Job.id(@item), @item["jid"],
-                      strategy:, ttl:, unavailable: library::CannotConnectError)
+                      strategy:, ttl:, unavailable: library::CannotConnectError, full_server:)
+      end
+
+      # Returns the error that sidekiq-unique-jobs passes on from Sidekiq's Redis client if the server is full.
+      def full_server_error
+        reply = FullServer::REPLY
+        ::Sidekiq::VERSION.to_i >= 7 ? ::RedisClient::CommandError.parse(reply) : ::Redis::CommandError.new(reply)
       end
 
       # Returns the base error class of Sidekiq's Redis client. A restarting server also sends error replies.
