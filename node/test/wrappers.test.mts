@@ -112,6 +112,13 @@ const FORWARDERS: Record<string, (redis: Redis, change: (args: Arguments) => Arg
     "an object with the client in a field": (redis, change) => ({ redis, ...forwardingMethods(redis, change) }),
     "a service around such an object": (redis, change) =>
         Object.assign(Object.create(forwardingMethods(redis, change)), { connection: { redis }, sendCommand() {} }),
+    "an object with the client behind a getter": (redis, change) =>
+        Object.create(Object.defineProperty(forwardingMethods(redis, change), "client", { get: () => redis })),
+    "an object with another client of the same database": (redis, change) => ({
+        subscriber: redis.duplicate({ lazyConnect: true }),
+        redis,
+        ...forwardingMethods(redis, change),
+    }),
     "a proxy without a target": (redis, change) => {
         const methods = forwardingMethods(redis, change);
         return new Proxy({}, { get: (_, name) => Reflect.get(name in methods ? methods : redis, name) });
@@ -140,6 +147,36 @@ for (const [dropIn, acquire] of Object.entries(DROP_INS)) {
         });
     }
 }
+
+test("a wrapper is checked again when it shows another client", async (t) => {
+    const [used, other] = [5, 6].map((db) => wrapped(t, "ping", (args) => args, { db })) as [Redis, Redis];
+    const wrapper = { client: used, ...forwardingMethods(used, (args) => args) };
+    await (await DROP_INS.mutex(wrapper as never, "changed"))();
+    wrapper.client = other;
+    await assert.rejects(DROP_INS.mutex(wrapper as never, "changed"), /does not write the keys/);
+});
+
+test("a wrapper that hides its client is refused with advice", async (t) => {
+    const redis = wrapped(t, "ping", (args) => args);
+    const wrapper = forwardingMethods(redis, (args) => args) as Redis;
+    await assert.rejects(DROP_INS.mutex(wrapper, "hidden"), /give the client itself/);
+});
+
+test("a proxy for each request adds no listeners to its client, whose end still ends a wait", async (t) => {
+    const redis = wrapped(t, "ping", (args) => args);
+    const countListeners = () => redis.eventNames().map((event) => [event, redis.listenerCount(event)]);
+    await redis.ping();
+    const first = Proxy.revocable(redis, {});
+    await (await DROP_INS.mutex(first.proxy, "proxied"))();
+    first.revoke();
+    const before = countListeners();
+    const release = await DROP_INS.mutex(new Proxy(redis, {}), "proxied");
+    assert.deepEqual(countListeners(), before);
+    const waiting = new Mutex(new Proxy(redis, {}), "proxied", { acquireTimeout: LONG_TTL }).acquire();
+    redis.disconnect();
+    await assert.rejects(waiting, { name: "ClosedError" });
+    await release();
+});
 
 test("an acquire through a wrapper that has passed its check stays ahead of a later release", async (t) => {
     const redlock = new Redlock([wrapped(t, "evalsha", (args) => args)], { retryCount: 0 });

@@ -30,9 +30,14 @@ export function outageOf(given: AnyClient): number {
 /** How many levels of a wrapper's fields are searched for its client. */
 const MAX_WRAPPER_DEPTH = 2;
 
+/** The getters that are tried if no field has a client. Other getters may have effects, such as opening a connection. */
+const CLIENT_GETTERS = ["client", "redis", "redisClient"];
+
 /**
- * Returns the real client in the fields of a wrapper, and any other value as it is. `checkWrappers` has to confirm that the wrapper
+ * Returns the real client that a wrapper shows, and any other value as it is. `checkWrappers` has to confirm that the wrapper
  * forwards to that client.
+ *
+ * Of several clients, only the first counts. If the check chose one, each process might choose another shard of a sharding wrapper.
  *
  * @internal
  */
@@ -45,6 +50,12 @@ export function unwrapClient(given: AnyClient): AnyClient {
         level = level.flatMap(fieldsOf);
         const client = level.find(isKnownRedisClient);
         if (client !== undefined) {
+            return client;
+        }
+    }
+    for (const name of CLIENT_GETTERS) {
+        const client: unknown = Object(given)[name];
+        if (isKnownRedisClient(client)) {
             return client;
         }
     }

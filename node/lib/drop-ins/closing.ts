@@ -3,6 +3,7 @@
  * own, which other Redis clients share, so they stay open.
  */
 
+import { EventEmitter } from "node:events";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { ClosedError } from "../base/error.js";
 import { setTimeout } from "../base/globals.js";
@@ -15,7 +16,7 @@ interface Closable {
     readonly closing?: unknown;
     readonly isOpen?: unknown;
     readonly manuallyClosing?: unknown;
-    on?(event: string, listener: () => void): unknown;
+    on?(event: string, listener: (this: Closable) => void): unknown;
     quit?(): unknown;
     close?(): unknown;
 }
@@ -23,11 +24,16 @@ interface Closable {
 /** How often a client is checked while it waits to reconnect, in ms. */
 const CHECK_INTERVAL_MS = 20;
 
-/** For each Redis client, a controller that is aborted for as long as the client is closed. */
-const controllers = new WeakMap<object, AbortController>();
+/** The watch of one Redis client, which all proxies of that client share. */
+interface Watch {
+    /** It is aborted for as long as the client is closed. */
+    controller: AbortController;
+    /** Whether the next check is scheduled. Each failed attempt emits `reconnecting` again, and must not add a timer. */
+    isPolled: boolean;
+}
 
-/** The clients whose next check is scheduled. Each failed attempt emits `reconnecting` again, and must not add a timer. */
-const polledClients = new WeakSet<object>();
+/** The watches by client, and by their listener for `end`: a new proxy has another identity than its client, but the same listeners. */
+const watches = new WeakMap<object, Watch>();
 
 /** Whether ioredis or node-redis 3 is closed. A later node-redis looks the same before its first connection. */
 function hasEnded({ status, closing, manuallyClosing }: Closable): boolean {
@@ -36,54 +42,81 @@ function hasEnded({ status, closing, manuallyClosing }: Closable): boolean {
     return status === "end" || closing === true || isStopped;
 }
 
-function markClosed(client: object): void {
-    controllers.get(client)?.abort(new ClosedError("the Redis client is closed; connect it, or use another one"));
+function markClosed(watch: Watch | undefined): void {
+    watch?.controller.abort(new ClosedError("the Redis client is closed; connect it, or use another one"));
 }
 
-function checkClosed(client: Closable): void {
-    if (hasEnded(client) && !controllers.get(client)?.signal.aborted) {
-        markClosed(client);
+function checkClosed(client: Closable, watch: Watch): void {
+    if (hasEnded(client) && !watch.controller.signal.aborted) {
+        markClosed(watch);
     }
 }
 
 /** Polls an ioredis while it waits to reconnect, as closing it in that state emits no event. */
-function pollWhileReconnecting(client: Closable): void {
-    checkClosed(client);
-    if (client.status === "reconnecting" && !hasEnded(client) && !polledClients.has(client)) {
-        polledClients.add(client);
+function pollWhileReconnecting(client: Closable, watch: Watch): void {
+    checkClosed(client, watch);
+    if (client.status === "reconnecting" && !hasEnded(client) && !watch.isPolled) {
+        watch.isPolled = true;
         setTimeout(() => {
-            polledClients.delete(client);
-            pollWhileReconnecting(client);
+            watch.isPolled = false;
+            pollWhileReconnecting(client, watch);
         }, CHECK_INTERVAL_MS).unref?.();
     }
 }
 
-function markOpen(client: object): void {
+function newController(): AbortController {
     const controller = new AbortController();
     // This callback keeps the signal's shared listener in place. Otherwise each acquire would add and remove it.
     onAbort(controller.signal, () => undefined);
-    controllers.set(client, controller);
+    return controller;
 }
 
-function watch(client: Closable): void {
-    markOpen(client);
-    // node-redis 3 also emits `end` before it reconnects.
-    client.on?.("end", () => (hasEnded(client) || client.isOpen === false) && markClosed(client));
-    client.on?.("connect", () => controllers.get(client)?.signal.aborted && markOpen(client));
-    client.on?.("disconnecting", () => checkClosed(client));
-    client.on?.("reconnecting", () => pollWhileReconnecting(client));
-    pollWhileReconnecting(client);
+function startWatch(client: Closable): Watch {
+    const watch = { controller: newController(), isPolled: false };
+    // The listeners read `this`, the real client: a proxy may be revoked, or lead to another client later.
+    function onEnd(this: Closable): void {
+        // node-redis 3 also emits `end` before it reconnects.
+        if (hasEnded(this) || this.isOpen === false) {
+            markClosed(watch);
+        }
+    }
+    watches.set(onEnd, watch);
+    client.on?.("end", onEnd);
+    client.on?.("connect", () => {
+        if (watch.controller.signal.aborted) {
+            watch.controller = newController();
+        }
+    });
+    client.on?.("disconnecting", function () {
+        checkClosed(this, watch);
+    });
+    client.on?.("reconnecting", function () {
+        pollWhileReconnecting(this, watch);
+    });
+    pollWhileReconnecting(client, watch);
+    return watch;
+}
+
+/** Returns the watch of a Redis client, and starts it if necessary; `undefined` for other clients. */
+function watchOf(given: AnyClient): Watch | undefined {
+    const client = unwrapClient(given) as Closable;
+    let watch = watches.get(client);
+    if (watch === undefined) {
+        if (!isKnownRedisClient(client)) {
+            return undefined;
+        }
+        // Bypass the client's own `listeners`, as a proxy may make each method async.
+        const listeners = EventEmitter.prototype.listeners.call(client, "end");
+        watch = listeners.map((listener) => watches.get(listener)).find(Boolean) ?? startWatch(client);
+        watches.set(client, watch);
+    }
+    checkClosed(client, watch);
+    return watch;
 }
 
 /** Returns a signal that aborts with a `ClosedError` when a Redis client is closed; `undefined` for other clients. @internal */
 export function closeSignalOf(given: AnyClient): AbortSignal | undefined {
-    const client = unwrapClient(given);
-    if (controllers.has(client)) {
-        checkClosed(client as Closable);
-    } else if (isKnownRedisClient(client)) {
-        watch(client as Closable);
-    }
-    return controllers.get(client)?.signal;
+    return watchOf(given)?.controller.signal;
 }
 
 /** Runs an acquire with a signal that aborts when the client is closed, or when the caller's own signal aborts. @internal */
@@ -112,7 +145,6 @@ export async function untilClosed<T>(
 export function quitClient(client: AnyClient): Promise<unknown> {
     const { quit, close } = client as Closable;
     // The client emits `end` only after its `quit` has returned.
-    closeSignalOf(client);
-    markClosed(unwrapClient(client));
+    markClosed(watchOf(client));
     return Promise.resolve((quit ?? close)?.call(client));
 }

@@ -48,7 +48,18 @@ const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_T
 const PROBE_NAME_LENGTH = 100;
 
 /** The checks that are running or have passed. */
-const checks = new WeakMap<RedisClient, Map<Caller, Promise<void> | "passed">>();
+type Checks = Map<Caller, Promise<void> | "passed">;
+
+/** The checks by wrapper, and by the real client that it showed: a field or a getter may show another one later. */
+const checks = new WeakMap<AnyClient, WeakMap<AnyClient, Checks>>();
+
+function checksOf(wrapper: AnyClient): Checks {
+    const byClient = checks.get(wrapper) ?? new WeakMap<AnyClient, Checks>();
+    const client = unwrapClient(wrapper);
+    const ofClient: Checks = byClient.get(client) ?? new Map();
+    checks.set(wrapper, byClient.set(client, ofClient));
+    return ofClient;
+}
 
 /**
  * Checks the wrappers of a client, unless they have passed before.
@@ -70,8 +81,7 @@ export function checkWrappers(
         return undefined;
     }
     const client = given as RedisClient;
-    const ofClient = checks.get(client) ?? new Map<Caller, Promise<void> | "passed">();
-    checks.set(client, ofClient);
+    const ofClient = checksOf(client);
     let check = ofClient.get(caller);
     if (check === "passed") {
         return undefined;
@@ -113,6 +123,7 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
                 "`await connect(redis)` instead, and if that method adds a prefix, `await connect(redis, { prefix })`",
             { lock, cause },
         );
+    const locking = lockingClient(client);
     for (const command of caller.commands) {
         const token = randomUUID();
         const key = `${[...lock].slice(0, PROBE_NAME_LENGTH).join("")}:probe-${token}`;
@@ -125,7 +136,7 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
             const message = `lock ${quoted(lock)}: the Redis client could not send the check of its own ${wrapped}()`;
             throw new UnavailableError(`${message} (${String(cause)}); try again`, { lock, cause, retryable: true });
         }
-        if ((await lockingClient(client).tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
+        if ((await locking.tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
             throw refusal("does not write the keys that it is given");
         }
     }
