@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import redis
@@ -64,6 +65,13 @@ def test_the_async_lock_works_on_the_fake(fake: str, library: str) -> None:
         await theirs.aclose()
 
     asyncio.run(main())
+
+
+def test_a_mock_may_wrap_the_fake() -> None:
+    theirs = fakeredis.FakeRedis(server=fakeredis.FakeServer())
+    with fencelock.redis.Lock(mock.Mock(wraps=theirs), "a"):
+        assert theirs.exists("a")
+    assert not theirs.exists("a")
 
 
 def test_a_fake_client_with_a_real_pool_uses_the_server(raw: redis.Redis, name: str) -> None:

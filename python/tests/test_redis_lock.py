@@ -376,6 +376,7 @@ WRAPPERS: dict[str, Callable[[Any], Any]] = {
     "local proxy": lambda client: LocalProxy(lambda: client),
     "lazy object": lambda client: SimpleLazyObject(lambda: client),
     "nested": lambda client: LocalProxy(lambda: Forwarding(client)),
+    "spy": lambda client: mock.Mock(wraps=client),
 }
 
 
@@ -392,9 +393,11 @@ def test_a_wrapper_that_only_forwards_is_accepted(
 
     async def main() -> None:
         async with opened(library, port, cluster=shape == "cluster") as (theirs, _):
-            for kind, wrap in WRAPPERS.items():
-                lock = drop_in_of(library)(wrap(theirs), name, timeout=600)
-                assert bool(lock._wrapped_method()) == (kind == "intercepting")
+            wrappers = {kind: wrap(theirs) for kind, wrap in WRAPPERS.items()}
+            wrappers["spy with a spec"] = mock.MagicMock(spec=type(theirs), wraps=theirs)
+            for kind, wrapper in wrappers.items():
+                lock = drop_in_of(library)(wrapper, name, timeout=600)
+                assert bool(lock._wrapped_method()) == kind.startswith(("intercepting", "spy"))
                 assert await done(lock.acquire())
                 assert await done(theirs.get(name)) == lock.local.token
                 assert await done(lock.extend(1))

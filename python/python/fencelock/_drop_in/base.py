@@ -22,6 +22,7 @@ from fencelock._redis._clients import (
     is_mock,
     library_behind,
     source_of,
+    unwrap_mock,
 )
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
@@ -137,11 +138,13 @@ class DropInBase(Generic[ClientT]):
         """Registers the library's scripts.
 
         Raises:
-            InvalidArgumentError: The library's client is a mock, and `client` is not given.
+            InvalidArgumentError: The library's client is a mock that wraps no client, and `client`
+                is not given.
         """
         # The class caches the first scripts it registers. A mock's would break later tests.
-        if not is_mock(getattr(self, self._library)):
-            self._register_scripts_by_class()
+        library_client = unwrap_mock(getattr(self, self._library))
+        if not is_mock(library_client):
+            self._register_scripts_by_class(library_client)
             super().register_scripts()  # type: ignore[misc]
         elif not self._has_explicit_client:
             raise self._invalid_argument(
@@ -149,7 +152,7 @@ class DropInBase(Generic[ClientT]):
                 'give the lock client=fencelock.connect("memory:")'
             )
 
-    def _register_scripts_by_class(self) -> None:
+    def _register_scripts_by_class(self, library_client: Any) -> None:  # noqa: ANN401
         """Caches a custom Lua script on this subclass, and a standard one on the library's `Lock`.
 
         Otherwise a class could inherit the wrong script.
@@ -162,7 +165,7 @@ class DropInBase(Generic[ClientT]):
             if getattr(home, script_name) is None or (
                 is_custom and not self._has_custom_script(action)
             ):
-                setattr(home, script_name, getattr(self, self._library).register_script(text))
+                setattr(home, script_name, library_client.register_script(text))
 
     def _library_class(self) -> object:
         return sys.modules[self._library + self._lock_module].Lock

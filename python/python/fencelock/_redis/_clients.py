@@ -186,8 +186,15 @@ def _forwarded_to(client: object, method: str) -> object:
     return client if _ancestry_of(kind).library else None
 
 
+def unwrap_mock(client: object) -> Any:  # noqa: ANN401
+    """Returns the object behind a `Mock(wraps=...)`, and any other value as it is."""
+    wrapped = vars(client).get("_mock_wraps") if is_mock(client) else None
+    return client if wrapped is None else unwrap_mock(wrapped)
+
+
 def source_of(client: object) -> object:
     """Returns the pool of a client, or the client if it has none. It may be behind a wrapper."""
+    client = unwrap_mock(client)
     real = _forwarded_to(client, "set")
     if real is not None:
         client = real
@@ -202,7 +209,8 @@ def library_behind(client: object) -> str | None:
 
 def is_fake(client: object) -> bool:
     """Whether a client uses fakeredis. This shows in its connection class, not in its own class."""
-    kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
+    pool = getattr(unwrap_mock(client), "connection_pool", None)
+    kind = getattr(pool, "connection_class", None)
     return isinstance(kind, type) and _ancestry_of(kind).is_fake
 
 
