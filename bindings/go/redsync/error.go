@@ -6,8 +6,8 @@ import (
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
+	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
 	original "github.com/go-redsync/redsync/v4"
-	"github.com/redis/go-redis/v9"
 )
 
 // The errors are redsync's own, so that code which still imports redsync recognizes them.
@@ -48,10 +48,7 @@ func toRedsyncError(err error) error {
 		return err
 	}
 	if dropin.IsOfFullServer(err) {
-		// go-redis doesn't export the type of its error replies, which is also that of Nil.
-		reply := redis.Nil
-		reply = "OOM command not allowed when used memory > 'maxmemory'."
-		err = fmt.Errorf("%w %w", reply, err)
+		err = fmt.Errorf("%w %w", pool.FullServerError, err)
 	}
 	return &RedisError{Err: err}
 }

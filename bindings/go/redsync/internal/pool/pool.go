@@ -3,11 +3,19 @@ package pool
 
 import (
 	"context"
+	"errors"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	"github.com/go-redsync/redsync/v4/redis"
 )
+
+// FullServerReply is how Redis refuses a write at its maxmemory.
+const FullServerReply = "OOM command not allowed when used memory > 'maxmemory'."
+
+// FullServerError is that reply as an error. The adapter for go-redis replaces it with that library's error, so a program
+// without the adapter needs no go-redis.
+var FullServerError = errors.New(FullServerReply)
 
 // Pool adapts a fencelock client to redsync's pool interface.
 type Pool struct {

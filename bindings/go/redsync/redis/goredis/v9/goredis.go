@@ -9,6 +9,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
+func init() {
+	// go-redis doesn't export the type of its error replies, which is also that of Nil.
+	pool.FullServerError = asTypeOf(redis.Nil, pool.FullServerReply)
+}
+
+func asTypeOf[T ~string](_ T, text string) T { return T(text) }
+
 // NewPool returns a pool for the server of this client. If goredisfencelock.Connect can't read the client's settings,
 // each call of a mutex fails with that error. The pool also works with redsync itself.
 //
