@@ -69,6 +69,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("kubernetes", 826_420_836, "a renewal waited for a new connection while an old one was idle"),
     ("kubernetes", 53_164_133, "the checks expected a watch while it backed off after an outage"),
     ("sentinel", 616_344_604, "a late acquire kept a lock for a TTL after max_hold had freed it"),
+    ("zookeeper", 95_994_406, "a watch reported no leader without a new look at the queue"),
+    ("zookeeper", 95_995_073, "the checks missed a leader that took over during an inspection"),
     ("proxy", 418_759_568, "a waiter's cancel was given up while the proxy reported an outage"),
     ("zookeeper", 710_687_385, "the checks missed that a new leader prolongs a lost session"),
     ("redis", 586_635_042, "the checks missed that closing can interrupt the marking of a job"),

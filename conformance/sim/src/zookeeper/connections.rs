@@ -100,7 +100,10 @@ impl Ensemble {
         let tree = &self.servers[connection.node].tree;
         while let Some((_, Request::Read(read))) = connection.requests.front() {
             let response = tree.read(read);
-            if matches!(read, Read::Children(path) if path.ends_with(ELECTION)) {
+            // An inspection also learns the leader from which of the queue's nodes are still there.
+            if matches!(read, Read::Children(path) if path.ends_with(ELECTION))
+                || matches!(read, Read::Data { path, watch: false } if path.contains(ELECTION))
+            {
                 io.observe_leader(|| tree.holder(ELECTION));
             }
             if let (Read::Data { path, watch: true }, Response::Data(..)) = (read, &response) {

@@ -17,15 +17,30 @@ pub(super) async fn inspect(
     lock: &str,
 ) -> Result<Inspection, Failure> {
     let mut queue = session.current_queue(lock).await?;
-    let count = queue.holders().take(MAX_HOLDERS_SHOWN).count();
-    let mut holders = read_holders(session, lock, &mut queue, count).await?;
-    if holders.is_empty() {
-        // A lock that was just handed over must not look free. The successor is the first waiter
-        // that is still there. On a busy lock, a new look at the queue would be outdated again.
-        holders = read_holders(session, lock, &mut queue, MAX_HOLDERS_SHOWN).await?;
+    let was_taken = queue.len() > 0;
+    let mut holders = current_holders(session, lock, &mut queue).await?;
+    if was_taken && holders.is_empty() {
+        // The successor may have joined since, and a watch would report that nobody leads. A busy
+        // lock outdates every look, so this one is the last.
+        queue = session.current_queue(lock).await?;
+        holders = current_holders(session, lock, &mut queue).await?;
     }
     let waiters = u64::try_from(queue.len() - queue.holders().count()).unwrap_or(u64::MAX);
     Ok(Inspection::new(name.to_owned(), holders, waiters))
+}
+
+/// Returns a queue's holders that are still there, or else their successors among its waiters.
+async fn current_holders(
+    session: &Session,
+    lock: &str,
+    queue: &mut Queue,
+) -> Result<Vec<Holder>, Failure> {
+    let count = queue.holders().take(MAX_HOLDERS_SHOWN).count();
+    let holders = read_holders(session, lock, queue, count).await?;
+    if holders.is_empty() {
+        return read_holders(session, lock, queue, MAX_HOLDERS_SHOWN).await;
+    }
+    Ok(holders)
 }
 
 /// Reads the first `count` nodes of a queue, and removes those that have left. Returns the holders

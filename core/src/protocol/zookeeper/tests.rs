@@ -538,21 +538,20 @@ fn clients_spread_over_the_servers_with_a_clock_of_milliseconds() {
     assert_eq!((1..100).map(first_server).collect::<std::collections::BTreeSet<_>>().len(), 5);
 }
 
-/// Inspects a queue of nodes of this kind. After each look at the queue, the first `leaving` nodes
-/// leave, and as many join. Returns the ids of the holders, and the number of waiters.
-fn inspect_busy_lock(kind: &str, length: usize, leaving: usize) -> (Vec<String>, u64) {
+/// Inspects a queue of nodes of this kind. After each look at the queue, as many nodes as `leaving`
+/// says for that look leave, and as many join. Returns the holders' ids, and the number of waiters.
+fn inspect_busy_lock(kind: &str, length: usize, leaving: &[usize]) -> (Vec<String>, u64) {
     let mut simulation = Simulation::connected();
     let mut nodes = (0..).map(|number| format!("_c_{number:08}-{kind}{number:010}"));
     simulation.queue.extend(nodes.by_ref().take(length));
     simulation.submit(Request::Inspect { name: "x".into() });
     simulation.flush();
-    let mut looks = 0;
+    let mut leaving = leaving.iter();
     while let Some(operation) = simulation.unserved.get(8..12) {
         let is_look = operation == CHILDREN.to_be_bytes();
         let response = simulation.next_response().unwrap();
         if is_look {
-            looks += 1;
-            assert_eq!(looks, 1, "the inspection has started again");
+            let leaving = *leaving.next().expect("the inspection has started again");
             simulation.queue.drain(..leaving);
             simulation.queue.extend(nodes.by_ref().take(leaving));
         }
@@ -565,13 +564,14 @@ fn inspect_busy_lock(kind: &str, length: usize, leaving: usize) -> (Vec<String>,
 
 #[test]
 fn an_inspection_leaves_out_a_holder_that_leaves_meanwhile() {
-    let (holders, waiters) = inspect_busy_lock("read-lock-", 3, 1);
+    let (holders, waiters) = inspect_busy_lock("read-lock-", 3, &[1]);
     assert_eq!(holders, ["00000001", "00000002"]);
     assert_eq!(waiters, 0);
-    assert_eq!(inspect_busy_lock("lock-", 1, 1), (Vec::new(), 0));
+    assert_eq!(inspect_busy_lock("lock-", 1, &[1, 1]), (Vec::new(), 0));
 }
 
 #[test]
 fn an_inspection_shows_the_successor_of_a_holder_that_leaves_meanwhile() {
-    assert_eq!(inspect_busy_lock("lock-", 5, 2), (vec!["00000002".to_owned()], 2));
+    assert_eq!(inspect_busy_lock("lock-", 5, &[2]), (vec!["00000002".to_owned()], 2));
+    assert_eq!(inspect_busy_lock("lock-", 1, &[1, 0]), (vec!["00000001".to_owned()], 0));
 }
