@@ -485,16 +485,18 @@ fn with_small_window() -> Test {
     test
 }
 
-fn try_acquire(test: &mut Test, name: &str) {
-    let lock = Arc::new(Lock::single(name.into(), LockOptions::default()));
-    let params = AcquireParams::new(WaitLimit::Once(Duration::from_secs(1)), true, test.now);
-    test.start(Command::Acquire(&lock, params), LOOP);
+fn try_each(test: &mut Test, names: &[&str]) {
+    for &name in names {
+        let lock = Arc::new(Lock::single(name.into(), LockOptions::default()));
+        let params = AcquireParams::new(WaitLimit::Once(Duration::from_secs(1)), true, test.now);
+        test.start(Command::Acquire(&lock, params), LOOP);
+    }
 }
 
 #[test]
 fn a_release_follows_a_single_attempt_at_its_lock_out_of_the_backlog() {
     let mut test = with_small_window();
-    ["b", "c", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    try_each(&mut test, &["b", "c", "a"]);
     release_by_token(&mut test);
     let shared = test.shared();
     assert!(matches!(&shared[..], [Request::Attempt { claim, .. }] if &*claim.name == "a"));
@@ -503,7 +505,7 @@ fn a_release_follows_a_single_attempt_at_its_lock_out_of_the_backlog() {
 #[test]
 fn a_release_passes_a_waiter_in_the_backlog() {
     let mut test = with_small_window();
-    try_acquire(&mut test, "b");
+    try_each(&mut test, &["b"]);
     test.acquire(LOOP);
     release_by_token(&mut test);
     assert!(matches!(test.shared()[..], [Request::Release { .. }]));
@@ -512,7 +514,7 @@ fn a_release_passes_a_waiter_in_the_backlog() {
 #[test]
 fn a_release_takes_no_lane_behind_an_attempt_from_the_backlog() {
     let mut test = with_small_window();
-    ["b", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    try_each(&mut test, &["b", "a"]);
     test.respond(BUSY);
     assert_eq!(test.shared().len(), 1);
     release_by_token(&mut test);
@@ -522,7 +524,7 @@ fn a_release_takes_no_lane_behind_an_attempt_from_the_backlog() {
 #[test]
 fn a_call_enters_no_backlog_behind_one_on_a_lane() {
     let mut test = with_small_window();
-    ["a", "a"].into_iter().for_each(|name| try_acquire(&mut test, name));
+    try_each(&mut test, &["a", "a"]);
     release_by_token(&mut test);
     assert!(test.shared().is_empty());
     test.respond(BUSY);
