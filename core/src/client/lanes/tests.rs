@@ -528,7 +528,15 @@ fn a_call_enters_no_backlog_behind_one_on_a_lane() {
     release_by_token(&mut test);
     assert!(test.shared().is_empty());
     test.respond(BUSY);
-    test.outputs();
-    assert!(matches!(test.respond(BUSY), Request::Attempt { .. }));
-    assert!(matches!(test.respond(Response::Released(Released::NotHeld)), Request::Release { .. }));
+    assert!(matches!(test.shared()[..], [Request::Attempt { .. }]));
+    assert!(test.script.lock().on_lane.is_empty());
+}
+
+#[test]
+fn a_holder_passes_a_crowd_of_attempts_at_its_lock() {
+    let mut test = with_small_window();
+    try_each(&mut test, &["a"; 100]);
+    renew_by_token(&mut test);
+    test.respond(BUSY);
+    assert!(matches!(test.shared()[..], [Request::Extend { .. }, ..]));
 }
