@@ -199,12 +199,6 @@ export declare class Port {
 /** Makes later clients trust these CAs, in PEM, beside the system's. */
 export declare function addRuntimeCas(texts: Array<string>): void
 
-/**
- * Serves the port's connections until an operation has ended, for at most `limit` ms. No JavaScript
- * runs meanwhile: the event loop delivers the outcomes as usual, if it runs again.
- */
-export declare function blockUntilOutcome(port: Port, operation: number, limit: number): void
-
 /** Options of a client. Times are in ms, certificates are a path or PEM. */
 export interface ConnectParts {
   /** The text before every lock's name. */
@@ -265,6 +259,9 @@ export declare function fencedScript(): [string, string]
  * index `-status`.
  */
 export declare function fencedStatus(name: string, status: number, failure: string): Failure | null
+
+/** Writes the requests of the port's clients to their sockets, without waiting for a response. */
+export declare function flushRequests(port: Port): void
 
 /** A client that holds a lock. */
 export interface HolderParts {

@@ -18,7 +18,7 @@ use crate::client::InspectionParts;
 use crate::credentials::CredentialsRequest;
 use crate::error::Failure;
 use crate::log::{self, RecordParts};
-use crate::options::{millis, number, to_millis};
+use crate::options::{number, to_millis};
 use crate::uv::{self, LoopCallbacks, Watch};
 
 /// How long the end of an environment waits for its clients to be closed.
@@ -72,8 +72,6 @@ pub struct Port(Rc<Inner>);
 struct Inner {
     /// `None` once the environment has ended.
     queue: RefCell<Option<Completions<Numbered>>>,
-    /// The outcomes that [`block_until_outcome`] has taken from the queue. They are delivered first.
-    undelivered: RefCell<Vec<Numbered>>,
     sender: Sender<Numbered>,
     watch: RefCell<Option<Watch>>,
     deliver: FunctionRef<DeliverArgs, ()>,
@@ -112,7 +110,6 @@ impl Port {
         let (sender, descriptor) = (queue.sender(), queue.descriptor());
         let inner = Rc::new(Inner {
             queue: RefCell::new(Some(queue)),
-            undelivered: RefCell::default(),
             sender: sender.clone(),
             watch: RefCell::new(None),
             deliver: deliver.create_ref()?,
@@ -144,24 +141,13 @@ impl Port {
     }
 }
 
-/// Serves the port's connections until an operation has ended, for at most `limit` ms. No JavaScript
-/// runs meanwhile: the event loop delivers the outcomes as usual, if it runs again.
+/// Writes the requests of the port's clients to their sockets, without waiting for a response.
 #[napi(catch_unwind)]
-pub(crate) fn block_until_outcome(port: &Port, operation: u32, limit: f64) {
-    let Some(queue) = &*port.0.queue.borrow() else { return };
-    let began = Instant::now();
-    loop {
-        let outcomes = queue.fetch();
-        let has_ended = outcomes.iter().any(|(id, _)| *id == operation);
-        port.0.undelivered.borrow_mut().extend(outcomes);
+pub(crate) fn flush_requests(port: &Port) {
+    if let Some(queue) = &*port.0.queue.borrow() {
         queue.event_loop().flush();
-        let remaining = millis(limit).saturating_sub(began.elapsed());
-        if has_ended || remaining.is_zero() {
-            return queue.wake();
-        }
-        // A signal may interrupt the wait, which then continues.
-        let _ = queue.event_loop().wait(Some(remaining));
     }
+    port.0.clients.borrow().values().for_each(blocking::Client::flush);
 }
 
 impl Port {
@@ -321,7 +307,6 @@ impl Inner {
         self.operations.take();
         // Drop the queue first. Otherwise the clients would wait for responses that no loop reads.
         drop(queue);
-        self.undelivered.take();
         let (closed_sender, closed) = mpsc::channel();
         for client in self.clients.take().into_values() {
             let closed_sender = closed_sender.clone();
@@ -340,7 +325,7 @@ impl Inner {
     fn fetch(&self) -> Fetched {
         let outcomes = self.queue.borrow().as_ref().map(Completions::fetch).unwrap_or_default();
         let mut fetched = Fetched::default();
-        for (id, outcome) in self.undelivered.take().into_iter().chain(outcomes) {
+        for (id, outcome) in outcomes {
             if !self.is_wanted(id) {
                 continue;
             }

@@ -355,6 +355,11 @@ impl Session {
             self.wake.notify_one();
         }
     }
+
+    /// Writes the queued requests of the shared connections on the calling thread.
+    pub(crate) fn flush(self: &Arc<Self>) {
+        task::flush(self);
+    }
 }
 
 impl ProcessClient for Session {

@@ -6,7 +6,7 @@ import { type Holder, toHolder } from "../base/holder.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
-import { blockIfEnding } from "../engine/last-releases.js";
+import { flushIfEnding } from "../engine/last-releases.js";
 import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { InspectionParts, Client as Native } from "../native.js";
@@ -435,7 +435,8 @@ export class Client implements AsyncDisposable {
     ): Promise<number | false> {
         checkText(name, "the name");
         const number = this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage);
-        return outcome(action === TokenAction.RELEASE ? blockIfEnding(number) : number);
+        flushIfEnding();
+        return outcome(number);
     }
 
     /**

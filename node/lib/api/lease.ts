@@ -3,7 +3,7 @@
 import { native } from "#binary";
 import { FencelockError, LockLostError, type LossReason, toError, unwrap } from "../base/error.js";
 import { quoted } from "../base/text.js";
-import { blockIfEnding } from "../engine/last-releases.js";
+import { flushIfEnding } from "../engine/last-releases.js";
 import { outcome, port, unwatch, watch } from "../engine/port.js";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
 import type { Lock } from "./lock.js";
@@ -318,8 +318,8 @@ export class Lease implements AsyncDisposable {
             return Promise.resolve();
         }
         const lost = this.lostReason() === null ? null : this.#errorIfNotHeld();
-        const number = blockIfEnding(port.beginRelease(this.#number, limit));
-        const released = outcome<void>(number, () => this.#markReleased());
+        const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.#markReleased());
+        flushIfEnding();
         if (lost === null) {
             return this.#mustPublishLoss ? this.#publishLossOfRelease(released) : released;
         }

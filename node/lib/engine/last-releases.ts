@@ -5,13 +5,7 @@
 
 import { executionAsyncResource } from "node:async_hooks";
 import { module, native } from "#binary";
-import { performance, queueMicrotask } from "../base/globals.js";
 import { port } from "./port.js";
-
-/** For how many ms in total the releases of one event's handlers block. */
-const BLOCK_LIMIT_MS = 1000;
-
-let blockedMs = 0;
 
 /** Whether an exit handler or a signal's listener is running. A listener of our own would change what the signal does. */
 function isInLastHandler(): boolean {
@@ -19,15 +13,9 @@ function isInLastHandler(): boolean {
     return isExiting || executionAsyncResource()?.constructor?.name === "Signal";
 }
 
-/** In an exit handler or a signal's listener, blocks until a release has ended. Returns the release's number. @internal */
-export function blockIfEnding(release: number): number {
-    if (module === "native" && isInLastHandler() && blockedMs < BLOCK_LIMIT_MS) {
-        const start = performance.now();
-        native.blockUntilOutcome(port, release, BLOCK_LIMIT_MS - blockedMs);
-        blockedMs += performance.now() - start;
-        queueMicrotask(() => {
-            blockedMs = 0;
-        });
+/** In an exit handler or a signal's listener, writes the requests at once. Elsewhere they are written in batches. @internal */
+export function flushIfEnding(): void {
+    if (module === "native" && isInLastHandler()) {
+        native.flushRequests(port);
     }
-    return release;
 }

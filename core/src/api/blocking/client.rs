@@ -302,6 +302,14 @@ impl Client {
     pub fn adopt(&self, text: &str) -> Result<Lease> {
         self.lock(detached_name(text)?).adopt(text)
     }
+
+    /// Writes the queued requests at once, for a binding whose process may be killed next.
+    #[doc(hidden)]
+    pub fn flush(&self) {
+        if let Ok(session) = self.0.shared.session() {
+            session.flush();
+        }
+    }
 }
 
 /// Returns a future by which the engine connects. The client's credentials function gets the signal
