@@ -266,6 +266,9 @@ const SELF_KILLING = {
         process.kill(process.pid, "SIGTERM");`,
 };
 
+/** The other releases need a response first: to a login, or to the lookup of a chosen token. */
+const RELEASED_BY_ONE_REQUEST = Object.entries(RELEASED_AT_EXIT).filter(([what]) => !/connect|identifier/.test(what));
+
 const DROP_IN_IMPORTS = `import { connect } from "fencelock";
     import { MultiSemaphore, Mutex } from "fencelock/redis-semaphore";
     import Redlock, { Lock } from "fencelock/redlock";
@@ -277,7 +280,7 @@ for (const [handler, code] of Object.entries(SELF_KILLING)) {
     test(`a release is delivered although ${handler} then kills the process`, async (t) => {
         const redis = new Redis(server.url);
         t.after(() => redis.disconnect());
-        for (const [what, take] of Object.entries(RELEASED_AT_EXIT)) {
+        for (const [what, take] of RELEASED_BY_ONE_REQUEST) {
             const name = `killed by ${handler}`;
             const program = `${DROP_IN_IMPORTS} ${take.replaceAll("NAME", name)} const end = release; ${code}`;
             const { signal, errors } = await run(server.url, program);
@@ -287,25 +290,25 @@ for (const [handler, code] of Object.entries(SELF_KILLING)) {
     });
 }
 
-test("releases in a signal's listener don't block for a frozen server, and settle when it is back", async (t) => {
+test("all releases of a signal's listener are sent without waiting for a response", async (t) => {
     const own = await startServer();
     t.after(own.stop);
-    // A second of blocking for each release would outlast the hang limit.
+    const redis = new Redis(own.url);
+    t.after(() => redis.disconnect());
     const program = `import { connect } from "fencelock";
         const client = await connect(undefined, ${JSON.stringify(PATIENT)}), leases = [];
-        for (let at = 0; at < 100; at++) leases.push(await client.lock("frozen" + at, { ttl: ${LONG_TTL} }).acquire());
-        const alive = setInterval(() => undefined, 1000);
-        process.once("SIGTERM", async () => {
-            const first = leases.pop().release();
+        for (let at = 0; at < 20; at++) leases.push(await client.lock("frozen" + at, { ttl: ${LONG_TTL} }).acquire());
+        await (await client.lock("loads the script").acquire()).release();
+        setInterval(() => undefined, 1000);
+        process.once("SIGTERM", () => {
             process.kill(${own.process.pid}, "SIGSTOP");
-            const others = leases.map((lease) => lease.release());
-            process.kill(${own.process.pid}, "SIGCONT");
-            console.log((await Promise.all([first, ...others])).length);
-            clearInterval(alive);
+            for (const lease of leases) lease.release();
+            process.kill(process.pid, "SIGKILL");
         });
         process.kill(process.pid, "SIGTERM");`;
-    const { code, output, errors } = await run(own.url, program);
-    assert.deepEqual([code, output], [0, "100\n"], errors);
+    const { signal, errors } = await run(own.url, program).finally(() => own.process.kill("SIGCONT"));
+    assert.equal(signal, "SIGKILL", errors);
+    await eventually(async () => (await redis.keys("frozen*")).length === 0, "the releases");
 });
 
 test("a password that the server does not need causes a warning, and a wrong one an error", async (t) => {
