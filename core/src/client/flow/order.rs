@@ -15,8 +15,6 @@ use crate::protocol::{Request, RequestId};
 
 /// How long after a caller has given up others are expected to do the same.
 const PATIENCE_LIFETIME: Duration = Duration::from_secs(3);
-/// How many attempts at one lock may go ahead of its holder's request.
-const MAX_AHEAD_OF_HOLDER: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
@@ -35,18 +33,10 @@ impl Order {
         locks_of(request).for_each(|lock| _ = self.by_lock.remove(&(lock, id)));
     }
 
-    fn attempts_at(&self, lock: u64) -> impl Iterator<Item = RequestId> {
-        self.by_lock.range((lock, 0)..=(lock, RequestId::MAX)).map(|&(_, id)| id)
-    }
-
     /// Returns the oldest attempt at any lock of this request.
     pub(super) fn first_beside(&self, request: &Request) -> Option<RequestId> {
-        locks_of(request).filter_map(|lock| self.attempts_at(lock).next()).min()
-    }
-
-    /// Whether any lock of this request has a crowd of attempts, behind which a lease could expire.
-    pub(super) fn is_crowded(&self, request: &Request) -> bool {
-        locks_of(request).any(|lock| self.attempts_at(lock).nth(MAX_AHEAD_OF_HOLDER).is_some())
+        let first = |lock| self.by_lock.range((lock, 0)..=(lock, RequestId::MAX)).next();
+        locks_of(request).filter_map(first).map(|&(_, id)| id).min()
     }
 
     fn patience(&self, now: Moment) -> Duration {

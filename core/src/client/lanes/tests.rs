@@ -533,10 +533,28 @@ fn a_call_enters_no_backlog_behind_one_on_a_lane() {
 }
 
 #[test]
-fn a_holder_passes_a_crowd_of_attempts_at_its_lock() {
-    let mut test = with_small_window();
-    try_each(&mut test, &["a"; 100]);
-    renew_by_token(&mut test);
-    test.respond(BUSY);
-    assert!(matches!(test.shared()[..], [Request::Extend { .. }, ..]));
+fn holders_pass_a_crowd_of_attempts_at_their_locks_on_a_slow_server() {
+    for locks in [1, 10] {
+        let mut test = with_small_window();
+        let names: Vec<_> = ('a'..).take(locks).map(String::from).collect();
+        let crowd: Vec<_> = names.iter().map(String::as_str).cycle().take(100).collect();
+        try_each(&mut test, &crowd);
+        test.respond(BUSY);
+        let token = Token::from_bits(1);
+        for name in &names {
+            let token = str::from_utf8(token.as_bytes()).unwrap();
+            test.start(Command::ByToken(TokenRequest::for_lease(name, token, None).unwrap()), LOOP);
+        }
+        let (mut attempts, mut releases) = (0, 0);
+        while releases < locks {
+            test.advance(20);
+            let (id, request) = test.script.lock().shared.remove(0);
+            let is_release = matches!(request, Request::Release { .. });
+            let response = Ok(if is_release { Response::Released(Released::Freed) } else { BUSY });
+            test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
+            *if is_release { &mut releases } else { &mut attempts } += 1;
+        }
+        // 16 attempts go ahead, and the attempts' own reserve has every second turn.
+        assert!(attempts <= 2 * 16 + locks, "{attempts} attempts went first");
+    }
 }
