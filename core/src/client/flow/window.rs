@@ -12,6 +12,10 @@ const LOW_DELAY: Duration = Duration::from_millis(25);
 const HIGH_DELAY: Duration = Duration::from_millis(150);
 /// A size that no response has confirmed for this long is forgotten.
 const SIZE_LIFETIME: Duration = Duration::from_millis(500);
+/// A burst to an idle server waits for no longer than this, or three responses in turn.
+const BURST_TIME: Duration = Duration::from_secs(1);
+/// In a burst, a request with this much time left is sent, however long the last response took.
+const ENOUGH_TIME: Duration = Duration::from_secs(1);
 /// How many of the last responses show a server's rate.
 const RATE_SAMPLE: usize = 32;
 /// A slow server that responds in batches looks like a fast one far away. So a leap sends only what
@@ -68,9 +72,14 @@ impl Window {
         }
     }
 
-    /// The time that a request must have left. It errs towards sending while responses are prompt.
-    pub(super) fn needed_time(&self) -> Duration {
-        self.round_trip.min(self.latency) * 7 / 8 + self.latency.saturating_sub(self.target()) * 2
+    /// The time that a request must have left after it has `waited`. It errs towards sending while
+    /// responses are prompt. But they only seem so if a blocked host has read the first one late.
+    pub(super) fn needed_time(&self, waited: Duration) -> Duration {
+        if waited > BURST_TIME.max(self.latency * 3) {
+            return self.latency * 2;
+        }
+        let queueing = self.latency.saturating_sub(self.target());
+        (self.round_trip.min(self.latency) * 7 / 8 + queueing * 2).min(ENOUGH_TIME)
     }
 
     pub(super) fn size(&self, now: Moment) -> usize {
@@ -221,6 +230,16 @@ mod tests {
             assert_eq!(window.size(START), size);
             window.rest();
         }
+    }
+
+    #[test]
+    fn a_request_that_has_waited_long_needs_more_than_the_latency() {
+        let ms = Duration::from_millis;
+        let mut window = Window::new(Sizes::default());
+        window.measure(true, 1, ms(800), START);
+        window.measure(false, 120, ms(1200), START);
+        assert!(window.needed_time(ms(1600)) < ms(800));
+        assert!(window.needed_time(ms(3700)) > ms(1200));
     }
 
     #[test]
