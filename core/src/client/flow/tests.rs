@@ -252,3 +252,47 @@ fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
     server.run_until(&mut client, |event| matches!(event, Event::Close(_)));
     assert_eq!(server.unsent.len(), 0, "the close has ended before the last reply");
 }
+
+/// Makes this many single attempts at one taken lock, which are retried as a drop-in's are. Returns
+/// how many replies that takes of a server that sends one every 10 ms after a `stall`.
+fn replies_to_flood(count: u32, stall: Duration) -> u32 {
+    let mut client = crowd(0, None);
+    let settings = LockSettings { outage: Some(Duration::from_secs(60)), ..Default::default() };
+    let lock = Arc::new(client.lock("taken", &settings).unwrap());
+    (1..=count).for_each(|call| client.try_acquire(call, &lock, None, START));
+    let (mut now, mut ended, mut served) = (START, 0, 0);
+    let (mut unsent, mut attempts) = (VecDeque::new(), BTreeSet::new());
+    while ended < count {
+        match client.next_event() {
+            Some(Event::Busy { .. }) => ended += 1,
+            Some(Event::Connect { connection, .. }) => client.connected(connection, now),
+            Some(event @ Event::Failed { .. }) => panic!("{event:?}"),
+            Some(_) => {}
+            None => {
+                unsent.extend(replies(&mut client, |token, _| {
+                    let is_attempt = attempts.insert(token.to_owned());
+                    let start = if is_attempt { "*2\r\n+busy\r\n" } else { "" };
+                    format!("{start}${}\r\n{token}\r\n", token.len())
+                }));
+                now = now + Duration::from_millis(10);
+                if now >= START + stall
+                    && let Some((connection, reply)) = unsent.pop_front()
+                {
+                    served += 1;
+                    client.received(connection, reply.as_bytes(), now);
+                }
+                client.wake(now);
+            }
+        }
+    }
+    served
+}
+
+#[test]
+fn a_cancel_that_was_confirmed_during_the_backlog_costs_no_second_attempt() {
+    // The stall counts as the round trip, so about a window of attempts times out in flight.
+    for stall in [800, 1600].map(Duration::from_millis) {
+        let replies = replies_to_flood(1000, stall);
+        assert!((1100..1400).contains(&replies), "{replies} replies after a stall of {stall:?}");
+    }
+}

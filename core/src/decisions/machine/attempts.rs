@@ -161,6 +161,16 @@ impl Machine {
         self.attempts.insert(caller, attempt);
     }
 
+    /// Notes that a caller's attempt leaves a backlog. It can't overtake the releases and cancels
+    /// that were confirmed while it waited, so they are no reason for a second request.
+    pub(super) fn forget_confirmed(&mut self, caller: Caller, claim: &Claim) {
+        let Some(attempt) = self.attempts.get_mut(&caller) else { return };
+        let claims = std::iter::once(claim).chain(claim.followers().iter().map(Arc::as_ref));
+        for (overtaken, claim) in attempt.overtaken_by_lock().zip(claims) {
+            overtaken.undos = self.unconfirmed.remaining(&claim.name, overtaken.undos);
+        }
+    }
+
     /// Whether any caller has a place in a server's queue.
     pub(crate) fn has_queued_waiters(&self) -> bool {
         self.waits.table.has_queued()

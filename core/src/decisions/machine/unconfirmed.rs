@@ -119,6 +119,11 @@ impl Unconfirmed {
         self.by_lock.get(lock).map(|of| of.up_to(*self.last_number)).unwrap_or_default()
     }
 
+    /// Returns those of a lock's requests that are still unconfirmed.
+    pub(super) fn remaining(&self, lock: &str, undos: Undos) -> Undos {
+        self.by_lock.get(lock).map(|of| of.up_to(undos.last)).unwrap_or_default()
+    }
+
     /// Removes a request, and returns the attempts that waited only for it.
     fn remove(&mut self, lock: &str, undo: Undo) -> Vec<Caller> {
         let Some(of_lock) = self.by_lock.get_mut(lock) else { return Vec::new() };
