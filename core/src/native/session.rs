@@ -372,7 +372,7 @@ impl ProcessClient for Session {
         self.update(Caller::Leaving(None), |state, route, now| {
             state.start_unawaited(close, route, now);
         });
-        task::flush(&self);
+        self.flush();
     }
 
     fn confirm_leases_after_suspend(self: Arc<Self>) {

@@ -72,8 +72,9 @@ impl Window {
         }
     }
 
-    /// The time that a request must have left after it has `waited`. It errs towards sending while
-    /// responses are prompt. But they only seem so if a blocked host has read the first one late.
+    /// How much time a request must have left to be sent, after it has `waited` in the backlog. In a
+    /// burst, that is about one round trip, so that an idle server gets every call. After a longer
+    /// wait it is twice the latency, as a request that times out in flight also costs a cancel.
     pub(super) fn needed_time(&self, waited: Duration) -> Duration {
         if waited > BURST_TIME.max(self.latency * 3) {
             return self.latency * 2;
