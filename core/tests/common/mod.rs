@@ -167,6 +167,12 @@ pub(crate) fn is_alone(test: &str) -> bool {
     false
 }
 
+/// As [`is_alone`], for the running test. All clients of a process share the engine's thread, so a
+/// test needs its own if it keeps that thread busy, or if it needs responses within seconds.
+pub(crate) fn has_own_engine() -> bool {
+    is_alone(std::thread::current().name().unwrap())
+}
+
 /// Returns a local address that refuses connections. It stays bound, or another test's server could
 /// take it.
 pub(crate) fn closed_address() -> SocketAddr {

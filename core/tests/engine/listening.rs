@@ -11,7 +11,8 @@ use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
 
 use crate::common::{
-    FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually, eventually_async, is_caller_id,
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually, eventually_async, has_own_engine,
+    is_caller_id,
 };
 
 type Waiting = JoinHandle<fencelock::Result<Lease>>;
@@ -108,6 +109,9 @@ fn an_acquire_on_a_listening_connection_that_the_server_closed_is_repeated() {
 
 #[test]
 fn the_engine_ends_a_wait_that_it_does_not_listen_for() {
+    if !has_own_engine() {
+        return;
+    }
     let (stage, a, b) = stage();
     // Another library's release sends no notification, so the engine gets the lock by polling.
     let _: () = stage.query("SET a foreign PX 60000 NX");

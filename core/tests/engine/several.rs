@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease, Locks};
 
-use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, connect_patiently, eventually};
+use crate::common::{
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, connect_patiently, eventually, has_own_engine,
+};
 use crate::proxy::{self, Action};
 
 /// The locks with these names, which are separated by spaces.
@@ -145,6 +147,9 @@ fn a_large_set_takes_one_request_for_each_part() {
 
 #[test]
 fn a_set_has_at_most_ten_thousand_locks() {
+    if !has_own_engine() {
+        return;
+    }
     let client = Client::connect("memory:").unwrap();
     let error = numbered(&client, 10_001).acquire().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);
@@ -180,6 +185,9 @@ fn an_error_names_the_lock_that_the_server_refuses() {
 
 #[test]
 fn earlier_locks_are_free_when_the_timeout_is_reported() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage::new();
     let holder = Client::connect(&stage.url()).unwrap();
     let _held = holder.lock("b").acquire().unwrap();

@@ -10,7 +10,7 @@ use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings};
 use fencelock_testserver::TestCluster;
 
 use super::{HOUR, MINUTE, endless, finish, fixed, minutes_left, queue, set, take, with_token};
-use crate::common::{Stage, await_replica, await_too_few_replicas, eventually};
+use crate::common::{Stage, await_replica, await_too_few_replicas, eventually, has_own_engine};
 use crate::either::{Client, Kind, on_both_clients};
 use crate::proxy::{self, Action};
 
@@ -74,6 +74,9 @@ fn a_server_without_memory_accepts_claims_and_expiry_changes(kind: Kind) {
 
 on_both_clients!(a_short_acquire_timeout_still_waits_for_the_servers_reply);
 fn a_short_acquire_timeout_still_waits_for_the_servers_reply(kind: Kind) {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
     let renewed = LockSettings { outage: Some(Duration::ZERO), ..LockSettings::default() };
