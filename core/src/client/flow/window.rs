@@ -87,6 +87,11 @@ impl Window {
         if now < self.size_expires { self.size } else { self.sizes.initial }
     }
 
+    /// About how long the server takes for this many requests: one latency for each window of them.
+    pub(super) fn time_for(&self, count: usize, now: Moment) -> Duration {
+        self.latency.saturating_mul(u32::try_from(count / self.size(now)).unwrap_or(u32::MAX))
+    }
+
     fn has_shrunk(&self, now: Moment) -> bool {
         self.has_shrunk && now < self.size_expires
     }

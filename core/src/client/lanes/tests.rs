@@ -558,3 +558,23 @@ fn holders_pass_a_crowd_of_attempts_at_their_locks_on_a_slow_server() {
         assert!(attempts <= 2 * 16 + locks, "{attempts} attempts went first");
     }
 }
+
+#[test]
+fn an_extension_waits_only_for_a_crowd_that_the_server_will_soon_have_served() {
+    // At 2 ms each, the small crowd takes 100 ms, and the large one 800 ms.
+    for (crowd, expected) in [(50, 49..=49), (400, 16..=33)] {
+        let mut test = with_small_window();
+        try_each(&mut test, &vec!["a"; crowd]);
+        test.respond(BUSY);
+        renew_by_token(&mut test);
+        let mut attempts = 0;
+        loop {
+            test.advance(2);
+            let (id, Request::Attempt { .. }) = test.script.lock().shared.remove(0) else { break };
+            let response = Event::Response { id, response: Ok(BUSY), is_last: true };
+            test.script.lock().events.push_back(response);
+            attempts += 1;
+        }
+        assert!(expected.contains(&attempts), "{attempts} of {crowd} attempts went first");
+    }
+}
