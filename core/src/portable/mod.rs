@@ -38,6 +38,7 @@ pub use crate::base::measurement::{Batch, instruments_as_json, series_as_json};
 pub use crate::base::options::LockSettings;
 pub use crate::base::platform::{FileInfo, Platform};
 pub use crate::base::tls::policy::HostTls;
+use crate::base::unhashed::Unhashed;
 #[cfg(feature = "model")]
 pub use crate::client::Held;
 pub use crate::decisions::group::Step;
@@ -166,6 +167,8 @@ pub struct Client {
     opening: Vec<(ConnectionId, Opening)>,
     /// The bytes that the host has not taken yet, by connection.
     output: Vec<(u32, Vec<u8>)>,
+    /// When the first of those bytes was ready.
+    output_since: Unhashed<Moment>,
     events: VecDeque<Event>,
     #[cfg(feature = "model")]
     callers: lanes::Callers,
@@ -213,6 +216,7 @@ impl Client {
             catch_up: CatchUp::NONE,
             opening: Vec::new(),
             output: Vec::new(),
+            output_since: Unhashed(now),
             events: VecDeque::new(),
             #[cfg(feature = "model")]
             callers: lanes::Callers::default(),
@@ -491,6 +495,9 @@ impl Client {
     /// Takes all pending bytes, in place of [`to_write`](Self::to_write) and
     /// [`written`](Self::written).
     pub fn take_writes(&mut self) -> impl Iterator<Item = (u32, Vec<u8>)> {
+        if !self.output.is_empty() {
+            self.inner.note_write(*self.output_since);
+        }
         self.output.drain(..)
     }
 
@@ -533,6 +540,9 @@ impl Client {
     }
 
     fn buffer(&mut self, ConnectionId(connection): ConnectionId, bytes: &mut Vec<u8>) {
+        if self.output.is_empty() {
+            *self.output_since = self.now;
+        }
         match self.output.iter_mut().find(|(of, _)| *of == connection) {
             Some((_, unsent)) => unsent.append(bytes),
             None => self.output.push((connection, std::mem::take(bytes))),

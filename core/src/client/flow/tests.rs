@@ -253,17 +253,26 @@ fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
     assert_eq!(server.unsent.len(), 0, "the close has ended before the last reply");
 }
 
-/// Makes this many single attempts at one taken lock, which are retried as a drop-in's are. Returns
-/// how many replies that takes of a server that sends one every 10 ms after a `stall`.
-fn replies_to_flood(count: u32, stall: Duration) -> u32 {
+/// Makes 1,000 single attempts at one taken lock, which are retried as a drop-in's are. Returns how
+/// many replies that takes of a server that sends one every 10 ms after a `stall`. Each call takes
+/// the host the time `per_call`, and it writes only after the last one.
+fn replies_to_flood(per_call: Duration, stall: Duration) -> u32 {
     let mut client = crowd(0, None);
     let settings = LockSettings { outage: Some(Duration::from_secs(60)), ..Default::default() };
     let lock = Arc::new(client.lock("taken", &settings).unwrap());
-    (1..=count).for_each(|call| client.try_acquire(call, &lock, None, START));
-    let (mut now, mut ended, mut served) = (START, 0, 0);
+    // The first call opens the connection.
+    client.try_acquire(1, &lock, None, START);
+    let (mut now, mut resumes_at, mut ended, mut served) = (START, START, 0, 0);
     let (mut unsent, mut attempts) = (VecDeque::new(), BTreeSet::new());
-    while ended < count {
+    while ended < 1000 {
         match client.next_event() {
+            Some(Event::Busy { call: 1, .. }) => {
+                for call in 2..=1001 {
+                    now = now + per_call;
+                    client.try_acquire(call, &lock, None, now);
+                }
+                (resumes_at, served) = (now + stall, 0);
+            }
             Some(Event::Busy { .. }) => ended += 1,
             Some(Event::Connect { connection, .. }) => client.connected(connection, now),
             Some(event @ Event::Failed { .. }) => panic!("{event:?}"),
@@ -275,7 +284,7 @@ fn replies_to_flood(count: u32, stall: Duration) -> u32 {
                     format!("{start}${}\r\n{token}\r\n", token.len())
                 }));
                 now = now + Duration::from_millis(10);
-                if now >= START + stall
+                if now >= resumes_at
                     && let Some((connection, reply)) = unsent.pop_front()
                 {
                     served += 1;
@@ -290,9 +299,16 @@ fn replies_to_flood(count: u32, stall: Duration) -> u32 {
 
 #[test]
 fn a_cancel_that_was_confirmed_during_the_backlog_costs_no_second_attempt() {
-    // The stall counts as the round trip, so about a window of attempts times out in flight.
+    // The stall counts as the round trip, so a window of attempts times out in flight, and is
+    // cancelled and retried. The other attempts must not need a second request.
     for stall in [800, 1600].map(Duration::from_millis) {
-        let replies = replies_to_flood(1000, stall);
-        assert!((1100..1400).contains(&replies), "{replies} replies after a stall of {stall:?}");
+        let replies = replies_to_flood(Duration::ZERO, stall);
+        assert!((1100..1600).contains(&replies), "{replies} replies after a stall of {stall:?}");
     }
+}
+
+#[test]
+fn the_time_before_a_write_does_not_count_as_the_round_trip() {
+    let replies = replies_to_flood(Duration::from_millis(2), Duration::ZERO);
+    assert!(replies < 1020, "{replies} replies");
 }

@@ -7,7 +7,7 @@ use crate::base::clock::Moment;
 use crate::base::planted_bug::{PlantedBug, is_active};
 
 /// A window grows while requests queue at the server for less than this.
-const LOW_DELAY: Duration = Duration::from_millis(25);
+pub(super) const LOW_DELAY: Duration = Duration::from_millis(25);
 /// A window shrinks if they queue for longer than this. The gap absorbs late reads by a busy host.
 const HIGH_DELAY: Duration = Duration::from_millis(150);
 /// A size that no response has confirmed for this long is forgotten.
