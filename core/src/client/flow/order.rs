@@ -35,8 +35,21 @@ impl Order {
 
     /// Returns the oldest attempt at any lock of this request.
     pub(super) fn first_beside(&self, request: &Request) -> Option<RequestId> {
-        let first = |lock| self.by_lock.range((lock, 0)..=(lock, RequestId::MAX)).next();
-        locks_of(request).filter_map(first).map(|&(_, id)| id).min()
+        locks_of(request).filter_map(|lock| self.at(lock, RequestId::MAX).next()).min()
+    }
+
+    /// Returns the attempts at any lock of a request that are older than it.
+    pub(super) fn ahead_of(
+        &self,
+        id: RequestId,
+        request: &Request,
+    ) -> impl Iterator<Item = RequestId> {
+        locks_of(request).flat_map(move |lock| self.at(lock, id))
+    }
+
+    /// Returns the attempts at a lock whose ids are below `end`, the oldest first.
+    fn at(&self, lock: u64, end: RequestId) -> impl Iterator<Item = RequestId> {
+        self.by_lock.range((lock, 0)..(lock, end)).map(|&(_, id)| id)
     }
 
     fn patience(&self, now: Moment) -> Duration {

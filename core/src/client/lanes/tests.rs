@@ -562,7 +562,7 @@ fn holders_pass_a_crowd_of_attempts_at_their_locks_on_a_slow_server() {
 #[test]
 fn an_extension_waits_only_for_a_crowd_that_the_server_will_soon_have_served() {
     // At 2 ms each, the small crowd takes 100 ms, and the large one 800 ms.
-    for (crowd, expected) in [(50, 49..=49), (400, 16..=33)] {
+    for (crowd, expected) in [(50, 49..=49), (400, 1..=2)] {
         let mut test = with_small_window();
         try_each(&mut test, &vec!["a"; crowd]);
         test.respond(BUSY);
