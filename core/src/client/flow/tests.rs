@@ -312,3 +312,46 @@ fn the_time_before_a_write_does_not_count_as_the_round_trip() {
     let replies = replies_to_flood(Duration::from_millis(2), Duration::ZERO);
     assert!(replies < 1020, "{replies} replies");
 }
+
+/// Runs a client until its next renewal, and confirms that after this `time`. Returns the time then.
+fn confirm_renewal(client: &mut Client, mut now: Moment, time: Duration) -> Moment {
+    loop {
+        now = now.max(client.wake_at());
+        client.wake(now);
+        while client.next_event().is_some() {}
+        let confirm = |_: &str, words: &[&str]| format!("$19\r\n{}\r\n", words[words.len() - 1]);
+        if let [(connection, reply)] = &replies(client, confirm)[..] {
+            client.received(*connection, reply.as_bytes(), now + time);
+            return now + time;
+        }
+    }
+}
+
+#[test]
+fn a_burst_leaps_only_for_a_distant_server() {
+    // The milliseconds of some renewals and of the burst's first replies, and whether it leaps.
+    let cases: [(&[u64], u64, bool); 6] = [
+        (&[], 2, false),
+        (&[20], 20, true),
+        (&[2], 80, false),
+        (&[2], 160, true),
+        (&[2, 20], 80, false),
+        (&[2, 20, 20], 20, true),
+    ];
+    for (renewals, first, leaps) in cases {
+        let mut client = crowd(1, None);
+        let mut server = SlowServer::default();
+        server.run_until(&mut client, |event| matches!(event, Event::Acquired { .. }));
+        let mut now = START + server.time;
+        for &time in renewals {
+            now = confirm_renewal(&mut client, now, Duration::from_millis(time));
+        }
+        (2..1002).for_each(|call| try_acquire(&mut client, call, None, now));
+        while client.next_event().is_some() {}
+        serve(&mut client, grant, now + Duration::from_millis(first));
+        while client.next_event().is_some() {}
+        let count = replies(&mut client, |token, _| grant(token)).len();
+        assert_eq!(count > 150, leaps, "{count} calls after {renewals:?} and {first} ms");
+        assert!(count >= Sizes::default().initial, "{count} calls");
+    }
+}
