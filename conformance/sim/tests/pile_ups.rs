@@ -38,6 +38,11 @@ fn a_callers_timeout_ends_no_connection_to_a_cluster() {
 }
 
 #[test]
+fn a_late_subscription_to_a_slot_ends_no_connection() {
+    assert_no_rule_is_broken([Plan::new(217_260_576, None).under(Load::PileUp)].into_iter());
+}
+
+#[test]
 fn resent_and_batched_requests_do_not_pass_for_a_distant_server() {
     let plans = [39, 180, 810_000_021, 8_521_000_026].map(|seed| Plan::new(seed, None));
     assert_no_rule_is_broken(plans.into_iter().map(|plan| plan.under(Load::PileUp)));

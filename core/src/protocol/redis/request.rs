@@ -113,8 +113,11 @@ impl<T> Kind<T> {
         matches!(self, Self::Subscribing(_) | Self::Watching)
     }
 
+    /// Whether the request can time out. A slot's subscription can't, as that would end a connection
+    /// that is only busy. The waiter's request behind it has a deadline.
     pub(super) fn is_awaited(&self) -> bool {
-        !matches!(self, Self::Abandoned) && !self.serves_bundles()
+        !matches!(self, Self::Abandoned | Self::Watching | Self::Unsubscribing(_))
+            && !self.serves_bundles()
     }
 
     /// Whether the request has no time limit of its own, as it only serves others.
