@@ -14,6 +14,8 @@ use crate::base::options::{MAX_TTL, MIN_TTL, whole_ms};
 use crate::protocol::why;
 use crate::protocol::withdrawal::Withdrawal;
 
+/// How many lapsing leases are protected from a late message of their grant.
+const MAX_LAPSING: usize = 1024;
 /// The advice after a detach that a stalled server may still carry out.
 const FAILED_DETACH: &str = "keep the client open, which releases the lock when the server is back; \
     otherwise it may stay taken for keep, so release it by force";
@@ -100,6 +102,12 @@ impl Machine {
         found.has_handle = false;
         if found.end(LeaseEvent::LeftToLapse, &mut self.meter, self.now) {
             let (claim, sublease) = (found.claim.clone(), found.sublease);
+            if found.ticket != 0 || found.maybe_in_flight {
+                if self.leases.lapsing.len() == MAX_LAPSING {
+                    self.leases.lapsing.pop_front();
+                }
+                self.leases.lapsing.push_back((claim.token, found.grant.fence));
+            }
             if found.lock.options.renew && !found.lock.options.is_outer && call.is_none() {
                 let text = "a lease was discarded without release, so the lock stays taken until \
                             the lease ends";

@@ -233,3 +233,26 @@ fn a_new_grant_to_the_token_of_a_lease_is_cancelled_during_its_release() {
         assert_eq!(matches!(sent[..], [Request::Withdraw { .. }]), is_cancelled, "{sent:?}");
     }
 }
+
+#[test]
+fn a_late_message_of_its_grant_does_not_free_the_lock_of_a_detached_lease() {
+    let (token, late) = (Token::from_bits(1), START + 2 * TTL);
+    let granted = |fence| Signal::Granted { name: "a".into(), token, grant: Granted::alone(fence) };
+    // A late acquire has queued the token again, which would block the lock's waiters.
+    let first = Signal::FirstInQueue { name: "a".into(), token };
+    for (message, is_cancelled) in [(granted(1), false), (first, true), (granted(2), true)] {
+        let (mut machine, lease) = holding();
+        machine.detach(lease, CallId(1), Some(10 * TTL), START).unwrap();
+        let respond = |request: &Request| match request {
+            Request::Extend { claims } => {
+                Ok(Response::Extended(vec![(claims[0].clone(), Ok(Some(START + 10 * TTL)))]))
+            }
+            _ => Ok(Response::Done),
+        };
+        serve(&mut machine, START, respond);
+        assert!(serve(&mut machine, late, respond).is_empty());
+        machine.handle_signal(message, &|_: &str| ServerStatus::default(), late);
+        let sent = serve(&mut machine, late, respond);
+        assert_eq!(matches!(sent[..], [Request::Withdraw { .. }]), is_cancelled, "{sent:?}");
+    }
+}
