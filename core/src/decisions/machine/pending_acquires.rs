@@ -338,6 +338,8 @@ impl Machine {
                 for &lease in together.chain([&lease]) {
                     self.leases.note_replicas(lease, counted.count);
                 }
+                // After a fail-over, the new primary may have an earlier grant to a chosen token.
+                self.leases.limit_expiry(lease, counted.until.unwrap_or(Moment::PAST));
                 return self.check_done_marker(caller, lease);
             }
             Ok(counted) => too_few_replicas(counted.count, wanted),
