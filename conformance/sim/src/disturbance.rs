@@ -43,6 +43,9 @@ pub struct Disturbance {
     pub delays_requests: bool,
     /// Whether a waiter that is already in the queue may be passed over.
     pub reorders: bool,
+    /// Whether a new connection may get through before a silent one. A client that then resets the
+    /// silent one has its waiters passed over.
+    pub invites_replacement: bool,
     /// Whether the servers may forget grants and finished jobs.
     pub loses_data: bool,
     /// Whether the fault is one of the documented ways to two holders.
@@ -102,6 +105,14 @@ pub(crate) struct Subject<'a> {
 pub(crate) struct Disturbances(pub(crate) Vec<Disturbance>);
 
 impl Disturbances {
+    /// Records that a client has reset a connection.
+    pub(crate) fn note_reset(&mut self, client: usize, now: Duration) {
+        if self.0.iter().any(|one| one.invites_replacement && one.overlaps(now, now)) {
+            let reset = Disturbance::outage(now, Duration::ZERO);
+            self.0.push(Disturbance { client: Some(client), ..reset });
+        }
+    }
+
     /// The disturbances that may have affected a subject between two moments.
     pub(crate) fn affecting<'a>(
         &'a self,

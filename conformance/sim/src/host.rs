@@ -502,6 +502,7 @@ impl Host {
                     if let Some(socket) = process.sockets.remove(&connection) {
                         cx.io.note_on(socket, || "the client resets the connection".to_owned());
                         cx.io.network.abort(socket, cx.io.now);
+                        cx.io.disturbances.note_reset(self.number, cx.io.now);
                     }
                 }
                 Event::Close(connection) => {

@@ -229,9 +229,13 @@ impl Caller {
             // A server that loses the release has the lease again.
             let may_be_back = old.may_be_lost(cx)
                 || ["crash", "fail-over"].iter().any(|name| cx.plan.has_fault(name, began, now));
+            // A client stops cancelling a lease that should have expired.
+            let may_expire_late =
+                now > old.holding.until && cx.plan.has_fault("clock-back", began, now);
             let holder = cx.deployment.holder(lock, now);
             if holder.is_some_and(|holder| holder.token == old.token)
                 && !may_be_back
+                && !may_expire_late
                 && !process.is_closing()
             {
                 let message =

@@ -75,7 +75,7 @@ impl Postgres {
                     Some(_) => io.stall(0, until),
                     None => io.stall(self.primary, until),
                 }
-                delayed(length + ms(100))
+                Disturbance { invites_replacement: reorders, ..delayed(length + ms(100)) }
             }
             ("slow-calls", pool) => {
                 let delay = length / rng.pick(&[2, 10, 50]);
