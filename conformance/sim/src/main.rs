@@ -27,8 +27,9 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const BUGS: [PlantedBug; 20] = [
+const BUGS: [PlantedBug; 21] = [
     PlantedBug::NoLeap,
+    PlantedBug::NoSpare,
     PlantedBug::OldestFirst,
     PlantedBug::NewestFirst,
     PlantedBug::OpenedDespiteLoading,

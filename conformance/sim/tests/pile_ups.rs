@@ -67,6 +67,7 @@ macro_rules! finds {
 finds! {
     finds_a_client_without_a_window: WindowUnlimited, "redis", Holders, LeaseIsKept;
     finds_a_window_that_grows_slowly: NoLeap, "redis", Burst, ErrorHasCause;
+    finds_renewals_behind_a_leap: NoSpare, "redis", Surge, LeaseIsKept;
     finds_work_for_callers_that_give_up: OldestFirst, "redis", Stream, NoWaste;
     finds_a_patient_call_that_starves: NewestFirst, "redis", Stream, Progress;
     finds_renewals_behind_other_requests: RenewalsLast, "redis", Waiters, LeaseIsKept;

@@ -7,6 +7,7 @@ use rustc_hash::FxHashMap;
 
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, Result};
+use crate::base::options::DEFAULT_TTL;
 use crate::base::token::Token;
 use crate::protocol::Claim;
 
@@ -29,6 +30,8 @@ const LONG_HOLD: Duration = Duration::from_secs(600);
 pub(crate) struct LeaseSchedule<H> {
     entries: FxHashMap<Token, Entry<H>>,
     due: BTreeSet<(Moment, Token)>,
+    /// How many of the entries are [short](Entry::is_short).
+    short_count: usize,
     /// When the timer next calls `take_due`, unless it is woken earlier.
     timer_at: Moment,
     /// The last time that a server was suspected of a fail-over or of data loss.
@@ -66,6 +69,10 @@ struct Entry<H> {
 }
 
 impl<H> Entry<H> {
+    fn is_short(&self) -> bool {
+        self.times.ttl < DEFAULT_TTL
+    }
+
     fn valid_until(&self) -> Moment {
         self.times.until.min(self.times.ends_at)
     }
@@ -122,6 +129,7 @@ impl<H> Default for LeaseSchedule<H> {
         Self {
             entries: FxHashMap::default(),
             due: BTreeSet::new(),
+            short_count: 0,
             timer_at: Moment::NEVER,
             suspected_at: Moment::from_nanos(0),
         }
@@ -155,7 +163,9 @@ impl<H> LeaseSchedule<H> {
         entry.due = entry.next_due();
         let sooner = entry.due < self.timer_at;
         self.due.insert((entry.due, token));
-        self.entries.insert(token, entry);
+        self.short_count += usize::from(entry.is_short());
+        let replaced = self.entries.insert(token, entry);
+        self.short_count -= usize::from(replaced.is_some_and(|entry| entry.is_short()));
         sooner
     }
 
@@ -181,7 +191,13 @@ impl<H> LeaseSchedule<H> {
     pub(crate) fn remove(&mut self, token: &Token) -> Option<H> {
         let entry = self.entries.remove(token)?;
         self.due.remove(&(entry.due, *token));
+        self.short_count -= usize::from(entry.is_short());
         Some(entry.handle)
+    }
+
+    /// Whether any lease has a shorter TTL than the default.
+    pub(crate) fn has_short_lease(&self) -> bool {
+        self.short_count > 0
     }
 
     /// Makes the leases that match `is_affected` due now, because the server may have lost them. A
@@ -335,7 +351,7 @@ impl<H: Clone> LeaseSchedule<H> {
 impl<H: std::hash::Hash> std::hash::Hash for LeaseSchedule<H> {
     fn hash<S: std::hash::Hasher>(&self, state: &mut S) {
         crate::base::hash_map(&self.entries, state);
-        // `due` is not hashed, as it is derived from `entries`.
+        // `due` and `short_count` are not hashed, as they are derived from `entries`.
         (self.timer_at, self.suspected_at).hash(state);
     }
 }
@@ -360,6 +376,19 @@ mod tests {
         let mut schedule = LeaseSchedule::default();
         assert!(schedule.add(token, "lease", lease_times), "the timer slept for ever");
         (schedule, token)
+    }
+
+    #[test]
+    fn a_short_lease_counts_until_it_ends() {
+        let (mut schedule, token) = (LeaseSchedule::default(), Token::from_bits(1));
+        let (since, until) = (START, START + TTL);
+        let times = LeaseTimes { ttl: TTL, renew: false, since, until, ends_at: Moment::NEVER };
+        schedule.add(Token::from_bits(2), "long", LeaseTimes { ttl: DEFAULT_TTL, ..times });
+        assert!(!schedule.has_short_lease());
+        schedule.add(token, "short", times);
+        assert!(schedule.has_short_lease());
+        schedule.take_due(until);
+        assert!(!schedule.has_short_lease());
     }
 
     #[test]

@@ -257,7 +257,9 @@ impl StoreClient {
             Request::Drain => Response::Done,
             Request::Info => Response::Info(Vec::new()),
             Request::Connect if is_missing() => Response::Done,
-            Request::Inspect { name } | Request::Follow { name } if is_missing() => {
+            Request::Inspect { name } | Request::InspectOwn { name } | Request::Follow { name }
+                if is_missing() =>
+            {
                 Response::Inspection(Inspection::new(name.to_string(), Vec::new(), 0))
             }
             Request::Waiters { .. } if is_missing() => Response::Waiters(Vec::new()),

@@ -18,6 +18,7 @@ use super::{Capabilities, ConnectionId, Event, Input, Protocol, Request, Request
 use super::{tasks::Tasks, zookeeper};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
+use crate::base::ids::ServerId;
 use crate::base::options::ClientOptions;
 use crate::base::platform::Platform;
 use crate::base::tls::TlsOptions;
@@ -240,6 +241,10 @@ impl Protocol for AnyProtocol {
 
     fn status(&self, lock: &str) -> ServerStatus {
         forward!(self.status(lock))
+    }
+
+    fn allows_spare(&self, server: ServerId) -> bool {
+        forward!(self.allows_spare(server))
     }
 
     fn batches_renewal(&self, claim: &super::Claim) -> bool {

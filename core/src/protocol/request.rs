@@ -43,6 +43,9 @@ pub(crate) enum Request {
     LetLapse { claim: Arc<Claim> },
     /// Returns the holders, and the number of waiters.
     Inspect { name: Arc<str> },
+    /// As `Inspect`, for a holder that is about to renew its lease by token. Like that renewal, it
+    /// may pass a crowd on a spare connection.
+    InspectOwn { name: Arc<str> },
     /// As `Inspect`, for a caller that asks several times a second. A backend that watches the lock
     /// may respond from memory.
     Follow { name: Arc<str> },
@@ -121,6 +124,7 @@ impl Request {
                 claims.first().map(|claim| &*claim.name)
             }
             Self::Inspect { name }
+            | Self::InspectOwn { name }
             | Self::Follow { name }
             | Self::Waiters { name }
             | Self::ForceRelease { name }

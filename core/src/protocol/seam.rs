@@ -49,6 +49,11 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
         ServerStatus::default()
     }
 
+    /// Whether renewals can pass a crowd of requests to this server, on a spare connection.
+    fn allows_spare(&self, _server: ServerId) -> bool {
+        false
+    }
+
     /// Whether the server renews this lease together with others, by one request.
     fn batches_renewal(&self, _claim: &Claim) -> bool {
         true

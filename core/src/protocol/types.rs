@@ -151,6 +151,11 @@ pub(crate) enum Change {
         ms: u64,
         number: u64,
     },
+    /// As `Replace`, unless that would shorten the lock.
+    Prolong {
+        ms: u64,
+        number: u64,
+    },
     /// Adds `ms` to the expiry. The server recognizes a retry by `number`, if it has a record of
     /// the lock.
     Add {
@@ -161,7 +166,7 @@ pub(crate) enum Change {
 
 impl Change {
     pub(crate) fn sets_expiry(self) -> bool {
-        matches!(self, Self::Set { .. } | Self::Replace { .. } | Self::Add { .. })
+        !matches!(self, Self::Check | Self::Touch | Self::Release)
     }
 }
 

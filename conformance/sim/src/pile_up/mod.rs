@@ -19,7 +19,7 @@ use self::process::{Process, moment};
 pub use self::script::Crowd;
 use self::script::{PROMPT, SLOW_AT, Script, Step, Wish};
 use self::throttle::{Throttled, name_of};
-use crate::deployment::{Deployment, Handover, Profile};
+use crate::deployment::{Deployment, Handover};
 use crate::io::Io;
 use crate::network::Direction;
 use crate::plan::Plan;
@@ -139,6 +139,9 @@ impl PileUp {
         while let Some(event) = self.processes[0].next_event(&mut self.io, &self.servers) {
             self.check(event);
         }
+        if self.processes[0].subscribed_at == now && self.servers.profile().nodes == 1 {
+            self.check_replacement();
+        }
     }
 
     fn take(&mut self, step: Step) {
@@ -214,27 +217,22 @@ impl PileUp {
             Event::Lost { lease, reason } => {
                 self.io.fail(Rule::LeaseIsKept, None, format!("lease {lease} is lost: {reason:?}"));
             }
-            // On Kubernetes, a request is given up with its connection.
-            Event::Reset(_) | Event::Connect { .. }
-                if self.io.now > SLOW_AT
-                    && self.io.now > self.broken_at + PROMPT
-                    && self.script.crowd != Crowd::AtSilentNode
-                    && self.servers.profile().handover != Handover::Watch
-                    && self.replaces_connection(&event) =>
-            {
-                let message = "the client replaces a connection that answers".to_owned();
-                self.io.fail(Rule::NoWaste, None, message);
-            }
+            Event::Reset(_) => self.check_replacement(),
             _ => {}
         }
     }
 
-    /// Whether an event resets a connection, or opens a shared one to a Redis that has one.
-    fn replaces_connection(&self, event: &Event) -> bool {
-        let Event::Connect { connection, .. } = event else { return true };
-        let Profile { nodes, handover, .. } = self.servers.profile();
-        (nodes, handover) == (1, Handover::Message)
-            && !self.processes[0].client.is_lane(*connection)
+    /// Checks that the client had a reason for replacing a connection just now.
+    fn check_replacement(&mut self) {
+        // On Kubernetes, a request is given up with its connection.
+        if self.io.now > SLOW_AT
+            && self.io.now > self.broken_at + PROMPT
+            && self.script.crowd != Crowd::AtSilentNode
+            && self.servers.profile().handover != Handover::Watch
+        {
+            let message = "the client replaces a connection that answers".to_owned();
+            self.io.fail(Rule::NoWaste, None, message);
+        }
     }
 
     fn end_call(&mut self, id: u32) -> Option<Call> {

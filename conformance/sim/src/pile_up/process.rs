@@ -15,6 +15,7 @@ use crate::network::{Direction, Packet, Payload, SocketId, client_address};
 
 /// What a client's clock shows at the start of a run.
 const START: Moment = Moment::from_nanos(1_000_000_000_000);
+const SUBSCRIBE: &[u8] = b"\r\nSUBSCRIBE\r\n";
 
 pub(super) fn moment(now: Duration) -> Moment {
     START + now
@@ -28,14 +29,16 @@ pub(super) struct Process {
     pub(super) leases: BTreeMap<u32, u32>,
     /// How many of the client's writes have named each lock.
     pub(super) writes: BTreeMap<u32, usize>,
+    /// When a connection other than a lane last subscribed, as a new shared one to a Redis does.
+    pub(super) subscribed_at: Duration,
 }
 
 impl Process {
     pub(super) fn new(number: usize, url: &str) -> Self {
         let client = Client::new(url, ClientOptions::new(), FUNCTIONS, START);
         let client = client.unwrap_or_else(|error| panic!("{error}"));
-        let (sockets, leases, writes) = Default::default();
-        Self { number, client, sockets, leases, writes }
+        let (sockets, leases, writes, subscribed_at) = Default::default();
+        Self { number, client, sockets, leases, writes, subscribed_at }
     }
 
     pub(super) fn lock(&self, lock: u32, ttl: Duration, shared: bool) -> Arc<Lock> {
@@ -70,9 +73,13 @@ impl Process {
 
     /// Writes the client's bytes, and returns its next event. One about a socket is carried out.
     pub(super) fn next_event(&mut self, io: &mut Io, servers: &dyn Deployment) -> Option<Event> {
-        for (connection, bytes) in self.client.take_writes() {
+        for (connection, bytes) in self.client.take_writes().collect::<Vec<_>>() {
             for lock in locks_in(&bytes).map(|(_, lock)| lock).collect::<BTreeSet<_>>() {
                 *self.writes.entry(lock).or_default() += 1;
+            }
+            let subscribes = bytes.windows(SUBSCRIBE.len()).any(|word| word == SUBSCRIBE);
+            if subscribes && !self.client.is_lane(connection) {
+                self.subscribed_at = io.now;
             }
             if let Some(&socket) = self.sockets.get(&connection) {
                 io.network.send(socket, Direction::ToNode, Payload::Data(bytes), io.now);

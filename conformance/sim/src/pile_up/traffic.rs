@@ -29,12 +29,14 @@ impl Script {
         rng: &mut Rng,
     ) {
         self.window = None;
+        let is_plain = plan.backend.name != "pooler" && !servers.profile().waits_for_replicas;
+        // A surge fills the shared connection with several seconds of work.
+        let ttl_ms = if self.crowd == Crowd::Surge && is_plain { 2_500 } else { 10_000 };
         for lock in others.chunks(1) {
-            self.acquire(rng.millis(0..3_000), lock, 10_000, Wish::Hold { is_shared: false });
+            self.acquire(rng.millis(0..3_000), lock, ttl_ms, Wish::Hold { is_shared: false });
         }
         // The client has then used each script once.
         self.acquire(ms(0), &[999], 30_000, Wish::Wait);
-        let is_plain = plan.backend.name != "pooler" && !servers.profile().waits_for_replicas;
         self.round_trip = ms(rng.pick(&[0, 20, 80, 300][..if is_plain { 4 } else { 2 }]));
         // The simulated PostgreSQL copies its tables for each commit, so it gets fewer locks.
         let scale = if matches!(plan.backend.name, "postgres" | "pooler") { 1 } else { 3 };
@@ -42,7 +44,7 @@ impl Script {
             Crowd::Burst => self.add_burst(locks, is_plain, rng),
             Crowd::Surge => {
                 // The later the server turns slow, the more requests are ahead of the renewals.
-                let (round_trips, rate) = rng.pick(&[(1, 300), (2, 300), (3, 300), (9, 900)]);
+                let (round_trips, rate) = rng.pick(&[(1, 200), (2, 200), (3, 300), (9, 900)]);
                 self.set_rate(rate);
                 let delay = (self.round_trip + JITTER) * round_trips;
                 self.steps[0] = (SLOW_AT + delay, Step::SlowDown);
@@ -51,7 +53,7 @@ impl Script {
             }
             _ => {
                 self.set_rate(200 * rng.pick(&[1, scale]));
-                self.add_stream(locks, rng);
+                self.add_stream(locks, servers.profile().waits_for_replicas, rng);
             }
         }
     }
@@ -72,11 +74,18 @@ impl Script {
         self.acquire(SLOW_AT, &locks, 30_000, Wish::Within(timeout));
     }
 
-    fn add_stream(&mut self, mut locks: impl Iterator<Item = u32>, rng: &mut Rng) {
+    fn add_stream(
+        &mut self,
+        mut locks: impl Iterator<Item = u32>,
+        has_replicas: bool,
+        rng: &mut Rng,
+    ) {
         let size = rng.pick(&[1, 1, 2]);
         let calls_per_second = self.rate / 2 / size * rng.pick(&[3, 6]) / 2;
-        let timeout =
-            ms(rng.pick(&[300, 1_000, 2_000])).max(self.round_trip * 3 * size + ms(200) * size);
+        // Each of a call's requests waits behind the smallest window, and replicas cost a further one.
+        let requests = size * (1 + u32::from(has_replicas));
+        let least = self.round_trip * 3 * size + ms(200) * requests;
+        let timeout = ms(rng.pick(&[300, 1_000, 2_000])).max(least);
         let is_outside = rng.one_in(2);
         let patient = Wish::Patient(timeout * 2 + PROMPT);
         let mut at = SLOW_AT;

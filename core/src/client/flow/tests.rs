@@ -250,7 +250,9 @@ fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
     server.take_turn(&mut client);
     assert_eq!(server.holders.len(), 0, "releases wait in the backlog");
     server.run_until(&mut client, |event| matches!(event, Event::Close(_)));
-    assert_eq!(server.unsent.len(), 0, "the close has ended before the last reply");
+    // The login of a spare connection may remain.
+    server.unsent.retain(|(_, reply)| reply.contains("fl1-"));
+    assert_eq!(server.unsent, [], "the close has ended before the last reply");
 }
 
 /// Makes 1,000 single attempts at one taken lock, which are retried as a drop-in's are. Returns how
@@ -313,45 +315,35 @@ fn the_time_before_a_write_does_not_count_as_the_round_trip() {
     assert!(replies < 1020, "{replies} replies");
 }
 
-/// Runs a client until its next renewal, and confirms that after this `time`. Returns the time then.
-fn confirm_renewal(client: &mut Client, mut now: Moment, time: Duration) -> Moment {
-    loop {
-        now = now.max(client.wake_at());
-        client.wake(now);
-        while client.next_event().is_some() {}
-        let confirm = |_: &str, words: &[&str]| format!("$19\r\n{}\r\n", words[words.len() - 1]);
-        if let [(connection, reply)] = &replies(client, confirm)[..] {
-            client.received(*connection, reply.as_bytes(), now + time);
-            return now + time;
-        }
-    }
-}
-
 #[test]
-fn a_burst_leaps_only_for_a_distant_server() {
-    // The milliseconds of some renewals and of the burst's first replies, and whether it leaps.
-    let cases: [(&[u64], u64, bool); 6] = [
-        (&[], 2, false),
-        (&[20], 20, true),
-        (&[2], 80, false),
-        (&[2], 160, true),
-        (&[2, 20], 80, false),
-        (&[2, 20, 20], 20, true),
-    ];
-    for (renewals, first, leaps) in cases {
-        let mut client = crowd(1, None);
-        let mut server = SlowServer::default();
-        server.run_until(&mut client, |event| matches!(event, Event::Acquired { .. }));
-        let mut now = START + server.time;
-        for &time in renewals {
-            now = confirm_renewal(&mut client, now, Duration::from_millis(time));
+fn a_burst_leaps_for_a_distant_server_unless_that_endangers_a_short_lease() {
+    // The round trip in ms, a lease's TTL in seconds, whether a spare is allowed, and the leap.
+    let cases =
+        [(20, 9, true, true), (2, 9, true, false), (20, 9, false, false), (20, 10, false, true)];
+    for (round_trip_ms, ttl, allows_spare, leaps) in cases {
+        let mut client = crowd(0, None);
+        let settings = LockSettings { ttl: Some(Duration::from_secs(ttl)), ..Default::default() };
+        client.acquire(1, &client.lock("held", &settings).unwrap().into(), None, START);
+        // A further connection can't recognize a server that counts no subscribers.
+        let count = if allows_spare { ":1" } else { ":0" };
+        loop {
+            match client.next_event() {
+                Some(Event::Connect { connection, .. }) => client.connected(connection, START),
+                Some(Event::Acquired { .. }) => break,
+                Some(_) => {}
+                None => {
+                    for (connection, reply) in replies(&mut client, |token, _| grant(token)) {
+                        client.received(connection, reply.replace(":1", count).as_bytes(), START);
+                    }
+                }
+            }
         }
-        (2..1002).for_each(|call| try_acquire(&mut client, call, None, now));
+        (2..1002).for_each(|call| try_acquire(&mut client, call, None, START));
         while client.next_event().is_some() {}
-        serve(&mut client, grant, now + Duration::from_millis(first));
+        serve(&mut client, grant, START + Duration::from_millis(round_trip_ms));
         while client.next_event().is_some() {}
         let count = replies(&mut client, |token, _| grant(token)).len();
-        assert_eq!(count > 150, leaps, "{count} calls after {renewals:?} and {first} ms");
+        assert_eq!(count > 150, leaps, "{count} calls after {round_trip_ms} ms");
         assert!(count >= Sizes::default().initial, "{count} calls");
     }
 }

@@ -23,12 +23,10 @@ const RATE_SAMPLE: usize = 32;
 const LEAP_TIME: Duration = Duration::from_millis(500);
 /// Two leaps by this factor take the first window beyond 1,000 requests.
 const LEAP_LATENCIES: u32 = 5;
-/// If the server turns slow, renewals wait behind a whole window. So a leap ends at this size.
+/// If the server turns slow, releases wait behind a whole window. So a leap ends at this size.
 const MAX_LEAP: usize = 1024;
 /// With a shorter round trip than this, a leap saves too little time to be worth that risk.
 const MIN_LEAP_ROUND_TRIP: Duration = Duration::from_millis(5);
-/// How long a renewal shows that its server is near. Leases with rarer renewals outlast a leap.
-const NEAR_LIFETIME: Duration = Duration::from_secs(5);
 /// How much a window grows in a round trip without a leap.
 const MAX_STEP: usize = 256;
 
@@ -59,8 +57,6 @@ pub(super) struct Window {
     round_trip: Duration,
     /// How long the last response took.
     pub(super) latency: Duration,
-    /// Until when a quick renewal shows that the server is near.
-    near_until: Moment,
     /// When each of the last [`RATE_SAMPLE`] requests was answered, the oldest first.
     answered_at: VecDeque<Moment>,
 }
@@ -74,7 +70,6 @@ impl Window {
             has_shrunk: false,
             round_trip: Duration::MAX,
             latency: Duration::ZERO,
-            near_until: Moment::PAST,
             answered_at: [Moment::PAST; RATE_SAMPLE].into(),
         }
     }
@@ -163,18 +158,9 @@ impl Window {
         let wanted = (wanted + served).min(MAX_LEAP);
         let size = scale(cost.max(RATE_SAMPLE), time, self.target()).min(safe).min(wanted);
         let is_prompt = self.latency < self.target() && !self.has_shrunk(now);
-        let is_near =
-            self.round_trip < if now < self.near_until { HIGH_DELAY } else { MIN_LEAP_ROUND_TRIP };
-        if size > self.size(now) && is_prompt && !is_near && !is_active(PlantedBug::NoLeap) {
+        let is_distant = self.round_trip >= MIN_LEAP_ROUND_TRIP;
+        if size > self.size(now) && is_prompt && is_distant && !is_active(PlantedBug::NoLeap) {
             self.resize(size, now);
-        }
-    }
-
-    /// Learns the distance from a renewal. An event loop that starts a burst writes and reads late,
-    /// so the responses during a burst make a near server look distant.
-    pub(super) fn note_renewal(&mut self, latency: Duration, now: Moment) {
-        if latency < MIN_LEAP_ROUND_TRIP {
-            self.near_until = now + NEAR_LIFETIME;
         }
     }
 

@@ -200,7 +200,9 @@ impl Machine {
             Request::Extend { .. } | Request::Expire(_) => &"renew",
             Request::Replicate { .. } => &"replicate",
             Request::FenceRefresh { .. } => &"turn",
-            Request::Inspect { .. } | Request::Follow { .. } => &"inspect",
+            Request::Inspect { .. } | Request::InspectOwn { .. } | Request::Follow { .. } => {
+                &"inspect"
+            }
             Request::ForceRelease { .. } | Request::ReleaseHolder { .. } => &"force_release",
             // On most backends, the other requests never reach a server.
             _ => return None,

@@ -285,7 +285,7 @@ impl Machine {
                     claim: Arc::new(claim(name, token, DEFAULT_TTL)),
                 }));
             }
-            _ if !is_stored => return Ok(lease.map(|_| Request::Inspect { name: name.clone() })),
+            _ if !is_stored => return Ok(lease.map(|_| Request::InspectOwn { name: name.clone() })),
             (TokenAction::Check, _) => Change::Check,
             (TokenAction::Release, None) => Change::Release,
             (TokenAction::Set(expiry), _) => Change::Set { expiry, number: self.last_request_id },

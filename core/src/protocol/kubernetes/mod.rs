@@ -189,7 +189,9 @@ impl Leases {
             Request::ReleaseHolder { name, holder } => {
                 Response::forced(self.force_release(&name, Some(&holder), deadline).await?)
             }
-            Request::Inspect { name } => Response::Inspection(self.inspect(&name, deadline).await?),
+            Request::Inspect { name } | Request::InspectOwn { name } => {
+                Response::Inspection(self.inspect(&name, deadline).await?)
+            }
             Request::Follow { name } => Response::Inspection(self.follow(&name, deadline).await?),
             Request::Waiters { name } => Response::Waiters(self.waiters(&name, deadline).await?),
             Request::Names => Response::Names(self.names(deadline).await?),

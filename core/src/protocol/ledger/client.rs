@@ -115,7 +115,7 @@ impl Client {
                 store.transact(|ledger, _| ledger.let_lapse(name, &claim.token))?;
                 Response::Done
             }
-            Request::Inspect { name } | Request::Follow { name } => {
+            Request::Inspect { name } | Request::InspectOwn { name } | Request::Follow { name } => {
                 Response::Inspection(self.inspect(store, name)?)
             }
             Request::InspectAll { names } => {

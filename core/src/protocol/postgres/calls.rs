@@ -24,6 +24,7 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_TIME: Duration = Duration::from_secs(30);
 /// After each `tidy()` call, the cleanup pauses for this many times as long as the call took.
 const TIDY_PAUSE_FACTOR: u32 = 3;
+const ENDED_AT_GRANT: &str = "a lease ended as it was granted";
 
 /// The PostgreSQL backend of one client.
 pub(super) struct PostgresService {
@@ -65,23 +66,19 @@ impl PostgresService {
         call: impl Fn() -> Call,
         deadline: Moment,
     ) -> Result<Reply> {
-        loop {
-            match self.main.send(call(), deadline).outcome().await {
-                Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
-                outcome => return outcome.map_err(Failure::into_error),
-            }
-        }
+        call_with_retry_on(&self.main, call, deadline).await
     }
 
     /// As [`call_with_retry`](Self::call_with_retry), for a call that only reads. `None` if the client is an
     /// observer, and the database has no schema yet.
     pub(super) async fn read_call(
         &self,
+        link: &Link,
         call: impl Fn() -> Call,
         deadline: Moment,
     ) -> Result<Option<Reply>> {
         let had_no_schema = || self.context.report.lock().contains("schema_version:0\n");
-        match self.call_with_retry(call, deadline).await {
+        match call_with_retry_on(link, call, deadline).await {
             Err(error) if lacks_schema(&error) && had_no_schema() => Ok(None),
             reply => reply.map(Some),
         }
@@ -197,6 +194,10 @@ impl PostgresService {
                     let ttl_ms = ttl_ms.map_or(claim.ttl_ms, |unready| unready.ttl_ms);
                     self.record_ttl_in_use(&self.main, ttl_ms, deadline).await?;
                 }
+                Ok(reply) if reply.text() == "gone" && !queue && is_new(claim) => {
+                    // An earlier copy of this request got the lock, which may be free again.
+                    return Err(Error::unavailable(ENDED_AT_GRANT).maybe_done());
+                }
                 Ok(reply) => {
                     if is_first && reply.is_tidying_due() {
                         self.tidy();
@@ -262,7 +263,7 @@ impl PostgresService {
             Ok(Some(_)) => Ok(response),
             Ok(None) if granted == 1 => Ok(Response::Attempt(Answer::Gone)),
             // The set's other locks are held, so the caller has to retry or withdraw it.
-            Ok(None) => Err(Error::unavailable("a lease ended as it was granted").maybe_done()),
+            Ok(None) => Err(Error::unavailable(ENDED_AT_GRANT).maybe_done()),
             Err(error) => Err(error.maybe_done()),
         }
     }
@@ -329,10 +330,28 @@ impl PostgresService {
     }
 }
 
+async fn call_with_retry_on(
+    link: &Link,
+    call: impl Fn() -> Call,
+    deadline: Moment,
+) -> Result<Reply> {
+    loop {
+        match link.send(call(), deadline).outcome().await {
+            Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
+            outcome => return outcome.map_err(Failure::into_error),
+        }
+    }
+}
+
 /// Whether there is time for another wait for a row (500 ms), so that a retry fails with the real
 /// reason and not by its deadline.
 fn has_time_for_retry(deadline: Moment) -> bool {
     deadline.since(now()) > Duration::from_millis(600)
+}
+
+/// Whether a claim is a caller's first for its lock, rather than the sequel to another lease.
+fn is_new(claim: &Claim) -> bool {
+    !claim.follows_offer && !claim.is_marker && claim.adopts.is_none()
 }
 
 /// Returns the longest TTL in ms, ignoring the claims of done markers.

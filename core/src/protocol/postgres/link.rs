@@ -11,7 +11,7 @@ use super::connection::{Connection, silent};
 use super::database::Database;
 use super::grants::Grants;
 use super::opening::{self, ConnectionInfo};
-use super::queue::{Failure, Pending, Queue, QueuedCall};
+use super::queue::{Failure, Pending, Queue, QueuedCall, WaitingSince};
 use super::replies::{Reply, read_message};
 use super::statements::Call;
 use super::wire::{Message, Row, ServerError};
@@ -59,13 +59,19 @@ pub(super) struct LinkContext {
 pub(super) struct Link {
     context: Arc<LinkContext>,
     listens: bool,
+    waiting_since: WaitingSince,
     task: OnceLock<mpsc::UnboundedSender<Option<QueuedCall>>>,
 }
 
 impl Link {
     /// Creates a link without connecting. Only a link that `listens` sends signals.
     pub(super) fn new(context: Arc<LinkContext>, listens: bool) -> Self {
-        Self { context, listens, task: OnceLock::new() }
+        Self { context, listens, waiting_since: WaitingSince::default(), task: OnceLock::new() }
+    }
+
+    /// For how long the call that the link answers next has waited.
+    pub(super) fn delay(&self) -> Duration {
+        self.waiting_since.lock().map_or(Duration::ZERO, |since| now().since(since))
     }
 
     /// Queues a call without waiting. With `None`, nothing is sent, and the call completes once the
@@ -83,8 +89,9 @@ impl Link {
     fn start(&self) -> mpsc::UnboundedSender<Option<QueuedCall>> {
         let (sender, requests) = mpsc::unbounded_channel();
         let (context, listens) = (self.context.clone(), self.listens);
+        let waiting_since = self.waiting_since.clone();
         spawn(async move {
-            let queue = Queue::new(requests);
+            let queue = Queue::new(requests, waiting_since);
             Task {
                 context,
                 listens,

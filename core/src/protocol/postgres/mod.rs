@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use self::calls::PostgresService;
 pub(crate) use self::database::Database;
-use self::link::LinkContext;
+use self::link::{Link, LinkContext};
 use self::queue::Failure;
 use self::statements::{Call, unescaped};
 use super::tasks::{Service, Tasks};
@@ -77,6 +77,8 @@ impl std::fmt::Debug for PostgresService {
 }
 
 impl Service for PostgresService {
+    const ALLOWS_SPARE: bool = true;
+
     fn capabilities(&self) -> Capabilities {
         CAPABILITIES
     }
@@ -153,7 +155,10 @@ impl PostgresService {
                 Response::forced(self.call_with_retry(call, deadline).await?.text() == "t")
             }
             Request::Inspect { name } | Request::Follow { name } => {
-                Response::Inspection(self.inspect(&name, deadline).await?)
+                Response::Inspection(self.inspect(&self.main, &name, deadline).await?)
+            }
+            Request::InspectOwn { name } => {
+                Response::Inspection(self.inspect_own(&name, deadline).await?)
             }
             Request::InspectAll { names } => {
                 let reply =
@@ -176,8 +181,8 @@ impl PostgresService {
         })
     }
 
-    async fn inspect(&self, name: &str, deadline: Moment) -> Result<Inspection> {
-        match self.read_call(|| self.commands.inspect(name), deadline).await? {
+    async fn inspect(&self, link: &Link, name: &str, deadline: Moment) -> Result<Inspection> {
+        match self.read_call(link, || self.commands.inspect(name), deadline).await? {
             Some(reply) => replies::read_inspect(name, &reply.rows),
             None => Ok(Inspection::new(name.to_owned(), Vec::new(), 0)),
         }
@@ -187,7 +192,7 @@ impl PostgresService {
         let prefix = self.commands.key("");
         let (mut names, mut after) = (Vec::new(), prefix.clone());
         loop {
-            let page = self.read_call(|| Call::names(after.clone()), deadline).await?;
+            let page = self.read_call(&self.main, || Call::names(after.clone()), deadline).await?;
             let page = page.map(|reply| reply.rows).unwrap_or_default();
             if page.is_empty() {
                 return Ok(names);
@@ -209,7 +214,7 @@ impl PostgresService {
     async fn info(&self, deadline: Moment) -> Result<(String, String)> {
         let reply = self.call_with_retry(Call::report, deadline).await?;
         let mut report = format!("{}{}\n", self.context.report.lock(), reply.text());
-        if let Some(reply) = self.read_call(Call::schema_report, deadline).await? {
+        if let Some(reply) = self.read_call(&self.main, Call::schema_report, deadline).await? {
             report += reply.text();
         }
         Ok((self.context.database.to_string(), report))

@@ -1,6 +1,7 @@
 //! The calls of a link that have no outcome yet: their order, and their deadlines.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -12,6 +13,7 @@ use super::transaction;
 use super::wire::Output;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::base::sync::Mutex;
 use crate::protocol::tasks::{Sleep, now, sleep_until};
 
 /// How many calls are pipelined at most. It is flow control's largest window, so that the server's
@@ -47,6 +49,9 @@ impl Failure {
 
 pub(super) type Outcome = Result<Reply, Failure>;
 
+/// When the call was made that a link answers next; `None` while the link is idle.
+pub(super) type WaitingSince = Arc<Mutex<Option<Moment>>>;
+
 /// The handle of a queued call. If it is dropped before the call is written, the call is skipped.
 pub(super) struct Pending(oneshot::Receiver<Outcome>);
 
@@ -61,6 +66,7 @@ impl Pending {
 pub(super) struct QueuedCall {
     /// The call to send. `None` sends nothing, and completes once the link is connected.
     call: Option<Call>,
+    made: Moment,
     pub(super) deadline: Moment,
     /// `None` once the outcome was sent.
     caller: Option<oneshot::Sender<Outcome>>,
@@ -69,7 +75,7 @@ pub(super) struct QueuedCall {
 impl QueuedCall {
     pub(super) fn new(call: Option<Call>, deadline: Moment) -> (Self, Pending) {
         let (caller, outcome) = oneshot::channel();
-        (Self { call, deadline, caller: Some(caller) }, Pending(outcome))
+        (Self { call, made: now(), deadline, caller: Some(caller) }, Pending(outcome))
     }
 
     pub(super) fn complete(&mut self, outcome: Outcome) {
@@ -101,6 +107,7 @@ pub(super) struct Queue {
     arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
     pub(super) unsent: VecDeque<QueuedCall>,
     pub(super) sent: VecDeque<QueuedCall>,
+    waiting_since: WaitingSince,
     /// How many calls were written after the last one that must not arrive late.
     harmless_writes: usize,
     /// A lower bound of all deadlines. The timer is reset only when this gets earlier, which is
@@ -111,13 +118,17 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>) -> Self {
+    pub(super) fn new(
+        arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
+        waiting_since: WaitingSince,
+    ) -> Self {
         let wake_at = now();
         let timer = sleep_until(wake_at);
         Self {
             arriving,
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
+            waiting_since,
             harmless_writes: 0,
             wake_at,
             timer,
@@ -128,6 +139,8 @@ impl Queue {
     /// Waits until a call arrives, the link is closed, or the timer fires. If the timer fires,
     /// fails the overdue calls and returns true. Cancel-safe.
     pub(super) async fn next_event(&mut self, late: impl Fn() -> Error) -> bool {
+        let next = self.sent.front().or(self.unsent.front());
+        *self.waiting_since.lock() = next.map(|call| call.made);
         tokio::select! {
             biased;
             () = &mut self.timer => {}
@@ -241,8 +254,6 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::base::token::Token;
     use crate::protocol::Claim;
@@ -262,7 +273,7 @@ mod tests {
                 (commands.cancel(&claims[0]), false),
                 (commands.inspect("a"), false),
             ] {
-                let mut queue = Queue::new(mpsc::unbounded_channel().1);
+                let mut queue = Queue::new(mpsc::unbounded_channel().1, Arc::default());
                 let _pending = [call, commands.inspect("b")].map(|call| {
                     let (request, pending) = QueuedCall::new(Some(call), Moment::NEVER);
                     queue.unsent.push_back(request);
@@ -280,7 +291,7 @@ mod tests {
     fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
         run(async {
             let (sender, arriving) = mpsc::unbounded_channel();
-            let (mut queue, mut output) = (Queue::new(arriving), Output::default());
+            let (mut queue, mut output) = (Queue::new(arriving, Arc::default()), Output::default());
             let info = ConnectionInfo::default();
             let mut pending = Vec::new();
             for call in std::iter::repeat_n(Call::tidy(), 3000).chain([Call::record_ttl(1)]) {

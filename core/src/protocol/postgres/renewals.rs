@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::calls::{PostgresService, longest_ttl};
 use super::link::Link;
 use super::queue::Failure;
-use super::replies::{read_inspect, unparsable_reply};
+use super::replies::unparsable_reply;
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, Result};
-use crate::protocol::Claim;
 use crate::protocol::tasks::{now, sleep};
+use crate::protocol::{Claim, Inspection};
 
 /// How many leases one call renews at most. It keeps their rows locked for about 10 ms.
 const MAX_BATCH: usize = 500;
@@ -22,6 +22,34 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 /// The new end of each lease; `None` if the server refused to renew it.
 type Renewed = Vec<Result<Option<Moment>>>;
 
+/// Makes a call on the first link, and also on the second if that takes long. Afterwards, the link
+/// that has answered is the first.
+async fn hedge<'a, T, F: Future<Output = Result<T>>>(
+    links: &mut [&'a Link; 2],
+    call: impl Fn(&'a Link) -> F,
+    deadline: Moment,
+) -> Result<T> {
+    let [first, second] = *links;
+    // A drop-in's extension makes up to six calls in a row, and its lock can't outlast a delay for each.
+    let is_behind = first.delay() >= HEDGE_DELAY;
+    let delay = if is_behind { Duration::ZERO } else { HEDGE_DELAY.min(deadline.since(now()) / 4) };
+    let mut usual = pin!(call(first));
+    let hedged = async {
+        sleep(delay).await;
+        call(second).await
+    };
+    tokio::select! {
+        biased;
+        reply = &mut usual => reply,
+        reply = hedged => if reply.is_ok() {
+            links.reverse();
+            reply
+        } else {
+            usual.await
+        },
+    }
+}
+
 impl PostgresService {
     pub(super) async fn extend(
         self: &Arc<Self>,
@@ -31,26 +59,17 @@ impl PostgresService {
         let mut links = [&self.main, &self.spare];
         let mut renewed = Vec::with_capacity(claims.len());
         for claims in claims.chunks(MAX_BATCH) {
-            let [first, second] = links;
-            let hedge = HEDGE_DELAY.min(deadline.since(now()) / 4);
-            let mut usual = pin!(self.extend_on(first, claims, deadline));
-            let hedged = async {
-                sleep(hedge).await;
-                self.extend_on(second, claims, deadline).await
-            };
-            let reply = tokio::select! {
-                biased;
-                reply = &mut usual => reply,
-                reply = hedged => if reply.is_ok() {
-                    links.reverse();
-                    reply
-                } else {
-                    usual.await
-                },
-            };
+            let extend = |link| self.extend_on(link, claims, deadline);
+            let reply = hedge(&mut links, extend, deadline).await;
             renewed.extend(reply.unwrap_or_else(|error| vec![Err(error); claims.len()]));
         }
         renewed
+    }
+
+    /// Inspects a lock before its renewal by token, which must not wait for a slow link either.
+    pub(super) async fn inspect_own(&self, name: &str, deadline: Moment) -> Result<Inspection> {
+        let inspect = |link| self.inspect(link, name, deadline);
+        hedge(&mut [&self.main, &self.spare], inspect, deadline).await
     }
 
     pub(super) async fn extend_on(
@@ -60,7 +79,7 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Renewed> {
         let (sent, grants) = (now(), &self.context.grants);
-        let fences: &[u64] = &self.fences(claims, deadline).await?;
+        let fences: &[u64] = &self.fences(link, claims, deadline).await?;
         let extend = |skip| {
             self.lease_call(
                 link,
@@ -97,16 +116,19 @@ impl PostgresService {
     }
 
     /// Returns the claims' fences, by which the server finds their leases.
-    async fn fences(&self, claims: &[Arc<Claim>], deadline: Moment) -> Result<Vec<u64>> {
+    async fn fences(
+        &self,
+        link: &Link,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Result<Vec<u64>> {
         let known = |claim: &Arc<Claim>| self.context.grants.get(&claim.token);
         if let [claim] = claims
             && known(claim).is_none()
         {
             // This may be another client's lease, renewed by its token, so look its fence up. The
             // server checks both the token and the fence.
-            let reply =
-                self.call_with_retry(|| self.commands.inspect(&claim.name), deadline).await?;
-            let holders = read_inspect(&claim.name, &reply.rows)?.holders;
+            let holders = self.inspect(link, &claim.name, deadline).await?.holders;
             return Ok(vec![holders.first().and_then(|holder| holder.fence).unwrap_or(0)]);
         }
         Ok(claims.iter().map(|claim| known(claim).map_or(0, |grant| grant.fence)).collect())

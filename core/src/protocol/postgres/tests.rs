@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use sha2::{Digest, Sha256};
@@ -228,6 +229,22 @@ fn settings_that_depend_on_what_the_host_does_not_report_are_refused() {
     assert!(matches!(login.protocol.poll_event(NOW), Some(Event::IdentifyPeer(_))));
     login.protocol.handle(Input::PeerUser(login.id, None), NOW);
     assert!(login.error().contains("requirepeer"));
+}
+
+#[test]
+fn a_holder_opens_the_spare_link_at_once_only_if_the_main_one_is_behind() {
+    for (waited_ms, is_behind) in [(299, false), (300, true)] {
+        let Login { mut protocol, .. } = Login::open("postgres://db/shop?sslmode=disable");
+        let now = NOW + Duration::from_millis(waited_ms);
+        protocol.submit(2, Request::InspectOwn { name: "a".into() }, Moment::NEVER, now);
+        protocol.handle(Input::Timeout, now);
+        let event = protocol.poll_event(now);
+        assert_eq!(
+            matches!(event, Some(Event::Connect(..))),
+            is_behind,
+            "{waited_ms} ms: {event:?}"
+        );
+    }
 }
 
 fn host_tls(query: &str) -> Result<Option<HostTls>> {

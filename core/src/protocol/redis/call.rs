@@ -27,6 +27,11 @@ pub struct Call {
     pub(super) may_arrive_late: bool,
     /// Whether the call renews leases, so that its timeout restarts with each reply ahead of it.
     pub(super) is_renewal: bool,
+    /// Whether the call may take the spare connection, to pass a crowd.
+    pub(super) may_pass: bool,
+    /// Whether the call sets an expiry whatever the lock has, so that a late copy would undo the
+    /// changes since.
+    pub(super) overwrites_expiry: bool,
     /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
     pub(crate) asking: bool,
     pub(super) watermark: WatermarkKey,
@@ -50,6 +55,8 @@ impl Call {
             once: false,
             may_arrive_late: false,
             is_renewal: false,
+            may_pass: false,
+            overwrites_expiry: false,
             asking: false,
             watermark: WatermarkKey::Absent,
         }

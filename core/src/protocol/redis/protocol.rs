@@ -320,6 +320,7 @@ impl CommandBuilder {
                 ("set", whole_ms(time).cast_signed(), number)
             }
             Change::Replace { ms, number } => ("replace", ms.cast_signed(), number),
+            Change::Prolong { ms, number } => ("prolong", ms.cast_signed(), number),
             Change::Add { ms, number } => ("add", ms, number),
         };
         let mut call = if is_split {
@@ -335,6 +336,7 @@ impl CommandBuilder {
             call.command.number(fence);
         }
         call.may_arrive_late = request.reads_limit() || !request.change.sets_expiry();
+        call.overwrites_expiry = matches!(action, "set" | "replace");
         Call { once: !request.is_idempotent(), ..self.with_retention(call, 6) }
     }
 

@@ -319,7 +319,7 @@ pub(crate) fn read_release_limit(reply: &Reply) -> Result<Option<u64>> {
     Ok(number_of_expire(reply)?.try_into().ok())
 }
 
-fn number_of_expire(reply: &Reply) -> Result<i64> {
+pub(super) fn number_of_expire(reply: &Reply) -> Result<i64> {
     let number = reply.list().and_then(|parts| parts.first()?.int());
     number.ok_or_else(|| unparsable_reply("expire").maybe_done())
 }

@@ -31,11 +31,14 @@ use super::{
 use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::ids::ServerId;
 
 /// A backend that is written as sequential code.
 pub(crate) trait Service: std::fmt::Debug + Send + Sync + 'static {
     /// Whether the server renews many leases by one request.
     const BATCHES_RENEWALS: bool = true;
+    /// As [`Protocol::allows_spare`].
+    const ALLOWS_SPARE: bool = false;
 
     fn capabilities(&self) -> Capabilities;
 
@@ -183,6 +186,10 @@ impl<S: Service> Protocol for Tasks<S> {
 
     fn poll_timeout(&self) -> Moment {
         self.executor.next_timer()
+    }
+
+    fn allows_spare(&self, _: ServerId) -> bool {
+        S::ALLOWS_SPARE
     }
 
     fn batches_renewal(&self, _: &Claim) -> bool {

@@ -139,7 +139,7 @@ impl EnsembleClient {
                 let extended = self.extend(claims, deadline).await;
                 Ok(Response::Extended(claims.iter().cloned().zip(extended).collect()))
             }
-            Request::Inspect { name } | Request::Follow { name } => {
+            Request::Inspect { name } | Request::InspectOwn { name } | Request::Follow { name } => {
                 let (session, lock) = (self.any_session().await?, self.lock_node(name));
                 let inspection = inspect::inspect(&session, name, &lock).await;
                 inspection.map(Response::Inspection).map_err(|failure| failure.into_error(&lock))

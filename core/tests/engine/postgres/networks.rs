@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
-use fencelock::ClientOptions;
 use fencelock::blocking::Client;
+use fencelock::{ClientOptions, LockSettings, TokenAction};
 use fencelock_testserver::TestBouncer;
 
 use super::{Stage, await_waiters, eventually};
-use crate::common::{HANG_LIMIT, RENEWED_TTL, patient};
+use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL, patient};
+use crate::either::{self, Kind};
 
 /// A TCP relay that injects faults. It numbers its connections from 0.
 #[derive(Default)]
@@ -135,6 +136,32 @@ fn a_slow_server_keeps_its_connection_for_the_response_timeout() {
             scope.spawn(|| assert!(client.force_release("a").unwrap()));
         }
     });
+}
+
+#[test]
+fn an_extension_by_token_passes_a_busy_connection() {
+    let stage = Stage::new();
+    let client = Client::connect_with(&stage.server.url(), patient()).unwrap();
+    let own = either::Client::Native(client.clone());
+    let other = Kind::Native.connect_with(&stage.server.url(), patient()).unwrap();
+    let settings = LockSettings { ttl: Some(LONG_TTL), ..LockSettings::default() };
+    let tokens = [("own", &own), ("other's", &other)]
+        .map(|(name, taker)| (name, taker.acquire(name, &settings).unwrap().abandon()));
+    let mut session = stage.session();
+    session.run(
+        "CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean
+         LANGUAGE sql AS 'SELECT true FROM pg_sleep(3600)'",
+    );
+    let asleep = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    let sleepers = format!("SELECT count(*) {asleep}");
+    let busy = thread::spawn(move || client.force_release("a"));
+    eventually("the connection is busy", || session.number(&sleepers) == 1);
+    for (name, token) in tokens {
+        let left = own.act(name, &token, TokenAction::Replace(LONG_TTL * 2)).unwrap();
+        assert!(left > Some(LONG_TTL), "{name}: {left:?}");
+    }
+    assert!(!busy.is_finished(), "the extensions have waited");
+    session.run(&format!("SELECT pg_terminate_backend(pid) {asleep}"));
 }
 
 #[test]

@@ -176,6 +176,11 @@ impl Machine {
         lease.map_or((self.now, claim.ttl()), |lease| (lease.state.until, lease.lasts))
     }
 
+    /// Whether any lease has a shorter TTL than the default.
+    pub(crate) fn has_short_lease(&self) -> bool {
+        self.leases.schedule.has_short_lease()
+    }
+
     /// Brings renewals up to date as they leave a backlog, and drops those whose leases have ended.
     /// Returns the deadline of the others, if there are any.
     pub(crate) fn prepare_renewals(

@@ -42,7 +42,9 @@ pub(super) fn script_call(
             Call { is_renewal: true, ..renewal_call(commands, claims, is_split) }
         }
         Request::FenceRefresh { claim } => commands.refresh_fence(claim),
-        Request::Inspect { name } | Request::Follow { name } => commands.inspect(name),
+        Request::Inspect { name } | Request::InspectOwn { name } | Request::Follow { name } => {
+            commands.inspect(name)
+        }
         Request::ForceRelease { name } => commands.force_release(name, None),
         Request::ReleaseHolder { name, holder } => commands.force_release(name, Some(holder)),
         Request::Expire(request) => commands.expire(request, is_split),
@@ -67,7 +69,7 @@ pub(super) fn read_response(
                 connection,
             }))
         }
-        Request::Inspect { name } | Request::Follow { name } => {
+        Request::Inspect { name } | Request::InspectOwn { name } | Request::Follow { name } => {
             Response::Inspection(read_inspect(name, reply)?)
         }
         Request::Waiters { .. } if super::HAS_REPORTS => Response::Waiters(read_waiters(reply)?),

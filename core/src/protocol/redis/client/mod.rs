@@ -5,6 +5,7 @@
 //!   (`sentinels.rs`), or a cluster node (`slot_map.rs`). `discovery.rs` queries them.
 //! - `servers.rs` has the shared connections; `opening.rs` logs in and subscribes;
 //!   `replicating.rs` waits until replicas have a lease.
+//! - `passing.rs` says which requests may pass a crowd, on the connection of `servers/spare.rs`.
 //! - `pause.rs` grants no lock for a while after a restart or a fail-over, if the URL says so.
 //! - `lane.rs` has the connections of callers.
 
@@ -17,6 +18,7 @@ mod listing;
 #[cfg(feature = "model")]
 mod observed;
 mod opening;
+mod passing;
 mod pause;
 mod replicating;
 mod route;
@@ -37,6 +39,7 @@ use self::discovery::Discovery;
 #[cfg(feature = "model")]
 pub(crate) use self::lane::RedisLane;
 use self::listing::{Listing, Step};
+use self::passing::Form;
 use self::route::{Route, Topology};
 use self::servers::Servers;
 use self::stale_leases::RecentReleases;
@@ -106,6 +109,7 @@ struct Pending {
     is_retried: bool,
     /// Whether this operation renews a single lease again, after an unreliable result in a batch.
     is_recheck: bool,
+    form: Form,
     /// Where the operation was sent; `None` while it waits for a connection.
     on: Option<(ConnectionId, connection::RequestId)>,
     route: Route,
@@ -122,6 +126,7 @@ impl Pending {
             tries,
             is_retried: false,
             is_recheck: false,
+            form: Form::AsAsked,
             on: None,
             route,
         }
@@ -309,9 +314,12 @@ impl RedisProtocol {
         if self.answer_in_pause(number, server, now) {
             return;
         }
+        let may_pass = self.may_pass(number, server);
         let Some(pending) = self.pending.get_mut(&number) else { return };
+        let prolongation =
+            pending.choose_form(may_pass && self.servers.may_repeat_renewal(server, now));
         let (times, route) = (pending.times, &pending.route);
-        pending.on = match &pending.operation {
+        pending.on = match prolongation.as_ref().unwrap_or(&pending.operation) {
             Operation::Request(Request::Replicate { claims, wanted }) => {
                 if let Err(error) = self.servers.check_replicas(server) {
                     return self.handle_reply(number, ConnectionId::NONE, Err(error), now);
@@ -331,14 +339,14 @@ impl RedisProtocol {
                 let Some(mut call) = script_call(commands, mode, operation, route.is_split) else {
                     return self.handle_reply(number, ConnectionId::NONE, Ok(Reply::Nil), now);
                 };
-                call.asking = route.target.is_some();
+                (call.asking, call.may_pass) = (route.target.is_some(), may_pass);
                 if let Operation::Request(
                     waits @ (Request::Attempt { queue: true, .. } | Request::Poll { .. }),
                 ) = operation
                 {
                     self.servers.watch_slot(server, waits.lock().unwrap_or_default(), times);
                 }
-                self.servers.call(server, number, call, times)
+                self.servers.call(server, number, call, times, now)
             }
         };
         if pending.on.is_none() {
@@ -404,6 +412,10 @@ impl RedisProtocol {
         {
             cluster.note_response(server);
         }
+        if reply.as_ref().is_ok_and(|reply| pending.has_yet_to_shorten(reply)) {
+            pending.form = Form::Shortening;
+            return self.send(number, now);
+        }
         let is_lost = reply.as_ref().is_err_and(Error::is_ambiguous);
         let should_retry = match &pending.operation {
             Operation::Request(Request::Release { .. } | Request::RetryRelease { .. }) => {
@@ -414,6 +426,7 @@ impl RedisProtocol {
             Operation::Request(
                 Request::Withdraw { .. }
                 | Request::Inspect { .. }
+                | Request::InspectOwn { .. }
                 | Request::Follow { .. }
                 | Request::Waiters { .. }
                 | Request::Extend { .. },

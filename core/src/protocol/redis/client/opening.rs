@@ -4,7 +4,7 @@
 
 use super::pause::no_history_error;
 use super::servers::{
-    Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers, is_same_server,
+    Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers, Spare, is_same_server,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -238,6 +238,9 @@ impl Servers {
             return;
         };
         match sent {
+            Sent::Login if self.is_spare(server, number) => {
+                return self.handle_spare_identity(server, number, result, now);
+            }
             Sent::Login if self.checks_identity(number) => {
                 return self.handle_replication_identity(number, result, now);
             }
@@ -354,7 +357,8 @@ impl Servers {
         if std::mem::replace(&mut server.was_full, is_full) && !is_full {
             self.events.push_back(ServerEvent::Resubscribed);
         }
-        server.link = Some(Link { requests, messages, mode, is_recognizable });
+        server.link =
+            Some(Link { requests, messages, mode, is_recognizable, spare: Spare::CLOSED });
         (server.was_open, server.idle_checks) = (true, 0);
         server.mode = mode;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);

@@ -9,6 +9,7 @@ mod pacing;
 mod proxy;
 mod retiring;
 mod slot_watch;
+mod spare;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -18,6 +19,7 @@ pub(super) use self::identity::{is_same_server, moved};
 use self::pacing::Pacing;
 pub(super) use self::proxy::HelloHangUp;
 use self::retiring::Retired;
+pub(super) use self::spare::Spare;
 use super::config::Config;
 use super::opening::Opening;
 use super::replicating::{Replicating, Step};
@@ -71,6 +73,10 @@ pub(super) enum ServerEvent {
     /// The shared connection was lost. If it has ended, its requests have failed before this event.
     Lost {
         server: ServerId,
+    },
+    /// A renewal was abandoned in a crowd, and has to be sent again, which takes it to the spare.
+    Crowded {
+        request: u64,
     },
     /// The reply to a request.
     Reply {
@@ -207,6 +213,7 @@ pub(super) struct Link {
     pub(super) mode: PushMode,
     /// Whether the identity check works here, so that further connections can rely on it.
     pub(super) is_recognizable: bool,
+    pub(super) spare: Spare,
 }
 
 #[derive(Debug)]
@@ -368,9 +375,11 @@ impl Servers {
         request: u64,
         call: Call,
         times: Times,
+        now: Moment,
     ) -> Option<(ConnectionId, RequestId)> {
+        let spare = if call.may_pass { self.spare_for_renewal(server, now) } else { None };
         let server = self.all.get_mut(&server)?;
-        let number = server.link?.requests;
+        let number = spare.unwrap_or(server.link?.requests);
         server.idle_checks = 0;
         let connection = self.connections.get_mut(&number)?;
         let state = connection.state.as_mut()?;
@@ -462,7 +471,8 @@ impl Servers {
         let Some(connection) = self.connections.get(&number) else { return };
         let socket = Connected { round_trip: now.since(connection.dialed_at), local };
         let times = Times { sent: now, deadline: connection.deadline };
-        let (server, checks_identity) = (connection.server, self.checks_identity(number));
+        let server = connection.server;
+        let checks_identity = self.checks_identity(number) || self.is_spare(server, number);
         let state = match self.log_in(server, socket, checks_identity, times, Sent::Login) {
             Ok(state) => state,
             Err(error) => return self.close_connection(number, error, now),
@@ -596,6 +606,7 @@ impl Servers {
         let server = connection.server;
         self.connections.remove(&number);
         self.events.push_back(ServerEvent::Close(number));
+        self.handle_spare_break(server, number, now);
         self.handle_replication_break(number, &why, now);
         self.handle_opening_break(server, number, &why, now);
     }
@@ -619,12 +630,16 @@ impl Servers {
         }
         // Unlink before any reply is delivered, so that retries use another connection.
         let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
+        if unusable.is_some() {
+            self.handle_spare_break(server, number, now);
+        }
         // The next shared connection may lead to another server, so no other connection outlasts
         // this one.
-        if let (Some(_), Some(why)) = (link, &unusable) {
+        if let (Some(link), Some(why)) = (link, &unusable) {
             let how = reason.map_or(Closing::Finish, super::lane::closing_for);
             self.end_lanes(server, &LaneEnd { why: why.clone(), how });
             self.end_replication(server, now);
+            self.end_spare(link.spare, now);
         }
         if let Some(link) = link.filter(|_| retires) {
             self.retire(server, link, now);
@@ -737,6 +752,7 @@ impl Servers {
         self.expire_replication(now);
         self.close_idle(now);
         self.end_pauses(now);
+        self.wake_spares(now);
         self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
         let due: Vec<ConnectionId> = due.map(|(&number, _)| number).collect();
@@ -779,6 +795,7 @@ impl Servers {
         alarms
             .chain(retired)
             .chain(paused)
+            .chain([self.spare_timeout()])
             .fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
     }
 

@@ -1,5 +1,8 @@
 //! Tests the client in simulated time, against a fake server.
 
+#[path = "spare_tests.rs"]
+mod spare;
+
 use super::*;
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::options::ClientOptions;
@@ -22,6 +25,10 @@ struct TestDriver {
     max_clients: usize,
     /// The connection on which the server answers nothing.
     stalled: Option<ConnectionId>,
+    /// What the client has written on that connection.
+    unread: Vec<u8>,
+    /// How many subscribers an identity check finds.
+    subscribers: u32,
     commands: Vec<String>,
     /// How often the client has written, and then waited for the replies.
     round_trips: usize,
@@ -45,6 +52,8 @@ impl TestDriver {
             hangs_up_at_client: false,
             max_clients: usize::MAX,
             stalled: None,
+            unread: vec![],
+            subscribers: 1,
             commands: vec![],
             round_trips: 0,
         }
@@ -62,7 +71,11 @@ impl TestDriver {
     }
 
     fn advance(&mut self, seconds: u64) {
-        let until = self.now + Duration::from_secs(seconds);
+        self.advance_ms(seconds * 1000);
+    }
+
+    fn advance_ms(&mut self, time: u64) {
+        let until = self.now + Duration::from_millis(time);
         while self.client.poll_timeout() <= until {
             self.now = self.now.max(self.client.poll_timeout());
             self.client.handle(Input::Timeout, self.now);
@@ -84,7 +97,9 @@ impl TestDriver {
                 }
                 Some(event) => self.events.push(event),
                 None => match self.client.poll_transmit(&mut bytes) {
-                    Some(connection) if self.stalled == Some(connection) => {}
+                    Some(connection) if self.stalled == Some(connection) => {
+                        self.unread.extend(bytes);
+                    }
                     Some(connection) => self.serve(connection, &bytes),
                     None => return,
                 },
@@ -105,6 +120,8 @@ impl TestDriver {
             let Ok(Received::Reply(command)) = received else { panic!("{received:?}") };
             let name = command.list().unwrap()[0].text().unwrap();
             self.commands.push(name.to_owned());
+            let has_source = |part| command.list().unwrap()[1].text().unwrap().contains(part);
+            let subscribers = format!(":{}\r\n", self.subscribers);
             let reply = match name {
                 "HELLO" | "CLIENT" if self.hangs_up_at(name) => {
                     self.open.retain(|open| *open != connection);
@@ -114,9 +131,14 @@ impl TestDriver {
                 "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
                 "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
                 "EVALSHA" => "-ERR the test runs no scripts\r\n",
-                "EVAL" if command.list().unwrap()[1].text().unwrap().contains("-- extend") => {
+                "EVAL"
+                    if ["-- extend", "-- expire", "-- acquire", "-- inspect"]
+                        .into_iter()
+                        .any(has_source) =>
+                {
                     "-ERR the test runs no scripts\r\n"
                 }
+                "EVAL" if has_source("NUMSUB") => &subscribers,
                 _ => ":1\r\n",
             };
             self.client.handle(Input::Received(connection, reply.as_bytes()), self.now);

@@ -1,4 +1,4 @@
--- expire | KEYS L [f q w [m]] | ARGV value action(check,touch,limit,release,set,replace,add) ms client number [limit [retention]] | {remaining}: -2 not held, -1 no expiry
+-- expire | KEYS L [f q w [m]] | ARGV value action(check,touch,limit,release,set,replace,prolong,add) ms client number [limit [retention]] | {remaining}: -2 not held, -1 no expiry
 -- Acts on the lock if L has this value. `set` with -1 ms removes the expiry. While the slot migrates, L is the only key.
 local call = redis.call
 local WATERMARK, RETENTION = KEYS[5], ARGV[7]
@@ -33,8 +33,9 @@ end
 if action == 'touch' then return redis.pcall('SET', L, value, 'KEEPTTL').err and expire_in(remaining) or {remaining} end
 if action == 'add' and remaining == -1 then return {-1} end
 if action == 'add' and remaining + ms <= 0 then ms = 0 end
-if action == 'replace' then
+if action == 'replace' or action == 'prolong' then
   if remaining == -1 then return {-1} end
+  if action == 'prolong' and remaining > ms then return {remaining} end
   action = 'set'
 end
 if action == 'limit' then

@@ -1,0 +1,227 @@
+//! The spare connection, on which renewals pass a crowd of requests on the shared connection.
+//!
+//! A request that is sent can't be overtaken, but a server reads its connections in turn. So if a
+//! renewal waits behind a crowd, the client opens a second connection, and sends it again there.
+//! Here, a renewal is any request that may pass (`../passing.rs`).
+//!
+//! The spare is used only while the server is behind with the crowd. A crowd that is merely on its way
+//! to a distant server delays nothing, and there a release could overtake the renewal before it.
+
+use std::time::Duration;
+
+use super::{Link, Reply, Sent, ServerEvent, Servers, broken, is_same_server};
+use crate::base::clock::Moment;
+use crate::base::error::Result;
+use crate::base::ids::{ConnectionId, ServerId};
+use crate::base::log::log;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::protocol::redis::connection::ConnectionState;
+
+/// How long a renewal waits in a crowd before the spare is opened. A healthy server nearby answers
+/// sooner, and so gets no further connection.
+const DELAY: Duration = Duration::from_millis(100);
+/// The pause after a spare has failed. The server may have no room for it.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a spare stays open after the last renewal has met a crowd.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+/// The spare connection of a link, which is usually closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Spare {
+    state: State,
+    /// When to look for renewals that still wait in a crowd.
+    check_at: Moment,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum State {
+    Closed,
+    Opening(ConnectionId),
+    Open {
+        connection: ConnectionId,
+        /// A crowd that has waited this long is late. That is the time to open the spare, which is
+        /// at least a round trip, and [`DELAY`].
+        late_after: Duration,
+        closes_at: Moment,
+    },
+}
+
+impl Spare {
+    pub(crate) const CLOSED: Self = Self { state: State::Closed, check_at: Moment::NEVER };
+
+    fn connection(self) -> Option<ConnectionId> {
+        match self.state {
+            State::Closed => None,
+            State::Opening(connection) | State::Open { connection, .. } => Some(connection),
+        }
+    }
+
+    /// Returns the connection if it is open, and a crowd that began at this time is late.
+    fn past_crowd(self, crowded_since: Moment, now: Moment) -> Option<ConnectionId> {
+        let State::Open { connection, late_after, .. } = self.state else { return None };
+        (crowded_since + late_after <= now).then_some(connection)
+    }
+
+    fn wake_at(self) -> Moment {
+        match self.state {
+            State::Open { closes_at, .. } => closes_at.min(self.check_at),
+            State::Closed | State::Opening(_) => self.check_at,
+        }
+    }
+}
+
+impl Servers {
+    /// Whether a server can have a spare: a further connection must be able to recognize it.
+    pub(crate) fn allows_spare(&self, server: ServerId) -> bool {
+        self.link(server).is_some_and(|link| link.is_recognizable)
+    }
+
+    pub(crate) fn is_crowded(&self, server: ServerId) -> bool {
+        self.crowded_since(server).is_some()
+    }
+
+    /// Whether a new renewal would join a crowd, and so might be repeated on the spare.
+    pub(crate) fn may_repeat_renewal(&self, server: ServerId, now: Moment) -> bool {
+        let (Some(link), Some(since)) = (self.link(server), self.crowded_since(server)) else {
+            return false;
+        };
+        link.is_recognizable && link.spare.past_crowd(since, now).is_none()
+    }
+
+    pub(crate) fn is_spare(&self, server: ServerId, number: ConnectionId) -> bool {
+        self.link(server).is_some_and(|link| link.spare.connection() == Some(number))
+    }
+
+    /// Returns the spare if a new renewal has to take it. One that joins a crowd is checked later.
+    pub(super) fn spare_for_renewal(
+        &mut self,
+        server: ServerId,
+        now: Moment,
+    ) -> Option<ConnectionId> {
+        let crowded_since = self.crowded_since(server).filter(|_| self.allows_spare(server))?;
+        let spare = self.spare_mut(server)?;
+        if spare.check_at == Moment::NEVER {
+            spare.check_at = now + DELAY;
+        }
+        if let State::Open { closes_at, .. } = &mut spare.state {
+            *closes_at = now + IDLE_TIME;
+        }
+        spare.past_crowd(crowded_since, now)
+    }
+
+    /// Handles the identity check that ends the login of a server's spare.
+    pub(crate) fn handle_spare_identity(
+        &mut self,
+        server: ServerId,
+        number: ConnectionId,
+        reply: Result<Reply>,
+        now: Moment,
+    ) {
+        match reply.ok().as_ref().and_then(is_same_server) {
+            Some(true) => {
+                let Some(connection) = self.connections.get_mut(&number) else { return };
+                connection.state.iter_mut().for_each(ConnectionState::expect_known_primary);
+                let late_after = now.since(connection.dialed_at) + DELAY;
+                let state =
+                    State::Open { connection: number, late_after, closes_at: now + IDLE_TIME };
+                self.set_spare(server, Spare { state, check_at: now });
+            }
+            Some(false) => self.follow_move(server, now),
+            None => self.close_connection(number, broken("its login has failed"), now),
+        }
+    }
+
+    /// Keeps renewals on the shared connection for a while, if this unusable connection is its spare.
+    pub(super) fn handle_spare_break(
+        &mut self,
+        server: ServerId,
+        number: ConnectionId,
+        now: Moment,
+    ) {
+        if self.is_spare(server, number) {
+            self.set_spare(server, Spare { state: State::Closed, check_at: now + RETRY_PAUSE });
+        }
+    }
+
+    /// Closes the spare of a link that has ended. Its renewals are retried on the next link.
+    pub(super) fn end_spare(&mut self, spare: Spare, now: Moment) {
+        if let Some(number) = spare.connection() {
+            self.close_connection(number, broken("another connection has failed"), now);
+        }
+    }
+
+    /// Runs the timers of the spares.
+    pub(super) fn wake_spares(&mut self, now: Moment) {
+        let links = self.all.iter().filter_map(|(&server, of)| Some((server, of.link?)));
+        let due: Vec<_> = links.filter(|(_, link)| link.spare.wake_at() <= now).collect();
+        for (server, link) in due {
+            match link.spare.state {
+                State::Open { connection, closes_at, .. } if closes_at <= now => {
+                    self.close_connection(connection, broken("it was idle"), now);
+                }
+                _ => {
+                    let spare = self.check_renewals(server, link, now);
+                    self.set_spare(server, spare);
+                }
+            }
+        }
+    }
+
+    /// When to call [`wake_spares`](Self::wake_spares).
+    pub(super) fn spare_timeout(&self) -> Moment {
+        let links = self.all.values().filter_map(|server| server.link);
+        links.map(|link| link.spare.wake_at()).fold(Moment::NEVER, Moment::min)
+    }
+
+    /// Opens the spare for the renewals that wait in a crowd, or has them sent again on it. Returns
+    /// the spare as it is then.
+    fn check_renewals(&mut self, server: ServerId, link: Link, now: Moment) -> Spare {
+        let unchanged = Spare { check_at: Moment::NEVER, ..link.spare };
+        let shared = self.connections.get_mut(&link.requests).and_then(|of| of.state.as_mut());
+        let Some(shared) = shared else { return unchanged };
+        let (Some(crowded_since), Some(renewed_at)) =
+            (shared.crowded_since(), shared.oldest_renewal())
+        else {
+            return unchanged;
+        };
+        match link.spare.state {
+            State::Closed if planted_bug::is_active(PlantedBug::NoSpare) => unchanged,
+            State::Closed if now < renewed_at + DELAY => {
+                Spare { check_at: renewed_at + DELAY, ..unchanged }
+            }
+            State::Closed => {
+                log!(debug, "renewals wait for {}, so they get a connection", self.config.url);
+                let number = self.connect(server, now + self.config.connect_timeout, now);
+                Spare { state: State::Opening(number), ..unchanged }
+            }
+            State::Opening(_) => unchanged,
+            State::Open { late_after, .. } if now < crowded_since + late_after => {
+                Spare { check_at: crowded_since + late_after, ..unchanged }
+            }
+            State::Open { .. } => {
+                for sent in shared.abandon_renewals() {
+                    if let Sent::Request(request) = sent {
+                        self.events.push_back(ServerEvent::Crowded { request });
+                    }
+                }
+                unchanged
+            }
+        }
+    }
+
+    fn link(&self, server: ServerId) -> Option<Link> {
+        self.all.get(&server)?.link
+    }
+
+    fn crowded_since(&self, server: ServerId) -> Option<Moment> {
+        self.connections.get(&self.link(server)?.requests)?.state.as_ref()?.crowded_since()
+    }
+
+    fn spare_mut(&mut self, server: ServerId) -> Option<&mut Spare> {
+        Some(&mut self.all.get_mut(&server)?.link.as_mut()?.spare)
+    }
+
+    fn set_spare(&mut self, server: ServerId, spare: Spare) {
+        self.spare_mut(server).into_iter().for_each(|old| *old = spare);
+    }
+}
