@@ -93,6 +93,8 @@ enum ReplyTo {
     Caller(RequestId),
     /// The check whether a new primary still has one of these released leases.
     StaleLeases(Vec<Arc<Claim>>),
+    /// The second release of a lease that a new primary still has.
+    StaleRelease(Arc<Claim>),
     Listing(RequestId, Step),
 }
 
@@ -462,7 +464,12 @@ impl RedisProtocol {
                     self.servers.resubscribe_after_grant(connection, now);
                 }
             }
-            Some(ReplyTo::StaleLeases(claims)) => self.release_if_stale(&claims, reply, now),
+            Some(ReplyTo::StaleLeases(claims)) => self.release_if_stale(claims, reply, now),
+            Some(ReplyTo::StaleRelease(claim)) => {
+                if let Err(error) = reply {
+                    self.recent_releases.retry(vec![claim], &error, now);
+                }
+            }
             None => {}
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
-use crate::base::error::Result;
+use crate::base::error::{Error, Result};
 use crate::base::log::log;
 use crate::base::numbered::Names;
 use crate::base::planted_bug::{self, PlantedBug};
@@ -24,6 +24,8 @@ const REMEMBER_FOR: Duration = Duration::from_secs(30);
 const MAX_IN_FLIGHT: usize = 100;
 /// The timeout of each inspection and release.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before failed inspections and releases are retried.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The recently released leases, oldest first.
 #[derive(Debug, Default)]
@@ -34,6 +36,10 @@ pub(super) struct RecentReleases {
     to_inspect: VecDeque<Vec<Arc<Claim>>>,
     /// How many more inspections may start now.
     permits: usize,
+    /// The locks whose inspection or release has failed, and when they are inspected again.
+    failed: Option<(Moment, Vec<Vec<Arc<Claim>>>)>,
+    /// When the last fail-over was noticed. Failures are retried for [`REMEMBER_FOR`] after it.
+    queued_at: Option<Moment>,
 }
 
 impl RecentReleases {
@@ -60,6 +66,31 @@ impl RecentReleases {
             }
         }
         (self.to_inspect, self.permits) = (locks.into(), MAX_IN_FLIGHT);
+        self.queued_at = Some(now);
+    }
+
+    /// Has a lock inspected again after a pause, unless the fail-over is long past.
+    pub(super) fn retry(&mut self, claims: Vec<Arc<Claim>>, error: &Error, now: Moment) {
+        if self.queued_at.is_some_and(|then| now.since(then) < REMEMBER_FOR) {
+            self.failed.get_or_insert((now + RETRY_PAUSE, Vec::new())).1.push(claims);
+        } else {
+            log!(
+                debug,
+                "after a fail-over, a released lock may stay taken until its lease ends: {error}"
+            );
+        }
+    }
+
+    /// When to call [`wake`](Self::wake).
+    pub(super) fn wake_at(&self) -> Moment {
+        self.failed.as_ref().map_or(Moment::NEVER, |(at, _)| *at)
+    }
+
+    /// Queues the failed locks again, if their pause is over.
+    pub(super) fn wake(&mut self, now: Moment) {
+        if let Some((_, locks)) = self.failed.take_if(|(at, _)| *at <= now) {
+            self.to_inspect.extend(locks);
+        }
     }
 }
 
@@ -91,19 +122,14 @@ impl RedisProtocol {
     /// Handles an inspection: releases the lock again if one of these claims still holds it.
     pub(super) fn release_if_stale(
         &mut self,
-        claims: &[Arc<Claim>],
+        claims: Vec<Arc<Claim>>,
         reply: Result<Reply>,
         now: Moment,
     ) {
         self.recent_releases.permits += 1;
         let seen = match reply.and_then(|reply| read_inspect("", &reply)) {
             Ok(seen) => seen,
-            Err(error) => {
-                return log!(
-                    debug,
-                    "after a fail-over, a released lock may stay taken until its lease ends: {error}"
-                );
-            }
+            Err(error) => return self.recent_releases.retry(claims, &error, now),
         };
         let is_holder = |claim: &&Arc<Claim>| {
             let hash = sha1_smol::Sha1::from(claim.token.as_bytes()).digest().to_string();
@@ -116,7 +142,8 @@ impl RedisProtocol {
                 claim.name
             );
             let release = Operation::Request(Request::Release { claim: claim.clone() });
-            self.begin(None, release, Times { sent: now, deadline: now + TIMEOUT });
+            let times = Times { sent: now, deadline: now + TIMEOUT };
+            self.begin(Some(ReplyTo::StaleRelease(claim.clone())), release, times);
         }
     }
 }
