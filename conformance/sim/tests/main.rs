@@ -64,6 +64,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
         "a detached lease's token blocked a queue that a late acquire had joined",
     ),
     ("sentinel", 227_365_012, "a refused login after a fail-over left a released lock taken"),
+    ("postgres", 44_302_927, "the checks missed a rival's claim that arrived with its cancel"),
+    ("postgres", 1_062_039_634, "the checks missed such a claim after a stall"),
     ("redis", 943_235_449, "a late grant message freed the lock of a detached lease"),
     ("proxy", 994_966_384, "a polling waiter whose cancel was overtaken blocked its lock for good"),
     ("cluster", 24_850_647, "two broken connections made a server pass for twemproxy"),

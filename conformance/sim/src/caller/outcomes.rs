@@ -56,7 +56,7 @@ impl Caller {
                 return cx.io.fail(Rule::Recovery, Some(&lock), message);
             }
             ErrorKind::AcquireTimeout => {
-                is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id, cx.io.now)
+                is_disturbed || is_hasty || cx.history.acquires.had_rival(self.id, cx.io)
             }
             // After a freeze, a caller's release can be the first to notice the grace period's end.
             ErrorKind::Lost if error.loss() == Some(LossReason::Closed) => {
@@ -208,7 +208,7 @@ impl Caller {
             // `rules/periodic.rs` checks a skip.
             (Event::Busy { .. }, ..) if self.period().is_some() => return,
             (Event::Busy { .. }, ..)
-                if !(cx.history.acquires.had_rival(self.id, cx.io.now)
+                if !(cx.history.acquires.had_rival(self.id, cx.io)
                     || has_old_primary
                     || may_be_spent
                     || has_given_up) =>

@@ -46,14 +46,20 @@ impl Progress {
 
 impl Acquires {
     /// Whether anything explains that a caller has found its lock taken.
-    pub(crate) fn had_rival(&self, caller: CallerId, now: Duration) -> bool {
+    pub(crate) fn had_rival(&self, caller: CallerId, io: &Io) -> bool {
         let Some(own) = self.of(caller) else { return true };
+        let now = io.now;
         // A claim and its cancel can reach a server together, so that no look sees it. Its caller may
         // get the error only after this one's result.
         let has_failed_beside = |other: &Acquire| {
             other.caller != caller
                 && (matches!(other.end, Some((at, End::NotAcquired)) if own.began <= at)
                     || other.ended_at().is_none() && other.gives_up_at <= now)
+        };
+        // So can the claim of a caller that retries after a fault.
+        let retries_beside = |other: &Acquire, lock: &str| {
+            let mut faults = io.disturbances.affecting(other.subject(lock), own.began, now);
+            other.caller != caller && other.is_pending && faults.next().is_some()
         };
         // The callers of a lingering lock are rivals inside their client.
         let is_local_rival = |other: &Acquire| {
@@ -62,9 +68,12 @@ impl Acquires {
                 && other.caller.client == caller.client
                 && other.ended_at().is_none_or(|at| own.began <= at)
         };
-        let mut others = own.locks.iter().flat_map(|lock| self.of_lock(lock));
-        own.progress.has_had_rival
-            || others.any(|other| has_failed_beside(other) || is_local_rival(other))
+        let has_unseen_rival = |lock: &Rc<str>| {
+            self.of_lock(lock).any(|other| {
+                has_failed_beside(other) || retries_beside(other, lock) || is_local_rival(other)
+            })
+        };
+        own.progress.has_had_rival || own.locks.iter().any(has_unseen_rival)
     }
 
     /// When a caller was first seen in its queue.
