@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use super::Sizes;
 use crate::base::error::Error;
+use crate::base::expiry::TokenAction;
 use crate::base::options::ClientOptions;
 use crate::base::test_cost::assert_linear;
+use crate::base::token::Token;
 use crate::portable::{Client, Event, HostFunctions, Lock, LockSettings, Moment};
 use crate::protocol::redis::resp::{Received, Reply, decode};
 
@@ -234,6 +236,24 @@ fn a_set_that_holds_a_lock_passes_the_backlog() {
     let granted = server.holders.len() - server.unsent.len();
     // Only the calls in flight go first: a window, the uncounted calls, and the window's growth.
     assert!(granted < 2 * Sizes::default().initial, "{granted} calls went first");
+}
+
+#[test]
+fn extensions_by_token_have_half_of_a_full_window() {
+    let mut client = crowd(1000, None);
+    SlowServer::default().run_until(&mut client, |event| matches!(event, Event::Acquired { .. }));
+    let token = Token::from_bits(u128::MAX);
+    for call in 2000..2100 {
+        let action = Ok(TokenAction::AtLeast(Duration::from_secs(3)));
+        client.token_action(call, (&call.to_string(), token.as_bytes()), action, None, START);
+    }
+    while client.next_event().is_some() {}
+    let mut sent = 0;
+    replies(&mut client, |of, _| {
+        sent += usize::from(of.as_bytes() == token.as_bytes());
+        String::new()
+    });
+    assert_eq!(sent, Sizes::default().initial / 2);
 }
 
 #[test]
