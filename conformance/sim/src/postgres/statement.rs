@@ -49,6 +49,9 @@ impl Statement {
         if sql.starts_with("SELECT CASE WHEN fencelock.reclaim(") {
             return Self::Function("release_before_reclaim".into());
         }
+        if sql.starts_with("SELECT fencelock.extend(ARRAY[") {
+            return Self::Function("extend_by_token".into());
+        }
         if sql.contains("WITH RECURSIVE walk ") {
             return Self::Function("acquire_set".into());
         }

@@ -194,7 +194,7 @@ impl PostgresService {
                     let ttl_ms = ttl_ms.map_or(claim.ttl_ms, |unready| unready.ttl_ms);
                     self.record_ttl_in_use(&self.main, ttl_ms, deadline).await?;
                 }
-                Ok(reply) if reply.text() == "gone" && !queue && is_new(claim) => {
+                Ok(reply) if reply.text() == "gone" && !queue && is_plain(claim) => {
                     // An earlier copy of this request got the lock, which may be free again.
                     return Err(Error::unavailable(ENDED_AT_GRANT).maybe_done());
                 }
@@ -349,8 +349,8 @@ fn has_time_for_retry(deadline: Moment) -> bool {
     deadline.since(now()) > Duration::from_millis(600)
 }
 
-/// Whether a claim is a caller's first for its lock, rather than the sequel to another lease.
-fn is_new(claim: &Claim) -> bool {
+/// Whether a claim asks for a free lock, and not for an offer, a done marker or another's lease.
+fn is_plain(claim: &Claim) -> bool {
     !claim.follows_offer && !claim.is_marker && claim.adopts.is_none()
 }
 

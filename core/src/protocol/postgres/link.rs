@@ -70,7 +70,7 @@ impl Link {
     }
 
     /// For how long the call that the link answers next has waited.
-    pub(super) fn delay(&self) -> Duration {
+    pub(super) fn longest_wait(&self) -> Duration {
         self.waiting_since.lock().map_or(Duration::ZERO, |since| now().since(since))
     }
 

@@ -30,8 +30,8 @@ async fn hedge<'a, T, F: Future<Output = Result<T>>>(
     deadline: Moment,
 ) -> Result<T> {
     let [first, second] = *links;
-    // A drop-in's extension makes up to six calls in a row, and its lock can't outlast a delay for each.
-    let is_behind = first.delay() >= HEDGE_DELAY;
+    // A drop-in's extension makes up to four calls in a row, and its lock can't outlast a delay for each.
+    let is_behind = first.longest_wait() >= HEDGE_DELAY;
     let delay = if is_behind { Duration::ZERO } else { HEDGE_DELAY.min(deadline.since(now()) / 4) };
     let mut usual = pin!(call(first));
     let hedged = async {
@@ -79,15 +79,15 @@ impl PostgresService {
         deadline: Moment,
     ) -> Result<Renewed> {
         let (sent, grants) = (now(), &self.context.grants);
-        let fences: &[u64] = &self.fences(link, claims, deadline).await?;
-        let extend = |skip| {
-            self.lease_call(
-                link,
-                move || self.commands.extend(claims, fences, skip),
-                longest_ttl(claims.iter().map(Arc::as_ref)),
-                deadline,
-            )
+        let fence_of = |claim: &Arc<Claim>| grants.get(&claim.token).map_or(0, |grant| grant.fence);
+        let fences: Vec<_> = claims.iter().map(fence_of).collect();
+        let call = |skip| match (claims, &fences[..]) {
+            // This may be an abandoned lease or another client's, which is renewed by its token.
+            ([claim], [0]) => self.commands.extend_by_token(claim, skip),
+            _ => self.commands.extend(claims, &fences, skip),
         };
+        let ttl_ms = longest_ttl(claims.iter().map(Arc::as_ref));
+        let extend = |skip| self.lease_call(link, move || call(skip), ttl_ms, deadline);
         let reply = match extend(false).await {
             Err(failure) if failure.timed_out => extend(true).await,
             outcome => outcome,
@@ -113,25 +113,6 @@ impl PostgresService {
             renewed.push(is_held.map(|is_held| is_held.then(|| valid_until(sent, claim.ttl()))));
         }
         Ok(renewed)
-    }
-
-    /// Returns the claims' fences, by which the server finds their leases.
-    async fn fences(
-        &self,
-        link: &Link,
-        claims: &[Arc<Claim>],
-        deadline: Moment,
-    ) -> Result<Vec<u64>> {
-        let known = |claim: &Arc<Claim>| self.context.grants.get(&claim.token);
-        if let [claim] = claims
-            && known(claim).is_none()
-        {
-            // This may be another client's lease, renewed by its token, so look its fence up. The
-            // server checks both the token and the fence.
-            let holders = self.inspect(link, &claim.name, deadline).await?.holders;
-            return Ok(vec![holders.first().and_then(|holder| holder.fence).unwrap_or(0)]);
-        }
-        Ok(claims.iter().map(|claim| known(claim).map_or(0, |grant| grant.fence)).collect())
     }
 
     /// Reclaims a lease that the server has lost, unless it was released or has expired meanwhile.

@@ -216,6 +216,16 @@ impl CommandBuilder {
         Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()]).urgent()
     }
 
+    /// As [`extend`](Self::extend), for a lease whose fence is unknown. The server looks it up, and
+    /// then checks both the token and the fence.
+    pub(super) fn extend_by_token(&self, claim: &Claim, skip: bool) -> Call {
+        let sql = "SELECT fencelock.extend(ARRAY[$1::text], ARRAY[$2::text], \
+            ARRAY[coalesce((SELECT fence FROM fencelock.inspect($1) LIMIT 1), 0)], \
+            ARRAY[$3::bigint], $4)";
+        let (name, ttl) = (self.key(&claim.name), claim.ttl_ms.to_string());
+        Call::unprepared(sql, [name, text(&claim.token), ttl, skip.to_string()]).urgent()
+    }
+
     pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
         let sql = "SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)";
         Call::unprepared(sql, self.lease_values(claim, grant)).urgent()

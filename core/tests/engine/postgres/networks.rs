@@ -23,7 +23,11 @@ struct Network {
     silent_below: AtomicUsize,
     /// How many more replies to drop. Each drop also closes its connection.
     losses: AtomicUsize,
+    /// How many requests have named the lock [`COUNTED`].
+    requests: AtomicUsize,
 }
+
+const COUNTED: &str = "counted-lock";
 
 impl Network {
     fn before(stage: &Stage) -> (Arc<Self>, Client) {
@@ -60,6 +64,10 @@ impl Network {
             if number < self.silent_below.load(SeqCst) {
                 // Leak the sockets, so that neither side sees the connection close.
                 return std::mem::forget((from, to));
+            }
+            if !answers {
+                let text = String::from_utf8_lossy(&bytes[..count]);
+                self.requests.fetch_add(text.matches(COUNTED).count(), SeqCst);
             }
             let loses =
                 || self.losses.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
@@ -136,6 +144,18 @@ fn a_slow_server_keeps_its_connection_for_the_response_timeout() {
             scope.spawn(|| assert!(client.force_release("a").unwrap()));
         }
     });
+}
+
+#[test]
+fn a_renewal_of_another_clients_lease_takes_one_request() {
+    let stage = Stage::new();
+    let (network, client) = Network::before_port(stage.server.port(), patient());
+    let other = Kind::Native.connect_with(&stage.server.url(), patient()).unwrap();
+    let settings = LockSettings { ttl: Some(LONG_TTL), ..LockSettings::default() };
+    let token = other.acquire(COUNTED, &settings).unwrap().abandon();
+    let renewal = TokenAction::AtLeast(LONG_TTL);
+    assert!(either::Client::Native(client).act(COUNTED, &token, renewal).unwrap().is_some());
+    assert_eq!(network.requests.load(SeqCst), 1);
 }
 
 #[test]

@@ -95,6 +95,7 @@ impl<'a> Transaction<'a> {
                 let (names, tokens) = (parse_array(text(0)), parse_array(text(1)));
                 self.extend(&names, &tokens, &integers(2), &integers(3), truth(4))?
             }
+            "extend_by_token" => self.extend_by_token(text(0), text(1), integer(2), truth(3))?,
             "reclaim" => self.reclaim(text(0), &claim(3, 4), integer(2), integer(5))?.to_owned(),
             "release_before_reclaim" => {
                 return self.run("reclaim", values).and_then(|_| self.run("release", values));
@@ -121,6 +122,12 @@ impl<'a> Transaction<'a> {
             _ => panic!("the fake PostgreSQL lacks the function {function}"),
         };
         Ok(vec![vec![Some(result)]])
+    }
+
+    /// The client has this as a statement of its own, around `inspect` and `extend`.
+    fn extend_by_token(&mut self, name: &str, token: &str, ttl: i64, skip: bool) -> Result<String> {
+        let fence = self.inspect(name)[0][2].as_deref().map_or(0, parse_integer);
+        self.extend(&[name], &[token], &[fence], &[ttl], skip)
     }
 
     /// The end of a lease that begins now.
