@@ -11,7 +11,9 @@ use super::connection::{Connection, silent};
 use super::database::Database;
 use super::grants::Grants;
 use super::opening::{self, ConnectionInfo};
-use super::queue::{Failure, Pending, Queue, QueuedCall, WaitingSince};
+use super::queue::{
+    Failure, MAX_IN_FLIGHT, MAX_ON_SPARE, Pending, Queue, QueuedCall, WaitingSince,
+};
 use super::replies::{Reply, read_message};
 use super::statements::Call;
 use super::wire::{Message, Row, ServerError};
@@ -69,6 +71,10 @@ impl Link {
         Self { context, listens, waiting_since: WaitingSince::default(), task: OnceLock::new() }
     }
 
+    pub(super) fn is_main(&self) -> bool {
+        self.listens
+    }
+
     /// For how long the call that the link answers next has waited.
     pub(super) fn longest_wait(&self) -> Duration {
         self.waiting_since.lock().map_or(Duration::ZERO, |since| now().since(since))
@@ -91,7 +97,8 @@ impl Link {
         let (context, listens) = (self.context.clone(), self.listens);
         let waiting_since = self.waiting_since.clone();
         spawn(async move {
-            let queue = Queue::new(requests, waiting_since);
+            let limit = if listens { MAX_IN_FLIGHT } else { MAX_ON_SPARE };
+            let queue = Queue::new(requests, waiting_since, limit);
             Task {
                 context,
                 listens,

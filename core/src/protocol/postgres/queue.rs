@@ -18,10 +18,12 @@ use crate::protocol::tasks::{Sleep, now, sleep_until};
 
 /// How many calls are pipelined at most. It is flow control's largest window, so that the server's
 /// speed decides how many round trips a burst takes.
-const MAX_IN_FLIGHT: usize = 2048;
+pub(super) const MAX_IN_FLIGHT: usize = 2048;
 /// The limit for a batch behind a pooler, whose replies don't show the server's speed. Calls that
 /// are not written yet can still be dropped. Releases never are, and have the higher limit.
 const MAX_BATCH: usize = 128;
+/// The limit on the spare link, where renewals must not wait behind a flood of calls by token.
+pub(super) const MAX_ON_SPARE: usize = 32;
 /// The longest time between two wake-ups of the queue's timer.
 const TICK: Duration = Duration::from_secs(10);
 
@@ -87,12 +89,13 @@ impl QueuedCall {
         self.call.as_ref().is_some_and(|call| call.is_urgent)
     }
 
-    /// The call is written only while fewer calls than this are in flight.
-    fn in_flight_limit(&self, is_pooled: bool) -> usize {
+    /// The call is written only while fewer calls than this are in flight. `usual` is the
+    /// link's own limit.
+    fn in_flight_limit(&self, usual: usize, is_pooled: bool) -> usize {
         match &self.call {
             Some(call) if call.is_urgent => MAX_IN_FLIGHT + MAX_BATCH,
-            Some(call) if is_pooled && !call.is_release() => MAX_BATCH,
-            _ => MAX_IN_FLIGHT,
+            Some(call) if is_pooled && !call.is_release() => usual.min(MAX_BATCH),
+            _ => usual,
         }
     }
 
@@ -108,6 +111,8 @@ pub(super) struct Queue {
     pub(super) unsent: VecDeque<QueuedCall>,
     pub(super) sent: VecDeque<QueuedCall>,
     waiting_since: WaitingSince,
+    /// How many calls are pipelined at most, apart from the urgent ones.
+    limit: usize,
     /// How many calls were written after the last one that must not arrive late.
     harmless_writes: usize,
     /// A lower bound of all deadlines. The timer is reset only when this gets earlier, which is
@@ -121,6 +126,7 @@ impl Queue {
     pub(super) fn new(
         arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
         waiting_since: WaitingSince,
+        limit: usize,
     ) -> Self {
         let wake_at = now();
         let timer = sleep_until(wake_at);
@@ -129,6 +135,7 @@ impl Queue {
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
             waiting_since,
+            limit,
             harmless_writes: 0,
             wake_at,
             timer,
@@ -227,7 +234,7 @@ impl Queue {
         while self
             .unsent
             .front()
-            .is_some_and(|next| self.sent.len() < next.in_flight_limit(info.pooled))
+            .is_some_and(|next| self.sent.len() < next.in_flight_limit(self.limit, info.pooled))
             && let Some(mut request) = self.unsent.pop_front()
         {
             let Some(call) = request.call.as_ref().filter(|_| request.is_wanted()) else {
@@ -273,7 +280,8 @@ mod tests {
                 (commands.cancel(&claims[0]), false),
                 (commands.inspect("a"), false),
             ] {
-                let mut queue = Queue::new(mpsc::unbounded_channel().1, Arc::default());
+                let mut queue =
+                    Queue::new(mpsc::unbounded_channel().1, Arc::default(), MAX_IN_FLIGHT);
                 let _pending = [call, commands.inspect("b")].map(|call| {
                     let (request, pending) = QueuedCall::new(Some(call), Moment::NEVER);
                     queue.unsent.push_back(request);
@@ -289,20 +297,22 @@ mod tests {
 
     #[test]
     fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
-        run(async {
-            let (sender, arriving) = mpsc::unbounded_channel();
-            let (mut queue, mut output) = (Queue::new(arriving, Arc::default()), Output::default());
-            let info = ConnectionInfo::default();
-            let mut pending = Vec::new();
-            for call in std::iter::repeat_n(Call::tidy(), 3000).chain([Call::record_ttl(1)]) {
-                let (request, outcome) = QueuedCall::new(Some(call), Moment::NEVER);
-                assert!(sender.send(Some(request)).is_ok());
-                pending.push(outcome);
-                while queue.next_event(Error::closed).await {}
-                queue.write(&mut output, &info);
-            }
-            assert_eq!(queue.sent.len(), MAX_IN_FLIGHT + 1);
-            assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
-        });
+        for limit in [MAX_IN_FLIGHT, MAX_ON_SPARE] {
+            run(async move {
+                let (sender, arriving) = mpsc::unbounded_channel();
+                let mut queue = Queue::new(arriving, Arc::default(), limit);
+                let (mut output, info) = (Output::default(), ConnectionInfo::default());
+                let mut pending = Vec::new();
+                for call in std::iter::repeat_n(Call::tidy(), 3000).chain([Call::record_ttl(1)]) {
+                    let (request, outcome) = QueuedCall::new(Some(call), Moment::NEVER);
+                    assert!(sender.send(Some(request)).is_ok());
+                    pending.push(outcome);
+                    while queue.next_event(Error::closed).await {}
+                    queue.write(&mut output, &info);
+                }
+                assert_eq!(queue.sent.len(), limit + 1);
+                assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
+            });
+        }
     }
 }

@@ -83,6 +83,8 @@ impl PostgresService {
         let fences: Vec<_> = claims.iter().map(fence_of).collect();
         let call = |skip| match (claims, &fences[..]) {
             // This may be an abandoned lease or another client's, which is renewed by its token.
+            ([claim], [0]) if link.is_main() => self.commands.extend_by_token(claim, skip).urgent(),
+            // On the spare link, the client's own renewals go first.
             ([claim], [0]) => self.commands.extend_by_token(claim, skip),
             _ => self.commands.extend(claims, &fences, skip),
         };

@@ -85,7 +85,7 @@ impl Call {
         self.statement.name == RELEASE.name
     }
 
-    fn urgent(self) -> Self {
+    pub(super) fn urgent(self) -> Self {
         Self { is_urgent: true, ..self }
     }
 
@@ -223,7 +223,7 @@ impl CommandBuilder {
             ARRAY[coalesce((SELECT fence FROM fencelock.inspect($1) LIMIT 1), 0)], \
             ARRAY[$3::bigint], $4)";
         let (name, ttl) = (self.key(&claim.name), claim.ttl_ms.to_string());
-        Call::unprepared(sql, [name, text(&claim.token), ttl, skip.to_string()]).urgent()
+        Call::unprepared(sql, [name, text(&claim.token), ttl, skip.to_string()])
     }
 
     pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
