@@ -32,6 +32,8 @@ pub(crate) struct LeaseSchedule<H> {
     due: BTreeSet<(Moment, Token)>,
     /// How many of the entries are [short](Entry::is_short).
     short_count: usize,
+    /// How many of those are renewed in the background.
+    renewed_short_count: usize,
     /// When the timer next calls `take_due`, unless it is woken earlier.
     timer_at: Moment,
     /// The last time that a server was suspected of a fail-over or of data loss.
@@ -71,6 +73,10 @@ struct Entry<H> {
 impl<H> Entry<H> {
     fn is_short(&self) -> bool {
         self.times.ttl < DEFAULT_TTL
+    }
+
+    fn is_short_and_renewed(&self) -> bool {
+        self.is_short() && self.times.renew
     }
 
     fn valid_until(&self) -> Moment {
@@ -130,6 +136,7 @@ impl<H> Default for LeaseSchedule<H> {
             entries: FxHashMap::default(),
             due: BTreeSet::new(),
             short_count: 0,
+            renewed_short_count: 0,
             timer_at: Moment::NEVER,
             suspected_at: Moment::from_nanos(0),
         }
@@ -164,9 +171,16 @@ impl<H> LeaseSchedule<H> {
         let sooner = entry.due < self.timer_at;
         self.due.insert((entry.due, token));
         self.short_count += usize::from(entry.is_short());
-        let replaced = self.entries.insert(token, entry);
-        self.short_count -= usize::from(replaced.is_some_and(|entry| entry.is_short()));
+        self.renewed_short_count += usize::from(entry.is_short_and_renewed());
+        if let Some(replaced) = self.entries.insert(token, entry) {
+            self.uncount(&replaced);
+        }
         sooner
+    }
+
+    fn uncount(&mut self, entry: &Entry<H>) {
+        self.short_count -= usize::from(entry.is_short());
+        self.renewed_short_count -= usize::from(entry.is_short_and_renewed());
     }
 
     /// Stops renewing a lease that its holder gives up. The token stays in the schedule until the
@@ -174,6 +188,7 @@ impl<H> LeaseSchedule<H> {
     pub(crate) fn stop_renewing(&mut self, token: &Token) {
         // The stale entry in `due` is left alone to save time; `take_due` corrects it.
         if let Some(entry) = self.entries.get_mut(token) {
+            self.renewed_short_count -= usize::from(entry.is_short_and_renewed());
             entry.times.renew = false;
             entry.is_releasing = true;
             entry.renew_at = Moment::NEVER;
@@ -191,13 +206,18 @@ impl<H> LeaseSchedule<H> {
     pub(crate) fn remove(&mut self, token: &Token) -> Option<H> {
         let entry = self.entries.remove(token)?;
         self.due.remove(&(entry.due, *token));
-        self.short_count -= usize::from(entry.is_short());
+        self.uncount(&entry);
         Some(entry.handle)
     }
 
     /// Whether any lease has a shorter TTL than the default.
     pub(crate) fn has_short_lease(&self) -> bool {
         self.short_count > 0
+    }
+
+    /// Whether such a lease is renewed in the background.
+    pub(crate) fn renews_short_lease(&self) -> bool {
+        self.renewed_short_count > 0
     }
 
     /// Makes the leases that match `is_affected` due now, because the server may have lost them. A
@@ -351,7 +371,7 @@ impl<H: Clone> LeaseSchedule<H> {
 impl<H: std::hash::Hash> std::hash::Hash for LeaseSchedule<H> {
     fn hash<S: std::hash::Hasher>(&self, state: &mut S) {
         crate::base::hash_map(&self.entries, state);
-        // `due` and `short_count` are not hashed, as they are derived from `entries`.
+        // `due` and the counts are not hashed, as they are derived from `entries`.
         (self.timer_at, self.suspected_at).hash(state);
     }
 }
@@ -386,7 +406,12 @@ mod tests {
         schedule.add(Token::from_bits(2), "long", LeaseTimes { ttl: DEFAULT_TTL, ..times });
         assert!(!schedule.has_short_lease());
         schedule.add(token, "short", times);
-        assert!(schedule.has_short_lease());
+        assert!(schedule.has_short_lease() && !schedule.renews_short_lease());
+        let renewed = Token::from_bits(3);
+        schedule.add(renewed, "renewed", LeaseTimes { renew: true, ..times });
+        assert!(schedule.renews_short_lease());
+        schedule.stop_renewing(&renewed);
+        assert!(!schedule.renews_short_lease());
         schedule.take_due(until);
         assert!(!schedule.has_short_lease());
     }

@@ -238,22 +238,68 @@ fn a_set_that_holds_a_lock_passes_the_backlog() {
     assert!(granted < 2 * Sizes::default().initial, "{granted} calls went first");
 }
 
+/// Begins 1,000 extensions by token.
+fn extend_by_token(client: &mut Client, now: Moment) {
+    for call in 2000..3000 {
+        let (name, token) = (call.to_string(), Token::from_bits(call.into()));
+        let action = Ok(TokenAction::Replace(Duration::from_secs(3)));
+        client.token_action(call, (&name, token.as_bytes()), action, None, now);
+    }
+}
+
+/// Answers the extensions that the client has sent, and returns their number.
+fn serve_extensions(client: &mut Client, now: Moment) -> usize {
+    while client.next_event().is_some() {}
+    let mut count = 0;
+    let answer = |token: &str, words: &[&str]| {
+        let is_extension = words.contains(&"replace") || words.contains(&"prolong");
+        count += usize::from(is_extension);
+        let id = words[words.len() - 1];
+        if is_extension {
+            format!("*2\r\n:3000\r\n${}\r\n{id}\r\n", id.len())
+        } else {
+            grant(token)
+        }
+    };
+    for (connection, reply) in replies(client, answer) {
+        client.received(connection, reply.as_bytes(), now);
+    }
+    count
+}
+
 #[test]
 fn extensions_by_token_have_half_of_a_full_window() {
     let mut client = crowd(1000, None);
     SlowServer::default().run_until(&mut client, |event| matches!(event, Event::Acquired { .. }));
-    let token = Token::from_bits(u128::MAX);
-    for call in 2000..2100 {
-        let action = Ok(TokenAction::AtLeast(Duration::from_secs(3)));
-        client.token_action(call, (&call.to_string(), token.as_bytes()), action, None, START);
+    let now = START + Duration::from_millis(200);
+    extend_by_token(&mut client, now);
+    assert_eq!(serve_extensions(&mut client, now), Sizes::default().initial / 2);
+}
+
+#[test]
+fn extensions_by_token_leap_unless_a_short_lease_is_renewed() {
+    for (ttl, renew, leaps) in [(9, true, false), (9, false, true), (10, true, true)] {
+        let ttl = Some(Duration::from_secs(ttl));
+        let mut client =
+            holder(&LockSettings { ttl, renew: Some(renew), ..Default::default() }, true);
+        extend_by_token(&mut client, START);
+        let counts =
+            [20, 40].map(|time| serve_extensions(&mut client, START + Duration::from_millis(time)));
+        assert!(counts[1] > counts[0], "{counts:?}");
+        assert_eq!(counts[1] > 2 * counts[0], leaps, "{counts:?}");
     }
-    while client.next_event().is_some() {}
-    let mut sent = 0;
-    replies(&mut client, |of, _| {
-        sent += usize::from(of.as_bytes() == token.as_bytes());
-        String::new()
-    });
-    assert_eq!(sent, Sizes::default().initial / 2);
+}
+
+#[test]
+fn extensions_by_token_keep_the_window_that_they_have_grown() {
+    let settings = LockSettings { ttl: Some(Duration::from_secs(9)), ..Default::default() };
+    let mut client = holder(&settings, true);
+    let at = |round: u64| START + Duration::from_millis(20 * round);
+    extend_by_token(&mut client, START);
+    assert_eq!((1..=6).map(|round| serve_extensions(&mut client, at(round))).sum::<usize>(), 1000);
+    extend_by_token(&mut client, at(6));
+    let count = serve_extensions(&mut client, at(7));
+    assert!(count > 500, "{count} extensions");
 }
 
 #[test]
@@ -335,29 +381,34 @@ fn the_time_before_a_write_does_not_count_as_the_round_trip() {
     assert!(replies < 1020, "{replies} replies");
 }
 
+/// Returns a client that holds a lock with these settings.
+fn holder(settings: &LockSettings, allows_spare: bool) -> Client {
+    let mut client = crowd(0, None);
+    client.acquire(1, &client.lock("held", settings).unwrap().into(), None, START);
+    // A further connection can't recognize a server that counts no subscribers.
+    let count = if allows_spare { ":1" } else { ":0" };
+    loop {
+        match client.next_event() {
+            Some(Event::Connect { connection, .. }) => client.connected(connection, START),
+            Some(Event::Acquired { .. }) => return client,
+            Some(_) => {}
+            None => {
+                for (connection, reply) in replies(&mut client, |token, _| grant(token)) {
+                    client.received(connection, reply.replace(":1", count).as_bytes(), START);
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_burst_leaps_for_a_distant_server_unless_that_endangers_a_short_lease() {
     // The round trip in ms, a lease's TTL in seconds, whether a spare is allowed, and the leap.
     let cases =
         [(20, 9, true, true), (2, 9, true, false), (20, 9, false, false), (20, 10, false, true)];
     for (round_trip_ms, ttl, allows_spare, leaps) in cases {
-        let mut client = crowd(0, None);
         let settings = LockSettings { ttl: Some(Duration::from_secs(ttl)), ..Default::default() };
-        client.acquire(1, &client.lock("held", &settings).unwrap().into(), None, START);
-        // A further connection can't recognize a server that counts no subscribers.
-        let count = if allows_spare { ":1" } else { ":0" };
-        loop {
-            match client.next_event() {
-                Some(Event::Connect { connection, .. }) => client.connected(connection, START),
-                Some(Event::Acquired { .. }) => break,
-                Some(_) => {}
-                None => {
-                    for (connection, reply) in replies(&mut client, |token, _| grant(token)) {
-                        client.received(connection, reply.replace(":1", count).as_bytes(), START);
-                    }
-                }
-            }
-        }
+        let mut client = holder(&settings, allows_spare);
         (2..1002).for_each(|call| try_acquire(&mut client, call, None, START));
         while client.next_event().is_some() {}
         serve(&mut client, grant, START + Duration::from_millis(round_trip_ms));

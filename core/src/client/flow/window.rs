@@ -50,6 +50,8 @@ impl Default for Sizes {
 pub(super) struct Window {
     pub(super) sizes: Sizes,
     size: usize,
+    /// The size that the window has reached without its leaps.
+    grown: usize,
     size_expires: Moment,
     /// Whether the window has shrunk since the server was last idle. Its limit is then known.
     has_shrunk: bool,
@@ -66,6 +68,7 @@ impl Window {
         Self {
             sizes,
             size: sizes.initial,
+            grown: sizes.initial,
             size_expires: Moment::PAST,
             has_shrunk: false,
             round_trip: Duration::MAX,
@@ -87,6 +90,11 @@ impl Window {
 
     pub(super) fn size(&self, now: Moment) -> usize {
         if now < self.size_expires { self.size } else { self.sizes.initial }
+    }
+
+    /// The size without the leaps, but at least the initial one.
+    pub(super) fn grown(&self, now: Moment) -> usize {
+        self.grown.min(self.size(now)).max(self.sizes.initial)
     }
 
     /// About how long the server takes for this many requests: one latency for each window of them.
@@ -132,10 +140,12 @@ impl Window {
 
         let served_in = |time| scale(served, latency, time);
         let high = self.round_trip * 2 + HIGH_DELAY;
+        let doubled = served_in(self.target()).min(served + served.min(MAX_STEP));
+        self.grown = self.grown(now).max(doubled);
         let size = if latency > high {
             size.min(served_in(high))
         } else if served * 4 >= size {
-            size.max(served_in(self.target()).min(served + served.min(MAX_STEP)))
+            size.max(doubled)
         } else {
             return;
         };

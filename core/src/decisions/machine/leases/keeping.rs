@@ -181,6 +181,11 @@ impl Machine {
         self.leases.schedule.has_short_lease()
     }
 
+    /// Whether such a lease is renewed in the background.
+    pub(crate) fn renews_short_lease(&self) -> bool {
+        self.leases.schedule.renews_short_lease()
+    }
+
     /// Brings renewals up to date as they leave a backlog, and drops those whose leases have ended.
     /// Returns the deadline of the others, if there are any.
     pub(crate) fn prepare_renewals(
