@@ -15,12 +15,8 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("opposite_lock_orders_do_not_deadlock", opposite_lock_orders_do_not_deadlock)
         .also_in_memory(),
     Scenario::solo("one_lock_twice_is_refused", one_lock_twice_is_refused).also_in_memory(),
-    Scenario::solo("a_set_costs_two_round_trips", a_set_costs_two_round_trips)
-        .not_for(&["last-release"])
-        .on(Backend::Redis),
-    Scenario::solo("a_set_has_up_to_10_000_locks", a_set_has_up_to_10_000_locks)
-        .not_for(&["last-release"])
-        .on(Backend::Redis),
+    Scenario::solo("a_set_costs_two_round_trips", a_set_costs_two_round_trips).on(Backend::Redis),
+    Scenario::solo("a_set_has_up_to_10_000_locks", a_set_has_up_to_10_000_locks).on(Backend::Redis),
     Scenario::pair("a_job_runs_once", a_job_runs_once).also_in_memory().not_on(Backend::ZooKeeper),
     Scenario::pair("a_job_that_fails_runs_elsewhere", a_job_that_fails_runs_elsewhere)
         .also_in_memory()

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import Any, Final, Generic, Literal, ParamSpec, TypeVar, final
 from fencelock.errors import FencelockError, LossReason
-__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Client', 'CredentialsRequest', 'Entering', 'FencedFile', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', 'Settings', '__version__', 'begin_next_event', 'check_fenced_status', 'close_all', 'detached_name', 'error_kinds', 'fenced_call', 'fenced_script', 'fork_generation', 'forward_log', 'instruments', 'keep_measurements', 'loss_reasons', 'make_error', 'next_event', 'note_main_thread_ended', 'resolve_url', 'stop_credentials', 'stop_events', 'take_measurements', 'use_errors']
+__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Batch', 'Client', 'CredentialsRequest', 'Entering', 'FencedFile', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', 'Settings', '__version__', 'begin_next_event', 'check_fenced_status', 'close_all', 'detached_name', 'error_kinds', 'fenced_call', 'fenced_script', 'fork_generation', 'forward_log', 'instruments', 'keep_measurements', 'loss_reasons', 'make_error', 'next_event', 'note_main_thread_ended', 'resolve_url', 'stop_credentials', 'stop_events', 'take_measurements', 'use_errors']
 _P = ParamSpec('_P')
 _R = TypeVar('_R')
 DEFAULT_TTL: Final[float]
@@ -181,6 +181,12 @@ class Lock:
     def every(self, period: float, /) -> Lock:
         ...
 
+    def for_one_acquire(self) -> Lock:
+        ...
+
+    def awaited(self) -> int | None:
+        ...
+
     def acquire(self, timeout: float | None, checked: object, long_wait: tuple[float, Callable[[], float | None]] | None=None, /) -> Lease:
         ...
 
@@ -194,6 +200,27 @@ class Lock:
         ...
 
     def begin_try_acquire(self, port: Port, number: int, within: float | None, /) -> Operation:
+        ...
+
+@final
+class Batch:
+
+    def __new__(cls, leases: list[Lease], /) -> Batch:
+        ...
+
+    def release(self) -> None:
+        ...
+
+    def renew(self) -> None:
+        ...
+
+    def begin_release(self, port: Port, number: int, limit: float | None=None, /) -> None:
+        ...
+
+    def begin_renew(self, port: Port, number: int, /) -> list[Operation]:
+        ...
+
+    def take_failures(self) -> list[tuple[int, FencelockError]]:
         ...
 
 @final

@@ -20,6 +20,7 @@ class FencelockError(Exception):
     code: ClassVar[int] = 0
     kind: ClassVar[str] = ''
     detail: str | None = None
+    _outage_code: str | None = None
 
     def __init__(self, message: str='', *, lock: str | None=None, retryable: bool=False, ambiguous: bool=False, reason: LossReason | None=None) -> None:
         """Creates an error. Tests may call this too."""

@@ -20,7 +20,7 @@ from fencelock._scopes._commits import CommitGuard, job_scope, open_transaction
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import CallerId, check_not_nested, current_caller
 from fencelock.errors import InvalidArgumentError, LockLostError
-from fencelock.lease import Lease, exit_scope
+from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
 from fencelock.lock import Lock
 if TYPE_CHECKING:
     from fencelock.client import Client, Holder
@@ -32,7 +32,7 @@ class LocksBase(Generic[LockT]):
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
         """Not for direct use: call `Client.lock_all`."""
-        self._locks = tuple(islice(locks, 101))
+        self._locks = tuple(islice(locks, 10001))
         for lock in self._locks:
             if not isinstance(lock, kind):
                 raise InvalidArgumentError(f"lock_all() was given {lock!r}; give locks of this client, or of another one of {kind.__module__.removesuffix('.lock')}: client.lock(name)")

@@ -9,8 +9,8 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-pub(crate) const RELEASES: [&str; 6] =
-    ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4", "d5e882e5", "79aba32f"];
+pub(crate) const RELEASES: [&str; 7] =
+    ["f35c339", "ef130c7e", "d5c6ccda", "e043aae4", "d5e882e5", "79aba32f", "9fe878a7"];
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/lua");
 /// The TTL of the older client's leases in ms, which outlasts the test.
 const TTL: &str = "300000";

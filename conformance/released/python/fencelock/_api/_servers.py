@@ -20,5 +20,5 @@ def login_of(client: object) -> object:
 def server_of(client: object) -> Server:
     ...
 
-def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
+def shared_client(client_class: type[ClientT], server: Server, *, is_password_optional: bool=False) -> ClientT:
     ...

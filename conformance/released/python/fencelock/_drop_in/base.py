@@ -11,7 +11,8 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._redis._clients import find_replaced_method, is_fake, is_mock, library_of
+from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
+from fencelock._redis._clients import find_replaced_command, is_fake, is_mock, library_behind, source_of, unwrap_mock
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 ClientT = TypeVar('ClientT', bound=ClientBase)
 LockT = TypeVar('LockT', bound=LockBase[Any])
@@ -20,7 +21,7 @@ CHECK, RELEASE, SET, ADD, REPLACE = (0, 1, 2, 3, 6)
 PROBE_EXPIRY_MS: Final = 60000
 _TOKEN_PREFIX: Final = b'fl1-'
 _SCRIPTS: Final = {action: (f'lua_{action}', f'LUA_{action.upper()}_SCRIPT') for action in ('release', 'extend', 'reacquire')}
-_ERRORS: Final = {'unavailable': 'ConnectionError', 'closed': 'ConnectionError', 'denied': 'AuthenticationError', 'lost': 'LockNotOwnedError', 'not_held': 'LockNotOwnedError', 'would_deadlock': 'LockError'}
+_ERRORS: Final = {'unavailable': 'ConnectionError', 'closed': 'ConnectionError', 'denied': 'AuthenticationError', 'would_deadlock': 'LockError'}
 _REPLACED_METHODS: Final = ('acquire', 'do_release', 'do_extend', 'do_reacquire')
 _fake_fences: Final = itertools.count(1)
 
@@ -47,22 +48,25 @@ class DropInBase(Generic[ClientT]):
         self._reject_hidden_overrides()
         if client is not None and (not isinstance(client, self._client_class)):
             raise self._invalid_argument(f'client is of type {type(client).__name__}; give a {self._client_class._display_name}')
-        if client is None and (library := library_of(self._library_client)) != self._library:
+        if client is None and (library := library_behind(self._library_client)) != self._library:
             advice = f'use fencelock.{library}' if library else f'give one of {self._library}-py'
             raise self._invalid_argument(f'the client is a {type(self._library_client).__name__}; {advice}')
         self._is_fake = client is None and is_fake(self._library_client)
         if not self._is_fake:
             self._last_client = client or self._shared_client()
-            self._login = None if client else _servers.login_of(self._library_client)
+            self._origin = None if client else self._read_origin()
 
     @property
     def _client(self) -> ClientT:
         ...
 
+    def _read_origin(self) -> tuple[object, object]:
+        ...
+
     def register_scripts(self) -> None:
         ...
 
-    def _register_scripts_by_class(self) -> None:
+    def _register_scripts_by_class(self, library_client: Any) -> None:
         ...
 
     def _library_class(self) -> object:
@@ -90,7 +94,7 @@ class DropInBase(Generic[ClientT]):
     def _translate_error(self, error: FencelockError) -> Exception:
         ...
 
-    def _not_owned_error(self, action: str) -> Exception:
+    def _not_owned_error(self, action: str, why: str) -> Exception:
         ...
 
     def _to_bytes(self, value: object) -> bytes:

@@ -1,10 +1,13 @@
 from __future__ import annotations
 import importlib
 import sys
+from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Self, cast
 from weakref import WeakKeyDictionary
+from fencelock import _native
+from fencelock._process import _greenlets
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 if TYPE_CHECKING:
@@ -38,6 +41,9 @@ def is_in_pinned_call() -> bool:
     ...
 
 def confirm(lease: Lease) -> None:
+    ...
+
+def confirm_all(leases: Iterable[Lease]) -> None:
     ...
 
 def check_not_lost(lease: LeaseBase) -> None:

@@ -9,8 +9,8 @@ from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
-from fencelock._scopes._commits import before_commit, confirm, is_in_pinned_call, note_transaction
-from fencelock._scopes._holds import Hold, Loan
+from fencelock._scopes._commits import before_commit, confirm, confirm_all, is_in_pinned_call, note_transaction
+from fencelock._scopes._holds import Hold, Loan, leave_transaction
 from fencelock._scopes._stalled_waits import SHORT_TIMEOUT, StallWatch
 from fencelock._scopes._tracking import CallerId, deadlock_error
 from fencelock.errors import FencelockError, LockLostError, LossReason
@@ -92,7 +92,7 @@ class Transaction:
     def make_way(self, lock: LockBase[Any], *, waits: bool, has_timeout: bool) -> None:
         ...
 
-    def watch_wait(self, lock: Lock, limit: float | None) -> LongWait | None:
+    def watch_wait(self, lock: Lock, limit: float | None, awaited: Callable[[], int | None]) -> LongWait | None:
         ...
 
     def note_result(self, result: object) -> None:

@@ -7,7 +7,7 @@ from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller, end_scope
 from fencelock.errors import LockLostError, LossReason, NotHeldError, UnsupportedError
-from fencelock.lease import Lease, exit_scope
+from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
 if TYPE_CHECKING:
     from fencelock import _native
     from fencelock._api._base import LockBase
@@ -53,7 +53,7 @@ class Hold:
     def update_scope(self) -> None:
         ...
 
-    def leave_transaction(self) -> None:
+    def leave_transaction(self) -> bool:
         ...
 
     def release_early(self) -> None:
@@ -64,6 +64,9 @@ class Hold:
 
     def warn(self, why: str, advice: str) -> None:
         ...
+
+def leave_transaction(holds: list[Hold]) -> None:
+    ...
 
 class Loan(Lease):
     __slots__ = ('_borrower', '_hold')
@@ -81,6 +84,12 @@ class Loan(Lease):
         hold.update_scope()
 
     def release(self) -> None:
+        ...
+
+    def _outlasting_lease(self) -> Lease | None:
+        ...
+
+    def _end_at_once(self, *, is_scope_end: bool) -> bool:
         ...
 
     def _release_at_scope_end(self) -> None:

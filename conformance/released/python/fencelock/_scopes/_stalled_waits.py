@@ -8,7 +8,6 @@ from fencelock._scopes._tracking import deadlock_error
 from fencelock.errors import FencelockError
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
-    from fencelock._process._leases import LockKey
     from fencelock._scopes._holds import Hold
     from fencelock.client import Client, Inspection
 STALL_TIME: Final = 10.0
@@ -25,18 +24,21 @@ def _is_wanted(hold: Hold) -> bool:
 
 class StallWatch:
 
-    def __init__(self, lock: LockBase[Any], limit: float | None, list_holds: Callable[[], list[Hold]], *, fails_on_stall: bool) -> None:
+    def __init__(self, lock: LockBase[Any], limit: float | None, awaited: Callable[[], int | None], list_holds: Callable[[], list[Hold]], *, fails_on_stall: bool) -> None:
+        """`awaited` asks the engine for the position of the lock that the call waits for now."""
         self._locks, self._list_holds = ((lock, *lock._others), list_holds)
+        self._awaited = awaited
         self._has_timeout, self._fails_on_stall = (limit is not None, fails_on_stall)
         self._stall_time = STALL_TIME if limit is None else min(STALL_TIME, STALL_SHARE * limit)
         self.interval = min(LOOKUP_INTERVAL, self._stall_time / 4)
-        self._began_at, self._has_warned = (monotonic(), False)
-        self._seen: dict[LockKey, tuple[set[str], float]] = {}
+        self._has_warned = False
+        self._holders: set[tuple[int, str, int | None]] | None = None
+        self._since = 0.0
 
     def check(self) -> float:
         ...
 
-    def _note_holders(self, lock: LockBase[Any], inspection: Inspection) -> float:
+    def _note_holders(self, position: int, inspection: Inspection, asked_at: float) -> float:
         ...
 
     def _handle_stall(self, lock: LockBase[Any], inspection: Inspection, seconds: float) -> None:

@@ -1,7 +1,8 @@
 from __future__ import annotations
 import asyncio
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
-from fencelock.aio._port import get_port
+from fencelock.aio._port import get_port, running_loop
 if TYPE_CHECKING:
     from fencelock import _native
     from fencelock.aio._port import Receivers
@@ -19,6 +20,9 @@ class CancelOnLoss:
             self._watch(task.get_loop(), lease)
 
     def _watch(self, loop: asyncio.AbstractEventLoop, lease: _native.Lease) -> None:
+        ...
+
+    def also_watch(self, leases: Iterable[_native.Lease]) -> None:
         ...
 
     def done(self) -> bool:

@@ -2,21 +2,24 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
+from fencelock._api._releases import Releases
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller
+from fencelock.aio import lease as _lease
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import current_task, run_operation
+from fencelock.aio._port import current_task, release_without_waiting, run_operation, run_uncancellable
 from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import FencelockError
+from fencelock.lease import _find_losses, note_loss
 from fencelock.recipes import LocksBase, _warn_of_silent_exit, job_arguments
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
@@ -31,11 +34,23 @@ class Leases(tuple[Lease, ...]):
     async def release(self) -> None:
         ...
 
+    def _cancelling(self) -> list[Lease]:
+        ...
+
+    def _cancel_block_on_loss(self, task: object) -> None:
+        ...
+
     async def __aenter__(self) -> Self:
         ...
 
     async def __aexit__(self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None) -> None:
         ...
+
+    async def _leave(self, exc: BaseException | None, *, cancelled_by_loss: bool) -> None:
+        ...
+
+def _leave_at_once(lease: Lease) -> bool:
+    ...
 
 class Locks(LocksBase[Lock]):
     __slots__ = ('_entries',)

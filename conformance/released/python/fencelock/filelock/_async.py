@@ -29,6 +29,7 @@ class AsyncAcquireReturnProxy:
 
 class AsyncFileLock(BaseFileLock):
     _client_class = Client
+    _rival_description = 'BaseAsyncFileLock instance in this task'
 
     def __init__(self, lock_file: str | os.PathLike[str], timeout: float=-1, mode: int=UNSET, thread_local: bool=False, *, loop: asyncio.AbstractEventLoop | None=None, run_in_executor: bool=True, executor: Executor | None=None, **options: Any) -> None:
         """Creates the lock object, without opening the file."""

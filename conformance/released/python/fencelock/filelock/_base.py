@@ -49,6 +49,7 @@ class _ThreadState(State, threading.local):
 
 class BaseFileLock(metaclass=_SingletonMeta):
     _client_class: ClassVar[type[ClientBase]]
+    _rival_description: ClassVar[str] = 'FileLock instance in this thread'
 
     def __init__(self, lock_file: str | os.PathLike[str], timeout: float=-1, mode: int=UNSET, thread_local: bool=True, *, blocking: bool=True, is_singleton: bool=False, poll_interval: float=0.05, lifetime: float | None=None, context_error_policy: str='chain', close_error_policy: str='default', fallback_to_soft: bool=True, preserve_lock_file: bool=False, on_acquired: Callable[[int], object] | None=None, client: ClientBase | None=None) -> None:
         """Creates the lock object, without opening the file."""

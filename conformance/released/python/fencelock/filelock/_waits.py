@@ -12,7 +12,7 @@ from fencelock._process._greenlets import SHORTEST_TIMER
 class Timeout(TimeoutError):
 
     def __init__(self, lock_file: str) -> None:
-        super().__init__(f'the file lock {lock_file!r} is taken')
+        super().__init__(f"The file lock '{lock_file}' could not be acquired.")
         self.lock_file = lock_file
 
     def __reduce__(self) -> tuple[object, ...]:
