@@ -486,7 +486,10 @@ impl Host {
         let mut is_closed = false;
         loop {
             process.flush(cx);
-            let Some(event) = process.client.next_event() else { return is_closed };
+            let Some(event) = process.client.next_event() else {
+                cx.io.check_invariants(self.number, &process.client);
+                return is_closed;
+            };
             match event {
                 Event::Connect { connection, place, .. } => {
                     process.connect(self.number, connection, &place, cx);

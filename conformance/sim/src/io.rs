@@ -1,6 +1,9 @@
 //! What the parts of a simulation share: the time, the network and the record of the run.
 
+use std::any::Any;
 use std::time::Duration;
+
+use fencelock::portable::Client;
 
 use crate::defect::Defect;
 use crate::deployment::{Deployment, Holder};
@@ -145,6 +148,20 @@ impl Io {
             _ => {}
         }
         None
+    }
+
+    /// Checks the invariants of the client with this number, whose events were just drained.
+    pub(crate) fn check_invariants(&mut self, number: usize, client: &Client) {
+        if let Err(problem) = client.check_invariants() {
+            self.fail(Rule::Invariants, None, format!("in client {number}, {problem}"));
+        }
+    }
+
+    /// Ends the run with a panic that was caught, so that the failure names its seed.
+    pub(crate) fn fail_by_panic(&mut self, panic: &(dyn Any + Send)) {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+        self.fail(Rule::NoCrash, None, format!("panic: {text}"));
     }
 
     /// Ends the run with a broken rule.

@@ -53,6 +53,8 @@ pub enum Rule {
     Secrecy,
     /// A busy server gets no needless connection, and no request that nobody wants any more.
     NoWaste,
+    /// The client's counters and indexes agree with its tables after each step.
+    Invariants,
     /// The client neither panics nor spins.
     NoCrash,
 }
@@ -63,7 +65,7 @@ impl Rule {
         use Rule::{Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash};
         [Exclusion, Fencing, JobRate, JobRunsOnce, LeaseIsBacked, LeaseIsHeld, NoCrash]
             .contains(&self)
-            || self == Self::AllOrNone
+            || matches!(self, Self::AllOrNone | Self::Invariants)
     }
 }
 

@@ -127,9 +127,7 @@ impl<'a> World<'a> {
 
     fn run(mut self) -> Outcome {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.run_phases())) {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-            self.io.fail(Rule::NoCrash, None, format!("panic: {text}"));
+            self.io.fail_by_panic(&*panic);
         }
         self.history.tally.add(&self.io.tally);
         Outcome {

@@ -1,7 +1,7 @@
 //! A pile-up costs no lease, and the simulator notices if a rule of flow control is removed.
 
 use fencelock::model::PlantedBug;
-use fencelock_sim::{BACKENDS, Backend, Crowd, Load, Plan, Rule};
+use fencelock_sim::{BACKENDS, Backend, Crowd, Defect, Load, Plan, Rule, run, shrink};
 use fencelock_testserver::report::seed;
 
 use crate::directed::assert_no_rule_is_broken;
@@ -46,6 +46,16 @@ fn a_late_subscription_to_a_slot_ends_no_connection() {
 fn resent_and_batched_requests_do_not_pass_for_a_distant_server() {
     let plans = [39, 180, 810_000_021, 8_521_000_026].map(|seed| Plan::new(seed, None));
     assert_no_rule_is_broken(plans.into_iter().map(|plan| plan.under(Load::PileUp)));
+}
+
+#[test]
+fn a_panic_in_a_pile_up_names_its_seed() {
+    // The simulated Redis panics at a script that doesn't compile.
+    let defect = Some(Defect::Script { name: "extend", from: "local call", to: "local (" });
+    let plan = Plan { defect, ..pile_ups("redis", Crowd::Holders, 7).next().unwrap() };
+    let violation = run(&plan).violation.unwrap();
+    let report = shrink(plan, violation).to_string();
+    assert!(report.contains("NoCrash") && report.contains("SEED=7 "), "{report}");
 }
 
 #[test]

@@ -11,6 +11,8 @@
 
 mod commands;
 mod flow;
+#[cfg(feature = "model")]
+mod invariants;
 mod lanes;
 mod leases;
 mod listings;

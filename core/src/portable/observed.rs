@@ -68,6 +68,16 @@ impl Client {
         self.inner.is_at_rest()
     }
 
+    /// Recounts the client's counters and indexes, in time proportional to its requests. Call it
+    /// after draining the [events](Self::next_event).
+    ///
+    /// # Errors
+    ///
+    /// A description of the first invariant that is broken.
+    pub fn check_invariants(&self) -> Result<(), String> {
+        self.inner.check_invariants()
+    }
+
     /// Fixes how many requests may be in flight to a server. Call it before the first request.
     pub fn set_window(&mut self, size: usize) {
         self.inner.set_window(size);

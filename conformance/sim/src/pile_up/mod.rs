@@ -10,6 +10,7 @@ mod throttle;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use fencelock::Error;
@@ -61,6 +62,7 @@ struct PileUp {
     /// Whether a call has failed in the backlog of a server that answers.
     has_overflowed: bool,
     broken_at: Duration,
+    events: u64,
     leases: u64,
 }
 
@@ -80,8 +82,10 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
         late_tries: 0,
         has_overflowed: false,
         broken_at: Duration::ZERO,
+        events: 0,
         leases: 0,
     };
+    run.io.defect = plan.defect;
     let (Script { rate, caller, window, .. }, client) = (&run.script, &mut run.processes[0].client);
     run.io.note(|| format!("{rate} requests a second, callers: {caller:?}, window: {window:?}"));
     run.io.note(|| format!("a round trip takes {:?} more", run.script.round_trip));
@@ -89,24 +93,29 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
     client.set_caller(*caller);
     window.inspect(|size| client.set_window(*size));
     secrets::record_log(crowd == Crowd::Tries);
-    let mut events = 0;
-    while run.io.violation.is_none() && !run.is_over() {
-        run.advance();
-        events += 1;
-        if run.io.now > LATEST_END || events > 3_000_000 {
-            let message = format!("the backlog or {} calls don't end", run.calls.len());
-            run.io.fail(Rule::Recovery, None, message);
-        }
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run_to_end())) {
+        run.io.fail_by_panic(&*panic);
     }
-    run.check_given_up();
-    run.check_useful_work();
-    run.check_log();
     let (digest, timeline) = (run.io.timeline.digest(), run.io.timeline.take_lines());
-    let (violation, leases) = (run.io.violation, run.leases);
+    let PileUp { io: Io { violation, .. }, events, leases, .. } = run;
     Outcome { violation, digest, events, leases, tally: Tally::default(), timeline }
 }
 
 impl PileUp {
+    fn run_to_end(&mut self) {
+        while self.io.violation.is_none() && !self.is_over() {
+            self.advance();
+            self.events += 1;
+            if self.io.now > LATEST_END || self.events > 3_000_000 {
+                let message = format!("the backlog or {} calls don't end", self.calls.len());
+                self.io.fail(Rule::Recovery, None, message);
+            }
+        }
+        self.check_given_up();
+        self.check_useful_work();
+        self.check_log();
+    }
+
     fn is_over(&self) -> bool {
         self.io.now >= EARLIEST_END
             && self.script.steps.is_empty()

@@ -85,7 +85,10 @@ impl Process {
                 io.network.send(socket, Direction::ToNode, Payload::Data(bytes), io.now);
             }
         }
-        let event = self.client.next_event()?;
+        let Some(event) = self.client.next_event() else {
+            io.check_invariants(self.number, &self.client);
+            return None;
+        };
         io.note(|| format!("client {}: {event:?}", self.number));
         match &event {
             Event::Connect { connection, place: Address::Host((host, port)), .. } => {

@@ -7,6 +7,8 @@
 //! handles their responses, and `lifetime.rs` opens and closes lanes.
 
 mod budget;
+#[cfg(feature = "model")]
+mod invariants;
 mod lifetime;
 mod loans;
 mod requests;

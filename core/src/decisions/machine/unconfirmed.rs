@@ -4,6 +4,9 @@
 //! a moment later. But a single attempt would find the lock taken by its own client, so it is held
 //! back, and retried after the response.
 
+#[cfg(feature = "model")]
+mod invariants;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,0 +1,37 @@
+//! Recounts the client's counters and indexes from its tables, for the simulator.
+//!
+//! A counter that leaks breaks no promise at first, so a simulated run may end before it shows. The
+//! checks take time in proportion to the requests, which is why only the simulator calls them.
+//! Each part of the client has its checks in a child module `invariants`.
+
+use std::fmt::Debug;
+
+use super::Client;
+
+/// The result of a check. The error describes the invariant that is broken.
+pub(super) type Checked = Result<(), String>;
+
+/// Checks that a value which the client keeps up to date equals its recount.
+pub(super) fn same<T: PartialEq + Debug>(name: &str, kept: &T, recounted: &T) -> Checked {
+    if kept == recounted { Ok(()) } else { Err(format!("{name} is {kept:?}, not {recounted:?}")) }
+}
+
+/// Checks that a search for a wrong entry has found none.
+pub(super) fn none<T: Debug>(problem: &str, found: Option<T>) -> Checked {
+    found.map_or(Ok(()), |entry| Err(format!("{problem}: {entry:?}")))
+}
+
+impl Client {
+    /// Checks all invariants. They hold whenever the host has drained the outputs.
+    pub(crate) fn check_invariants(&self) -> Checked {
+        self.requests.check_invariants(self.settings.is_file)?;
+        self.flow.check_invariants(&self.requests)?;
+        self.order.check_invariants(&self.requests, self.now)?;
+        self.lanes.check_invariants(&self.requests)?;
+        if self.requests.is_empty() && !self.flow.has_backlog() {
+            same("Order::is_empty of an idle client", &self.order.is_empty(), &true)?;
+            none("an idle machine has entries left", self.machine.leftovers())?;
+        }
+        Ok(())
+    }
+}
