@@ -182,6 +182,8 @@ pub use base::options::{LockSettings, OptionValue};
 pub use base::time_text::split_time;
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
+#[doc(hidden)]
+pub use client::{HeldLocks, SetEnd};
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]
 pub use protocol::postgres::schema::postgres_schema;
 #[cfg(not(target_family = "wasm"))]
@@ -196,6 +198,7 @@ pub use internal::model;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub use {
+    api::lease_set::{LeaseSet, LossWatch},
     decisions::done_markers::mark_of,
     decisions::listing::matches,
     decisions::periodic::{LastSuccess, periodic_marker_of},

@@ -1,7 +1,7 @@
 //! The functions that the host calls. `README.md` documents each.
 #![expect(unsafe_code, reason = "names that are not mangled count as unsafe")]
 
-use fencelock::portable::{self, Group, Handshake};
+use fencelock::portable::{self, Group, Handshake, SetEnd, json};
 use fencelock::{Credentials, TokenAction, fenced};
 
 use crate::input::{Input, millis, text};
@@ -104,6 +104,29 @@ export! {
     }
     fn renew(lease: u32, call: u32, now: f64) { with_client(|client, _| client.renew(lease, call, moment(now))); }
     fn discard(lease: u32, now: f64) { with_client(|client, _| client.discard(lease, moment(now))); }
+    fn form_set(count: usize, now: f64) -> u32 {
+        with_client(|client, buffer| {
+            let leases = buffer[..count * 4].as_chunks().0.iter().map(|bytes| u32::from_le_bytes(*bytes));
+            client.form_set(leases, moment(now))
+        })
+    }
+    fn forget_set(set: u32) { with_client(|client, _| client.forget_set(set)); }
+    fn check_set(set: u32, now: f64) -> *const Record {
+        let checked = with_client(|client, _| Some(client.check_set(set, moment(now))));
+        with(|instance| instance.respond(to_response(checked.unwrap_or_else(|| Err(portable::closed())))))
+    }
+    fn set_remaining(set: u32, now: f64) -> f64 {
+        with_client(|client, _| client.set_remaining(set, moment(now)).as_secs_f64() * 1e3)
+    }
+    fn set_losses(set: u32, now: f64) -> *const Record {
+        let losses = with_client(|client, _| client.set_losses(set, moment(now)));
+        let pairs = losses.iter().map(|&(index, reason)| format!("[{index},{}]", reason as u32));
+        respond_with_text(Some(Ok(json::list(pairs))))
+    }
+    fn release_set(set: u32, call: u32, end: u32, within: f64, now: f64) {
+        let end = match end { 0 => SetEnd::Release, 1 => SetEnd::Leave, _ => SetEnd::Drop };
+        with_client(|client, _| client.release_set(set, call, end, limit(within), moment(now)));
+    }
     fn inspect(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.inspect(call, &text(&buffer[..length]), moment(now)));
     }
@@ -160,6 +183,16 @@ export! {
             let (name, token) = buffer[..name + token].split_at(name);
             let (action, outage) = (TokenAction::from_number(action, time), (!outage.is_nan()).then(|| millis(outage)));
             client.token_action(call, (&text(name), token), action, outage, moment(now));
+        });
+    }
+    fn token_set_action(call: u32, count: usize, length: usize, action: u32, time: f64, outage: f64, now: f64) {
+        with_client(|client, buffer| {
+            let mut input = Input::new(&buffer[..length], 2 * count);
+            let read = |at| (input.text(2 * at).unwrap_or_default(), input.bytes(2 * at + 1).unwrap_or_default());
+            let given: Vec<_> = (0..count).map(read).collect();
+            let locks: Vec<_> = given.iter().map(|(name, token)| (&**name, *token)).collect();
+            let outage = (!outage.is_nan()).then(|| millis(outage));
+            client.token_set_action(call, &locks, TokenAction::from_number(action, time), outage, moment(now));
         });
     }
     fn close(call: u32, grace: f64, now: f64) {

@@ -47,11 +47,18 @@ pub(crate) mod kind {
     pub(crate) const WAKE: u32 = 12;
     pub(crate) const CREDENTIALS: u32 = 13;
     pub(crate) const HOLDER: u32 = 14;
+    pub(crate) const MEMBER_LOST: u32 = 15;
 }
 
 impl Record {
     pub(crate) fn new(kind: u32, subject: u32) -> Self {
         Self { number: 0.0, kind, subject, detail: 0, text: std::ptr::null(), length: 0, more: 0 }
+    }
+
+    /// Builds the end of a call that has found `count` locks held, for this long.
+    fn held(call: u32, count: u32, valid: Duration) -> Self {
+        let number = if valid == Duration::MAX { f64::INFINITY } else { valid.as_secs_f64() * 1e3 };
+        Self { number, detail: count, ..Self::new(kind::DONE, call) }
     }
 
     /// Builds the result of `group_step`.
@@ -131,11 +138,8 @@ impl Records {
                     ..Record::new(kind::ACQUIRED, call)
                 }
             }
-            Event::Done { call, found, valid } => {
-                let number =
-                    if valid == Duration::MAX { f64::INFINITY } else { valid.as_secs_f64() * 1e3 };
-                Record { number, detail: found.into(), ..Record::new(kind::DONE, call) }
-            }
+            Event::Done { call, found, valid } => Record::held(call, found.into(), valid),
+            Event::HeldLocks { call, held } => Record::held(call, held.count, held.valid),
             Event::Busy { call } => Record::new(kind::BUSY, call),
             Event::Failed { call, error } => {
                 self.add_error(call, &error);
@@ -153,6 +157,9 @@ impl Records {
             }
             Event::Lost { lease, reason } => {
                 Record { detail: reason as u32, ..Record::new(kind::LOST, lease) }
+            }
+            Event::MemberLost { set, index, reason } => {
+                Record { detail: reason as u32, more: index, ..Record::new(kind::MEMBER_LOST, set) }
             }
         };
         self.all.push(record);

@@ -519,8 +519,10 @@ impl Host {
                         .iter_mut()
                         .for_each(|caller| caller.handle_loss((lease, reason), process, cx));
                 }
+                Event::MemberLost { .. } => {}
                 Event::Acquired { call, .. }
                 | Event::Done { call, .. }
+                | Event::HeldLocks { call, .. }
                 | Event::Busy { call }
                 | Event::Failed { call, .. }
                 | Event::Listed { call, .. }

@@ -24,6 +24,8 @@ ids! {
     pub(crate) CallId,
     /// A lease of one client.
     pub(crate) LeaseId,
+    /// Several leases of one client that are checked and released as one.
+    pub(crate) SetId,
     /// A background job of the machine.
     pub(crate) JobId,
     /// A lock that lingers in a client.

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use super::lanes::HAS_LANES;
 use super::requests::{Query, Submission};
-use super::{AcquireParams, Client, Lock, ONCE, Route, TokenRequest};
+use super::{
+    AcquireParams, Client, Lock, ONCE, Output, Route, SetEnd, TokenRequest, TokenSetRequest,
+};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
-use crate::base::ids::{CallId, LeaseId};
+use crate::base::ids::{CallId, LeaseId, SetId};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::listing::{Listing, Selection};
-use crate::protocol::Request;
+use crate::protocol::{Protocol, Request};
 
 /// A call. It ends with one [`Output::Ended`](super::Output::Ended), unless it is cancelled.
 pub(crate) enum Command<'a> {
@@ -23,6 +25,8 @@ pub(crate) enum Command<'a> {
     Resume(LeaseId),
     /// Releases a lease. After `limit` the call fails, and the release continues in the background.
     Release { lease: LeaseId, limit: Option<Duration> },
+    /// Releases the leases that a set has left, with one outcome. `limit` is as for `Release`.
+    ReleaseSet { set: SetId, end: SetEnd, limit: Option<Duration> },
     /// Renews a lease now, for its full TTL.
     Renew(LeaseId),
     /// Marks a lease's job as done, so that no other client runs it again.
@@ -35,6 +39,8 @@ pub(crate) enum Command<'a> {
     Detach { lease: LeaseId, keep: Option<Duration>, text: &'a mut String },
     /// Acts on a lock by its owner token alone.
     ByToken(TokenRequest<'a>),
+    /// Acts on several locks by their owner tokens. A new expiry is set for all of them or for none.
+    ByTokens(TokenSetRequest<'a>),
     /// Waits until the id of a lock's first holder differs from `known`, which is empty for a free
     /// lock. Without `known`, any state counts.
     Watch { name: &'a str, known: Option<&'a str> },
@@ -104,9 +110,16 @@ impl Client {
         now: Moment,
     ) -> Result<()> {
         self.now = now;
+        let is_on_set = matches!(command, Command::ReleaseSet { .. } | Command::ByTokens(_));
         let started = self.begin(call, command, now);
-        if !self.dispatch(route, Some(call)) && route == (Route::Thread { stays: false }) {
+        if !self.dispatch_for(route, Some(call), is_on_set)
+            && route == (Route::Thread { stays: false })
+        {
             self.continuing.push(call);
+        }
+        if is_on_set && self.protocol.lanes().is_some() {
+            // The caller writes the requests, as it would on its lane.
+            self.outputs.push_back(Output::Flush);
         }
         started
     }
@@ -126,6 +139,12 @@ impl Client {
                 machine.release(lease, call, limit, now);
                 self.note_ended(lease);
             }
+            Command::ReleaseSet { set, end, limit } => {
+                machine.release_set(set, call, (end, limit), now);
+                let members = machine.set_members(set).iter();
+                self.outputs.extend(members.map(|&lease| Output::LeaseEnded(lease, None)));
+                self.outputs.push_back(Output::SetEnded(set));
+            }
             Command::Renew(lease) => machine.renew(lease, call, now),
             Command::MarkDone(lease) => machine.mark_done(lease, call, now),
             #[cfg(not(target_family = "wasm"))]
@@ -143,6 +162,13 @@ impl Client {
                 let request =
                     TokenRequest { min_replicas: settings.defaults.min_replicas, ..request };
                 machine.act_on_token(call, request, now).map_err(|error| error.at(request.name))?;
+            }
+            Command::ByTokens(request) => {
+                request.locks.iter().try_for_each(|(name, _)| {
+                    settings.check_name(name).map_err(|error| error.at(name))
+                })?;
+                self.order.serves_drop_in = true;
+                machine.act_on_tokens(call, request, settings.defaults.min_replicas, now)?;
             }
             Command::Watch { name, known } => {
                 settings.check_name(name)?;

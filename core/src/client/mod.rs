@@ -50,11 +50,11 @@ use crate::base::measurement::Measurement;
 use crate::base::numbered::Numbered;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::listing::Listing;
-pub use crate::decisions::machine::Lock;
 use crate::decisions::machine::Machine;
 pub(crate) use crate::decisions::machine::{
-    AcquireParams, LeaseInfo, ONCE, TokenRequest, Tokens, released,
+    AcquireParams, LeaseInfo, ONCE, SetLoss, TokenRequest, TokenSetRequest, Tokens, released,
 };
+pub use crate::decisions::machine::{HeldLocks, Lock, SetEnd};
 use crate::decisions::urgency::Urgency;
 use crate::protocol::factory::AnyProtocol;
 use crate::protocol::{ConnectionId, Event, Input, Protocol, Signal};

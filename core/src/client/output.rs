@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::Client;
 use super::lanes::LaneOutput;
 use super::requests::Sender;
+use super::{Client, HeldLocks};
 use crate::base::clock::Moment;
 use crate::base::error::{LossReason, Result};
-use crate::base::ids::{CallId, LeaseId};
+use crate::base::ids::{CallId, LeaseId, SetId};
 use crate::base::log_record::LogRecord;
 use crate::decisions::machine::Event;
 use crate::protocol::{ConnectionId, Dial, Inspection, Request, RequestId, Response};
@@ -24,6 +24,8 @@ pub(crate) enum Outcome<L = LeaseId> {
     /// How long the lock of a call by token is held, from the start of the call; `Duration::MAX` is
     /// without end, and zero follows a release. `None` if the call found no such holder.
     Held(Option<Duration>),
+    /// The result of a call on several locks by their tokens.
+    HeldLocks(HeldLocks),
     Inspection(Box<Inspection>),
     /// The locks of a listing.
     Inspections(Box<[Inspection]>),
@@ -43,6 +45,10 @@ pub(crate) enum Output {
     Continues(CallId),
     /// A lease was lost for this reason, or its holder has ended it.
     LeaseEnded(LeaseId, Option<LossReason>),
+    /// The lease with this index in a set was lost.
+    MemberLost(SetId, u32, LossReason),
+    /// The release of a set has begun. Its outcome reports any further loss.
+    SetEnded(SetId),
     Log(LogRecord),
     Lane(ConnectionId, LaneOutput),
     /// Run this request on the file store, and pass its response to [`Client::handle_executed`].
@@ -86,9 +92,13 @@ impl Client {
             Event::Busy { call } => (call, Ok(Outcome::Busy)),
             Event::Done { call } => (call, Ok(Outcome::Done)),
             Event::Held { call, valid } => (call, Ok(Outcome::Held(valid))),
+            Event::HeldLocks { call, held } => (call, Ok(Outcome::HeldLocks(held))),
             Event::Changed { call, inspection } => (call, Ok(Outcome::Inspection(inspection))),
             Event::Failed { call, error } => (call, Err(error)),
             Event::Lost { lease, reason } => return Some(Output::LeaseEnded(lease, Some(reason))),
+            Event::MemberLost { set, index, reason } => {
+                return Some(Output::MemberLost(set, index, reason));
+            }
             Event::Soon { call } => return Some(Output::Soon(call)),
         };
         if !self.queue_logs() {

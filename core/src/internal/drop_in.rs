@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::base::error::Result;
 use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::blocking::{Client, Lease};
-use crate::client::{Command, TokenRequest};
+use crate::client::{Command, HeldLocks, TokenRequest, TokenSetRequest};
 use crate::completion::Operation;
 use crate::native::{Caller, Outcome};
 use crate::process::event_loop::EventLoop;
@@ -75,6 +75,32 @@ impl Client {
     ) -> Result<Operation> {
         let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
         self.begin_on_token(event_loop, request, done)
+    }
+
+    /// As [`begin_token_action`](Self::begin_token_action) for several locks, each with its name and
+    /// token. That takes one request for each part of the set. A new expiry (`Set` or `Replace`) is given
+    /// to all locks or to none. Any other action is performed on each lock that its token holds.
+    ///
+    /// # Errors
+    ///
+    /// Without calling back: `InvalidArgument`, `Unsupported` and `Closed`. The callback gets the first
+    /// error of any lock.
+    pub fn begin_token_set_action(
+        &self,
+        event_loop: &EventLoop,
+        locks: &[(&str, &[u8])],
+        action: TokenAction,
+        outage: Option<Duration>,
+        done: impl FnOnce(Result<HeldLocks>) + Send + 'static,
+    ) -> Result<Operation> {
+        let command = Command::ByTokens(TokenSetRequest { locks, action, outage });
+        let held = |outcome| match outcome {
+            Outcome::HeldLocks(held) => held,
+            _ => HeldLocks::NONE,
+        };
+        let call = self.0.shared.start(command, Caller::Loop(event_loop))?;
+        call.on_end(move |outcome| done(outcome.map(held))).detach();
+        Ok(Operation::without_cancellation())
     }
 
     /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to

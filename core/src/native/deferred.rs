@@ -6,6 +6,7 @@ use super::call::{CallSlot, Outcome};
 use super::event_loop::LoopLane;
 use super::lanes;
 use super::lease::EndCallback;
+use super::lease_set::LossCallback;
 use super::session::Session;
 use super::store::Execution;
 use super::task;
@@ -41,6 +42,10 @@ pub(super) enum Work {
     Spin(Arc<CallSlot>),
     Unblock(Arc<CallSlot>),
     Notify(Vec<(u64, EndCallback)>, Option<LossReason>),
+    /// Reports the loss of the lease with this index in a set.
+    NotifyLoss(LossCallback, u32, LossReason),
+    /// Drops the callbacks of a set, which may own leases.
+    Forget(Vec<(u64, LossCallback)>),
     Log(LogRecord),
     Report(Vec<Measurement>),
     /// Opens a lane for this event loop, or else for threads.
@@ -116,6 +121,8 @@ impl Work {
                     callback(reason);
                 }
             }
+            Self::NotifyLoss(callback, index, reason) => callback(index, reason),
+            Self::Forget(callbacks) => drop(callbacks),
             Self::Log(record) => run_logger(|| record.log()),
             Self::Report(measurements) => measuring::report(measurements),
             Self::OpenLane(connection, dial, event_loop) => {

@@ -63,8 +63,8 @@ impl Drop for Watch {
 /// A lease of a session. Dropping the handle releases the lease without waiting.
 #[derive(Debug)]
 pub(crate) struct LeaseHandle {
-    session: ProcessLocal<Arc<Session>>,
-    id: LeaseId,
+    pub(super) session: ProcessLocal<Arc<Session>>,
+    pub(super) id: LeaseId,
     pub(crate) info: LeaseInfo,
     /// Whether the lease's id is invalid, as after a release.
     is_over: AtomicBool,
@@ -99,6 +99,11 @@ impl LeaseHandle {
     /// Whether the lease is this process's, and its id is valid. This allocates nothing.
     pub(crate) fn is_active(&self) -> bool {
         self.session.get().is_some() && !self.is_over.load(Ordering::Acquire)
+    }
+
+    /// A number that the leases of one session share. It is 0 for the parent's leases in a forked child.
+    pub(crate) fn session_key(&self) -> usize {
+        self.session.get().map_or(0, |session| Arc::as_ptr(session).addr())
     }
 
     /// As [`Session::serves_threads`].

@@ -14,6 +14,7 @@ mod event_loop;
 mod fake;
 mod lanes;
 mod lease;
+mod lease_set;
 pub(crate) mod net;
 mod session;
 mod shared;
@@ -30,5 +31,6 @@ mod zookeeper_tests;
 
 pub(crate) use self::call::{Call, Outcome};
 pub(crate) use self::lease::{LeaseHandle, Watch};
+pub(crate) use self::lease_set::{SetHandle, SetWatch};
 pub(crate) use self::session::Caller;
 pub(crate) use self::shared::Shared;

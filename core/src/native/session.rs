@@ -16,6 +16,7 @@ use super::connection::Dialer;
 use super::deferred::{Deferred, Errand, Work};
 use super::lanes::Sockets;
 use super::lease::{EndCallbacks, LeaseHandle};
+use super::lease_set::LossCallbacks;
 use super::store::Execution;
 use super::task::{self, Connections};
 use crate::base::Boxed;
@@ -59,6 +60,7 @@ pub(super) struct State {
     /// Where the outcome of each call goes.
     pub(super) slots: Numbered<CallId, Arc<CallSlot>>,
     pub(super) end_callbacks: EndCallbacks,
+    pub(super) loss_callbacks: LossCallbacks,
     pub(super) sockets: Sockets,
     /// The task takes a turn by this moment.
     pub(super) timer_at: Moment,
@@ -141,6 +143,7 @@ impl Session {
                 last_call: CallId::default(),
                 slots: Numbered::default(),
                 end_callbacks: EndCallbacks::default(),
+                loss_callbacks: LossCallbacks::default(),
                 sockets: Sockets::default(),
                 timer_at: Moment::NEVER,
                 is_dropped: false,
@@ -303,6 +306,14 @@ impl Session {
                 let callbacks = state.end_callbacks.take(lease);
                 deferred.extend(callbacks.map(|callbacks| Work::Notify(callbacks, reason)));
             }
+            Output::MemberLost(set, index, reason) => {
+                for callback in state.loss_callbacks.of(set) {
+                    deferred.push(Work::NotifyLoss(callback.clone(), index, reason));
+                }
+            }
+            Output::SetEnded(set) => {
+                deferred.extend(state.loss_callbacks.take(set).map(Work::Forget))
+            }
             Output::Log(record) => deferred.push(Work::Log(record)),
             Output::Lane(connection, output) => {
                 state.route_lane(connection, output, deferred, event_loop);
@@ -331,6 +342,7 @@ impl Session {
             client::Outcome::Busy => Outcome::Busy,
             client::Outcome::Done => Outcome::Done,
             client::Outcome::Held(time) => Outcome::Held(time),
+            client::Outcome::HeldLocks(held) => Outcome::HeldLocks(held),
             client::Outcome::Inspection(seen) => Outcome::Inspection(seen),
             client::Outcome::Inspections(locks) => Outcome::Inspections(locks),
             client::Outcome::Response(response) => Outcome::Response(response),

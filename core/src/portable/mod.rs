@@ -15,6 +15,7 @@ mod group;
 mod host;
 #[cfg(feature = "model")]
 mod lanes;
+mod lease_sets;
 mod leases;
 mod locks;
 mod logins;
@@ -41,6 +42,7 @@ pub use crate::base::tls::policy::HostTls;
 use crate::base::unhashed::Unhashed;
 #[cfg(feature = "model")]
 pub use crate::client::Held;
+pub use crate::client::{HeldLocks, SetEnd};
 pub use crate::decisions::group::Step;
 pub use crate::protocol::{Address, Handshake, Holder, Inspection};
 
@@ -55,7 +57,7 @@ use crate::base::options::ClientOptions;
 use crate::base::token::client_id_from;
 use crate::client::{
     self, AcquireParams, Command, ConnectionEvent, ONCE, Outcome, Output, Settings, TokenRequest,
-    Tokens, parse_url, wait_limit,
+    TokenSetRequest, Tokens, parse_url, wait_limit,
 };
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::listing::Selection;
@@ -117,6 +119,13 @@ pub enum Event {
         /// `Duration::MAX` is without end.
         valid: Duration,
     },
+    /// A call of [`Client::token_set_action`] has ended.
+    HeldLocks {
+        /// The call's id.
+        call: u32,
+        /// How many of the locks are held, and for how long.
+        held: HeldLocks,
+    },
     /// The lock is taken, and the call does not wait.
     Busy {
         /// The call's id.
@@ -147,6 +156,15 @@ pub enum Event {
     Lost {
         /// The lease's id.
         lease: u32,
+        /// Why the lease was lost.
+        reason: LossReason,
+    },
+    /// A held lease of a [set](Client::form_set) was lost. This follows the lease's own `Lost`.
+    MemberLost {
+        /// The set's id.
+        set: u32,
+        /// The lease's index in the set.
+        index: u32,
         /// Why the lease was lost.
         reason: LossReason,
     },
@@ -327,6 +345,24 @@ impl Client {
                 self.start_on(name, call, Command::ByToken(request), now);
             }
             Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
+        }
+    }
+
+    /// As [`token_action`](Self::token_action) for several locks, each with its name and token:
+    /// [`Event::HeldLocks`] or [`Event::Failed`]. A new expiry is given to all locks or to none.
+    pub fn token_set_action(
+        &mut self,
+        call: u32,
+        locks: &[(&str, &[u8])],
+        action: Result<TokenAction>,
+        outage: Option<Duration>,
+        now: Moment,
+    ) {
+        match action {
+            Ok(action) => {
+                self.start(call, Command::ByTokens(TokenSetRequest { locks, action, outage }), now)
+            }
+            Err(error) => self.events.push_back(Event::Failed { call, error }),
         }
     }
 
@@ -587,6 +623,9 @@ impl Client {
                 Output::LeaseEnded(lease, Some(reason)) => {
                     self.events.push_back(Event::Lost { lease: lease.0, reason });
                 }
+                Output::MemberLost(set, index, reason) => {
+                    self.events.push_back(Event::MemberLost { set: set.0, index, reason });
+                }
                 Output::Log(record) => record.log(),
                 #[cfg(feature = "model")]
                 Output::Lane(connection, output) => self.handle_lane_output(connection, output),
@@ -609,6 +648,7 @@ impl Client {
             Outcome::Done | Outcome::Held(None) | Outcome::Response(_) => {
                 Event::Done { call, found: false, valid: Duration::ZERO }
             }
+            Outcome::HeldLocks(held) => Event::HeldLocks { call, held },
             Outcome::Inspection(inspection) => Event::Told { call, inspection },
             Outcome::Inspections(locks) => Event::Listed { call, locks },
         })

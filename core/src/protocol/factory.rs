@@ -251,6 +251,14 @@ impl Protocol for AnyProtocol {
         forward!(self.batches_renewal(claim))
     }
 
+    fn shares_request(&self, lock: &str, other: &str) -> bool {
+        forward!(self.shares_request(lock, other))
+    }
+
+    fn batches_release(&self, claim: &super::Claim) -> bool {
+        forward!(self.batches_release(claim))
+    }
+
     fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
         forward!(self.lanes())
     }

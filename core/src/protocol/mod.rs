@@ -40,6 +40,13 @@ pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
     Capabilities, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
 };
+#[cfg(any(
+    feature = "kubernetes",
+    feature = "memory",
+    feature = "zookeeper",
+    not(target_family = "wasm")
+))]
+use self::types::no_sets;
 pub use self::types::{Answer, Claim, Granted, Obstacle, Released, Scope, Signal};
 pub(crate) use self::types::{
     Change, ENGINE, ExpiryRequest, FenceRefresh, Fixed, Limit, Replicated, SetAnswer, SignalSink,

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::{
-    Answer, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated, SetAnswer,
-    Waiter, unparsable_reply,
+    Answer, Change, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated,
+    SetAnswer, Waiter, unparsable_reply,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::expiry::Expiry;
 
 /// A request to the server that has the locks.
 ///
@@ -32,6 +33,9 @@ pub(crate) enum Request {
     Release { claim: Arc<Claim> },
     /// Repeats a release whose response was lost: a lock that is not held gives [`Released::Unknown`].
     RetryRelease { claim: Arc<Claim> },
+    /// Does what `Release` does for each claim, in order, by one request to the server. The response
+    /// is [`Response::Each`].
+    ReleaseAll { claims: Vec<Arc<Claim>> },
     /// Renews leases. The response may come in parts.
     Extend { claims: Vec<Arc<Claim>> },
     /// Renews leases, and waits until `wanted` replicas have them. The response may come in parts.
@@ -65,6 +69,13 @@ pub(crate) enum Request {
     ReleaseHolder { name: Arc<str>, holder: Arc<str> },
     /// Checks, changes or ends the expiry of a lock by its value. Never retried.
     Expire(Arc<ExpiryRequest>),
+    /// Does what `Expire` does for several locks, by one request to the server. All have the same
+    /// change, and either all or none of them read their limit. The response is [`Response::Each`].
+    ///
+    /// A new expiry is set for all locks or for none. If one lock is not held, each result is that
+    /// of a lock that is not held. Only a server that can shorten a lock again may fall back on
+    /// single requests, whose results then differ.
+    ExpireAll { requests: Vec<Arc<ExpiryRequest>> },
     /// Waits until the server has answered the withdrawal of every cancelled attempt.
     Drain,
 }
@@ -95,6 +106,14 @@ pub(crate) enum Response {
     Expiry(Option<Moment>),
     /// The limit for a change or a release by value; `None` if the lock's key has another value.
     Limit(Option<u64>),
+    /// A lock of an `ExpireAll` has its new expiry, and is held `until` then. `before` is the time
+    /// that it had left.
+    Changed {
+        until: Moment,
+        before: Expiry,
+    },
+    /// One result for each lock of a `ReleaseAll` or an `ExpireAll`, in their order.
+    Each(Vec<Result<Self>>),
 }
 
 impl Request {
@@ -113,6 +132,11 @@ impl Request {
 
     /// The lock that the request is about.
     pub(crate) fn lock(&self) -> Option<&str> {
+        self.lock_name().map(|name| &**name)
+    }
+
+    /// As [`lock`](Self::lock), for a caller that keeps the name.
+    pub(crate) fn lock_name(&self) -> Option<&Arc<str>> {
         match self {
             Self::Attempt { claim, .. }
             | Self::Withdraw { claim }
@@ -120,9 +144,10 @@ impl Request {
             | Self::RetryRelease { claim }
             | Self::LetLapse { claim }
             | Self::FenceRefresh { claim } => Some(&claim.name),
-            Self::Poll { claims } | Self::Extend { claims } | Self::Replicate { claims, .. } => {
-                claims.first().map(|claim| &*claim.name)
-            }
+            Self::Poll { claims }
+            | Self::ReleaseAll { claims }
+            | Self::Extend { claims }
+            | Self::Replicate { claims, .. } => claims.first().map(|claim| &claim.name),
             Self::Inspect { name }
             | Self::InspectOwn { name }
             | Self::Follow { name }
@@ -130,10 +155,37 @@ impl Request {
             | Self::ForceRelease { name }
             | Self::ReleaseHolder { name, .. } => Some(name),
             Self::Expire(request) => Some(&request.name),
+            Self::ExpireAll { requests } => requests.first().map(|request| &request.name),
             Self::Connect | Self::InspectAll { .. } | Self::Names | Self::Info | Self::Drain => {
                 None
             }
         }
+    }
+
+    /// The locks of a request about a set, without the [first](Self::lock).
+    pub(crate) fn further_locks(&self) -> impl Iterator<Item = &Arc<str>> {
+        let claims = match self {
+            Self::Attempt { claim, .. } => claim.followers(),
+            Self::ReleaseAll { claims } => claims.get(1..).unwrap_or_default(),
+            _ => &[],
+        };
+        let expiries = self.expiries().iter().skip(1).map(|request| &request.name);
+        claims.iter().map(|claim| &claim.name).chain(expiries)
+    }
+
+    /// What an `Expire` or an `ExpireAll` does to each of its locks.
+    pub(crate) fn expiries(&self) -> &[Arc<ExpiryRequest>] {
+        match self {
+            Self::Expire(request) => std::slice::from_ref(request),
+            Self::ExpireAll { requests } => requests,
+            _ => &[],
+        }
+    }
+
+    /// Whether the request frees its locks for their holder.
+    pub(crate) fn is_release(&self) -> bool {
+        matches!(self, Self::Release { .. } | Self::RetryRelease { .. } | Self::ReleaseAll { .. })
+            || self.expiries().first().is_some_and(|request| request.change == Change::Release)
     }
 
     /// The response if the request fails as a whole. A renewal reports the error for each lease.

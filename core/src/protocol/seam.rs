@@ -59,6 +59,17 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
         true
     }
 
+    /// Whether one request can serve both locks, if the backend [takes sets](Capabilities::max_set_size).
+    /// If that turns out to be wrong, the protocol sends a request for each lock.
+    fn shares_request(&self, _lock: &str, _other: &str) -> bool {
+        true
+    }
+
+    /// Whether this lease can be part of a [`Request::ReleaseAll`], if the backend takes sets.
+    fn batches_release(&self, _claim: &Claim) -> bool {
+        true
+    }
+
     /// Returns the source of lanes; `None` if all requests use the shared connections.
     fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
         None
@@ -78,7 +89,8 @@ pub(crate) struct Capabilities {
     /// Whether a lease ends within a TTL of its last renewal, even in an outage. Kubernetes accepts a
     /// renewal however late that comes. On `ZooKeeper`, a handshake or an election prolongs a session.
     pub(crate) expires_leases: bool,
-    /// How many locks one attempt may request; 1 if the backend takes no followers.
+    /// How many locks one request may acquire or release. It is 1 if the backend takes no sets: no
+    /// followers, no [`Request::ReleaseAll`] and no [`Request::ExpireAll`].
     pub(crate) max_set_size: usize,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,

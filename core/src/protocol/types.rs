@@ -395,6 +395,17 @@ pub(crate) fn mode_conflict(theirs: Mode) -> Error {
     )
 }
 
+/// The error of a backend that takes no sets, for a request about one. The client sends it none.
+#[cfg(any(
+    feature = "kubernetes",
+    feature = "memory",
+    feature = "zookeeper",
+    not(target_family = "wasm")
+))]
+pub(crate) fn no_sets() -> Error {
+    Error::new(ErrorKind::Internal, "a backend without sets got a request about one", "report this")
+}
+
 /// The error of an answer that can't be parsed.
 pub(crate) fn unparsable_reply(what: &str) -> Error {
     Error::new(

@@ -249,7 +249,10 @@ impl World {
                 self.end_call(c, call);
             }
             Event::Lost { .. } => ctx.observe(Seen::Expiry),
-            Event::Told { .. } | Event::Listed { .. } => {}
+            Event::Told { .. }
+            | Event::Listed { .. }
+            | Event::HeldLocks { .. }
+            | Event::MemberLost { .. } => {}
         }
         true
     }

@@ -10,7 +10,12 @@ impl Order {
         let mut unsent = 0;
         for (id, turn) in self.turns.iter() {
             let is_dropped = turn.stage == Stage::Dropped;
-            if requests.peek(*id).is_some() == is_dropped {
+            let has_gone_on = self
+                .continued
+                .iter()
+                .any(|(next, turn)| turn == id && requests.peek(*next).is_some())
+                || !is_dropped && self.of_token_sets.values().flatten().any(|turn| turn == id);
+            if (requests.peek(*id).is_some() || has_gone_on) == is_dropped {
                 return Err(format!("the table of requests disagrees with turn {id}: {turn:?}"));
             }
             let is_waiting = match turn.stage {
@@ -26,6 +31,8 @@ impl Order {
             }
         }
         same("the size of Order::deadlines", &self.deadlines.len(), &unsent)?;
+        let stale = self.continued.iter().find(|(_, turn)| !self.turns.contains_key(turn));
+        none("Order::continued names a turn that has ended", stale)?;
         let ended = self.latest.iter().find(|(_, id)| !self.turns.contains_key(id));
         none("Order::latest names a turn that has ended", ended)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::attempts::Caller;
 use super::jobs::MarkerStage;
 use super::leases::Lapse;
+use super::token_calls::TokenCallId;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
 use crate::base::ids::{CallId, JobId, LeaseId, LingerId, ServerId};
@@ -70,9 +71,18 @@ pub(crate) enum ReplyTo {
     /// The release of the holder that an acquire replaces.
     Replace { caller: Caller },
     /// A request of a call that identifies its lock by an owner token, without a lease.
-    Token { call: CallId },
+    Token(TokenCallId),
     /// A request of a background job.
     BackgroundJob(JobId),
+    /// A request about several locks, with the receiver of each lock's result (`parts.rs`).
+    Part(Arc<[Self]>),
+}
+
+impl ReplyTo {
+    /// The receiver of the result for the request's first lock.
+    pub(crate) fn first(&self) -> &Self {
+        if let Self::Part(members) = self { members.first().unwrap_or(self) } else { self }
+    }
 }
 
 /// The information about the servers that a machine needs from its host.

@@ -129,7 +129,7 @@ impl Machine {
         let overtaken =
             if wait_limit.waits() { Undos::default() } else { self.unconfirmed.of(&lock.name) };
         let attempt = Attempt {
-            set: self.begin_set(caller, &claim),
+            set: self.begin_set(caller, &claim, waiter.is_some()),
             lock: lock.clone(),
             wait_limit,
             since,

@@ -71,7 +71,7 @@ impl Machine {
                 self.leases.name(*lease)
             }
             (ReplyTo::Watch { call }, _) => Some(self.watches.get(call)?.name.clone()),
-            (ReplyTo::Token { call }, _) => Some(self.token_calls.get(call)?.name.clone()),
+            (ReplyTo::Token(id), _) => Some(self.token_calls.get(id)?.name.clone()),
             (ReplyTo::BackgroundJob(job), _) => self.background_jobs.released_lock(*job).cloned(),
             _ => None,
         }

@@ -89,14 +89,13 @@ impl Lock {
     }
 
     /// The number of locks that are acquired together.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         1 + self.others.len()
     }
 
     /// The names of all locks that are acquired together.
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(&*self.name).chain(self.others.iter().map(|other| &*other.name))
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        std::iter::once(&self.name).chain(self.others.iter().map(|other| &other.name))
     }
 
     /// The index of the lock to acquire next, once `taken` locks are held.

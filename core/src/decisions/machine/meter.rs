@@ -11,7 +11,7 @@ use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::LeaseId;
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
 use crate::base::unhashed::Unhashed;
-use crate::protocol::{Answer, Change};
+use crate::protocol::Answer;
 
 /// The wait of a caller that has others ahead of it.
 #[derive(Clone, Copy, Debug)]
@@ -195,9 +195,8 @@ impl Machine {
             Request::Attempt { .. } => &"acquire",
             Request::Poll { .. } => &"poll",
             Request::Withdraw { .. } => &"withdraw",
-            Request::Release { .. } | Request::RetryRelease { .. } => &"release",
-            Request::Expire(request) if request.change == Change::Release => &"release",
-            Request::Extend { .. } | Request::Expire(_) => &"renew",
+            _ if request.is_release() => &"release",
+            Request::Extend { .. } | Request::Expire(_) | Request::ExpireAll { .. } => &"renew",
             Request::Replicate { .. } => &"replicate",
             Request::FenceRefresh { .. } => &"turn",
             Request::Inspect { .. } | Request::InspectOwn { .. } | Request::Follow { .. } => {
@@ -208,7 +207,7 @@ impl Machine {
             _ => return None,
         };
         let is_unawaited =
-            matches!((reply_to, request), (ReplyTo::BackgroundJob(_), Request::Release { .. }));
+            matches!(reply_to.first(), ReplyTo::BackgroundJob(_)) && request.is_release();
         Some(RequestTimer { operation, sent: if is_unawaited { Moment::NEVER } else { self.now } })
     }
 
@@ -225,6 +224,9 @@ impl Machine {
             Err(error) => Some(error),
             Ok(Response::Extended(each)) => common_error(each),
             Ok(Response::Replicated(each)) => common_error(each),
+            Ok(Response::Each(each)) if each.iter().all(Result::is_err) => {
+                each.first().and_then(|first| first.as_ref().err())
+            }
             Ok(_) => None,
         };
         let (meter, subject) = (&mut self.meter, Subject::Operation(timed.operation));

@@ -11,7 +11,7 @@ use super::holder_lookups::HolderLookup;
 use super::jobs::MarkerStage;
 use super::meter::Wait;
 use super::phases::{Phase, Phases};
-use super::{Event, Lock, Machine, ReplyTo, Request, Response, why};
+use super::{Action, Event, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
@@ -60,6 +60,9 @@ pub(super) struct PendingAcquire {
     pub(super) taken: Vec<LeaseId>,
     /// Whether an attempt may request the next locks, too.
     pub(super) takes_sets: bool,
+    /// How many locks the waiting attempts have requested, less two for each lock that was granted.
+    /// It limits their size (`sets.rs`).
+    pub(super) claim_debt: usize,
     /// How many of the last leases in `taken` were granted together with the current lock's.
     pub(super) granted_together: usize,
     /// How many free locks a failed attempt has left alone before the taken one, which is then the
@@ -108,6 +111,7 @@ impl PendingAcquire {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             wait_limit: lock.wait_limit(params.wait_limit),
             takes_sets: lock.count() > 1,
+            claim_debt: 0,
             granted_together: 0,
             skipped: 0,
             lock,
@@ -165,6 +169,29 @@ impl Machine {
         })?;
         let is_granted = acquire.lease().is_some();
         (!is_granted).then(|| lock.index_after(acquire.taken.len() + acquire.skipped))
+    }
+
+    /// The locks of this caller's acquire, if there are several.
+    pub(crate) fn set_of(&self, caller: Caller) -> Option<&Arc<Lock>> {
+        self.pending_acquires
+            .get(&caller)
+            .map(|acquire| &acquire.lock)
+            .filter(|all| all.count() > 1)
+    }
+
+    /// The id of the request by which an acquire goes on, right after it has got some of its locks.
+    pub(crate) fn next_part_request(&self, caller: Caller) -> Option<u64> {
+        let Action::Request { request_id, reply_to, .. } = self.actions.back()? else {
+            return None;
+        };
+        let goes_on = match reply_to {
+            ReplyTo::Attempt { caller: next, .. } => {
+                *next == caller && !self.pending_acquires.get(&caller)?.taken.is_empty()
+            }
+            ReplyTo::Replicate { caller: next, .. } => *next == caller,
+            _ => false,
+        };
+        goes_on.then_some(*request_id)
     }
 
     /// Starts an acquire. The call ends with [`Event::Acquired`] or [`Event::Failed`], or with
@@ -391,12 +418,16 @@ impl Machine {
     pub(super) fn push_lease(&mut self, caller: Caller, lease: LeaseId) {
         let is_offer = self.is_lease_an_offer(caller);
         if is_offer {
-            self.leases.make_offer(lease);
             self.note_offer(caller);
         }
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         acquire.taken.push(lease);
-        if !is_offer {
+        // This lock repays its own claim, and allows one more. So free locks double the next attempt.
+        acquire.claim_debt = acquire.claim_debt.saturating_sub(2);
+        if is_offer {
+            let has_more_locks = acquire.taken.len() < acquire.lock.count();
+            self.make_offer(lease, has_more_locks);
+        } else {
             acquire.marker_retries = None;
             let since = acquire.since;
             let wait = acquire.wait.take();

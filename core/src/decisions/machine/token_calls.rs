@@ -42,7 +42,24 @@ impl<'a> TokenRequest<'a> {
     }
 }
 
-/// A call by token that has not ended.
+/// Identifies the work of a call on one of its locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct TokenCallId {
+    pub(crate) call: CallId,
+    /// The lock's index in its set (`token_sets.rs`); 0 for a call on one lock.
+    pub(super) index: u32,
+}
+
+/// What restores the expiry that a lock had before a call changed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ExpiryUndo {
+    /// The old expiry. It counts from the response, so it is never earlier than the server's.
+    pub(super) expires_at: Moment,
+    /// The limit of the change, which spares a later holder with the same value.
+    pub(super) limit: Limit,
+}
+
+/// The work of a call by token on one lock, until it has ended.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct TokenCall {
@@ -61,6 +78,8 @@ pub(super) struct TokenCall {
     backoff: Backoff,
     /// The lease's remaining time at its inspection, which happened after `since`.
     inspected: Duration,
+    /// Set once the lock of a set has its new expiry.
+    undo: Option<ExpiryUndo>,
 }
 
 /// What follows a response.
@@ -117,13 +136,24 @@ impl TokenCall {
         self.action == TokenAction::Release
     }
 
+    /// Whether the server can change this lock together with the others of its set.
+    pub(super) fn is_joined(&self) -> bool {
+        matches!(self.request, Request::ExpireAll { .. })
+    }
+
+    /// Sets the limit of the request about the lock's expiry.
+    pub(super) fn set_limit(&mut self, limit: Limit) {
+        match &mut self.request {
+            Request::Expire(request) => Arc::make_mut(request).limit = limit,
+            Request::ExpireAll { requests } => Arc::make_mut(&mut requests[0]).limit = limit,
+            _ => {}
+        }
+    }
+
     /// Whether the request may be retried although the server may have executed it.
     fn may_be_retried(&self) -> bool {
-        match &self.request {
-            Request::Expire(request) => request.may_be_retried(),
-            Request::ReleaseHolder { .. } => false,
-            _ => true,
-        }
+        !matches!(self.request, Request::ReleaseHolder { .. })
+            && self.request.expiries().iter().all(|request| request.may_be_retried())
     }
 
     /// Whether this is the response to a retried release that has found the lock gone.
@@ -167,13 +197,30 @@ impl TokenCall {
         }
     }
 
-    fn handle_response(&mut self, response: Response) -> Result<Next> {
-        match (response, &self.request, self.lease) {
+    fn handle_response(
+        &mut self,
+        response: Response,
+        expiries: ExpirySupport,
+        now: Moment,
+    ) -> Result<Next> {
+        match (response, self.request.expiries().first(), self.lease) {
+            (Response::Changed { until, before: Expiry::After(left) }, ..)
+                if expiries == ExpirySupport::Lease =>
+            {
+                self.inspected = left;
+                self.after_renewal(Some(until))
+            }
+            (Response::Changed { until, before }, Some(request), _) => {
+                let expires_at =
+                    if let Expiry::After(left) = before { now + left } else { Moment::NEVER };
+                self.undo.get_or_insert(ExpiryUndo { expires_at, limit: request.limit });
+                self.handle_response(Response::Expiry(Some(until)), expiries, now)
+            }
             (Response::Released(released), ..) => {
                 let was_held = released != Released::NotHeld || self.backoff.maybe_done();
                 Ok(Next::End(was_held.then_some(self.since)))
             }
-            (Response::Expiry(Some(until)), Request::Expire(request), _)
+            (Response::Expiry(Some(until)), Some(request), _)
                 if self.min_replicas > 0 && request.change.sets_expiry() && until > self.since =>
             {
                 // The request names the lock's value alone, so the claim's own token plays no part.
@@ -181,12 +228,12 @@ impl TokenCall {
                 claim.fixed = Some(Arc::new(Fixed::new(request.value.clone(), Expiry::Never)));
                 Ok(Next::Request(renewal(claim, self.min_replicas)))
             }
-            (Response::Limit(limit), Request::Expire(request), _) => {
+            (Response::Limit(limit), Some(_), _) => {
                 let Some(limit) = limit else { return Ok(Next::End(None)) };
                 // No request so far can have changed the lock.
                 self.backoff = Backoff::default();
-                let limited = ExpiryRequest { limit: Limit::Fence(limit), ..(**request).clone() };
-                Ok(Next::Request(Request::Expire(Arc::new(limited))))
+                self.set_limit(Limit::Fence(limit));
+                Ok(Next::Request(self.request.clone()))
             }
             (Response::Expiry(None), ..) if self.action == TokenAction::Release => {
                 Ok(Next::End(self.backoff.maybe_done().then_some(self.since)))
@@ -221,6 +268,17 @@ impl Machine {
         now: Moment,
     ) -> Result<()> {
         self.now = now;
+        let action = self.check_token_action(request.action)?;
+        let id = TokenCallId { call, index: 0 };
+        match self.new_token_call(TokenRequest { action, ..request }, false)? {
+            Some(pending) => self.begin_token_call(id, pending),
+            None => self.events.push_back(Event::Held { call, valid: None }),
+        }
+        Ok(())
+    }
+
+    /// Refuses a call by token that this client can't make. Returns the action in its simplest form.
+    pub(super) fn check_token_action(&self, action: TokenAction) -> Result<TokenAction> {
         self.check_open_or_in_grace_period()?;
         if self.expiries == ExpirySupport::Session {
             return Err(Error::new(
@@ -229,37 +287,48 @@ impl Machine {
                 "release it where it was acquired, or use Redis, PostgreSQL or a file",
             ));
         }
-        let (name, action) = (Arc::from(request.name), normalize_action(request.action)?);
-        let lease = Token::parse(request.token);
-        let Some(first) = self.first_request(&name, request.token, lease, action)? else {
-            self.events.push_back(Event::Held { call, valid: None });
-            return Ok(());
-        };
-        let first = match first {
-            Request::Extend { claims } if request.min_replicas > 0 => {
-                Request::Replicate { claims, wanted: request.min_replicas }
-            }
-            other => other,
-        };
-        if let Request::Release { claim } = &first {
-            // This client may have the lease, held or abandoned.
-            self.handle_lease_ended(claim.token, LossReason::Refused);
-        }
-        let pending = TokenCall {
+        normalize_action(action)
+    }
+
+    /// Prepares the work on one lock; `None` if no lock of this backend can have the token. With
+    /// `is_in_set`, its requests can be joined with those of other locks.
+    pub(super) fn new_token_call(
+        &self,
+        request: TokenRequest<'_>,
+        is_in_set: bool,
+    ) -> Result<Option<TokenCall>> {
+        let TokenRequest { name, token, action, outage, min_replicas } = request;
+        let name = Arc::from(name);
+        let lease = Token::parse(token);
+        let is_joined = is_in_set && self.max_set_size > 1;
+        let first = self.first_request(&name, token, lease, action, is_joined)?;
+        Ok(first.map(|first| TokenCall {
             name,
             action,
             lease,
-            min_replicas: request.min_replicas,
-            since: now,
-            until: now + request.outage.unwrap_or(self.response_timeout),
+            min_replicas,
+            since: self.now,
+            until: self.now + outage.unwrap_or(self.response_timeout),
             is_in_background: false,
-            request: first,
+            request: match first {
+                Request::Extend { claims } => Request::renewal(claims, min_replicas),
+                Request::Expire(one) if is_joined => Request::ExpireAll { requests: vec![one] },
+                other => other,
+            },
             backoff: Backoff::default(),
             inspected: Duration::ZERO,
-        };
-        self.token_calls.insert(call, pending);
-        self.send_token_request(call);
-        Ok(())
+            undo: None,
+        }))
+    }
+
+    /// Sends the first request about one lock.
+    pub(super) fn begin_token_call(&mut self, id: TokenCallId, pending: TokenCall) {
+        if let Request::Release { claim } = &pending.request {
+            // This client may have the lease, held or abandoned.
+            self.handle_lease_ended(claim.token, LossReason::Refused);
+        }
+        self.token_calls.insert(id, pending);
+        self.send_token_request(id);
     }
 
     /// Builds the call's first request; `None` if no lock of this backend can have the token.
@@ -269,6 +338,7 @@ impl Machine {
         token: &[u8],
         lease: Option<Token>,
         action: TokenAction,
+        is_joined: bool,
     ) -> Result<Option<Request>> {
         let is_stored = self.expiries == ExpirySupport::Stored
             && lease.is_none_or(|token| token.mode() == Mode::Exclusive);
@@ -284,6 +354,12 @@ impl Machine {
                 return Ok(Some(Request::Release {
                     claim: Arc::new(claim(name, token, DEFAULT_TTL)),
                 }));
+            }
+            // Such a server extends the leases of a set by one request, and inspects them on the way.
+            (TokenAction::Set(Expiry::After(time)) | TokenAction::Replace(time), Some(_))
+                if is_joined && self.expiries == ExpirySupport::Lease =>
+            {
+                Change::Replace { ms: whole_ms(Expiry::After(time).as_lease()?), number: 0 }
             }
             _ if !is_stored => return Ok(lease.map(|_| Request::InspectOwn { name: name.clone() })),
             (TokenAction::Check, _) => Change::Check,
@@ -307,43 +383,49 @@ impl Machine {
         Ok(Some(Request::Expire(Arc::new(request))))
     }
 
-    pub(super) fn send_token_request(&mut self, call: CallId) {
-        let Some(pending) = self.token_calls.get(&call) else { return };
+    pub(super) fn send_token_request(&mut self, id: TokenCallId) {
+        let Some(pending) = self.token_calls.get(&id) else { return };
         let last = pending.until.max(pending.since + self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
         let mut request = pending.request.clone();
-        self.update_age(call, &mut request);
-        self.send_request(ReplyTo::Token { call }, request, deadline);
+        self.update_age(id, &mut request);
+        self.send_request(ReplyTo::Token(id), request, deadline);
     }
 
     /// The id of the request by which a call goes on, right after a response to it.
     pub(crate) fn next_token_request(&self, call: CallId) -> Option<u64> {
         match self.actions.back()? {
-            Action::Request { request_id, reply_to: ReplyTo::Token { call: of }, .. } => {
-                (*of == call).then_some(*request_id)
+            Action::Request { request_id, reply_to: ReplyTo::Token(id), .. } => {
+                (id.call == call).then_some(*request_id)
             }
             _ => None,
         }
     }
 
     /// Tells the server how long ago a call began, if its release goes on in the background.
-    pub(super) fn update_age(&self, call: CallId, request: &mut Request) {
-        if let (Request::Expire(request), Some(pending)) = (request, self.token_calls.get(&call))
-            && pending.is_in_background
-            && request.reads_limit()
-        {
-            // The caller has moved on, and may have acquired the lock again with the same token.
-            let age_ms = whole_ms(self.now.since(pending.since));
+    pub(super) fn update_age(&self, id: TokenCallId, request: &mut Request) {
+        let Some(pending) = self.token_calls.get(&id).filter(|call| call.is_in_background) else {
+            return;
+        };
+        let requests = match request {
+            Request::Expire(request) => std::slice::from_mut(request),
+            Request::ExpireAll { requests } => requests,
+            _ => return,
+        };
+        // The caller has moved on, and may have acquired the lock again with the same token.
+        let age_ms = whole_ms(self.now.since(pending.since));
+        for request in requests.iter_mut().filter(|request| request.reads_limit()) {
             Arc::make_mut(request).limit = Limit::Read { age_ms };
         }
     }
 
-    pub(super) fn handle_token_response(&mut self, call: CallId, response: Result<Response>) {
-        let Some(pending) = self.token_calls.get_mut(&call) else { return };
+    pub(super) fn handle_token_response(&mut self, id: TokenCallId, response: Result<Response>) {
+        let Some(pending) = self.token_calls.get_mut(&id) else { return };
         if response.as_ref().is_ok_and(|response| pending.may_hide_loss(response)) {
             self.log_records.extend(self.warnings.possibly_lost(&pending.name, self.now));
         }
-        let next = response.and_then(|response| pending.handle_response(response));
+        let next = response
+            .and_then(|response| pending.handle_response(response, self.expiries, self.now));
         // A missing permission is no outage, so the caller gets that error at once. An expired
         // login is replaced, and its error is retryable.
         let may_retry = next.as_ref().is_err_and(|error| {
@@ -351,9 +433,9 @@ impl Machine {
                 && (pending.may_be_retried() || !error.is_ambiguous())
         });
         let retry_at = pending.backoff.next_retry(&next).map(|pause| self.now + pause);
-        let event = match (next, retry_at) {
+        let result = match (next, retry_at) {
             (Err(_), Some(at)) if may_retry && at < pending.until => {
-                self.background_jobs.add(BackgroundJob::RetryTokenCall(call), at);
+                self.background_jobs.add(BackgroundJob::RetryTokenCall(id), at);
                 return;
             }
             (Err(error), Some(at))
@@ -367,26 +449,41 @@ impl Machine {
                     &error,
                     self.now,
                 ));
-                self.events.push_back(Event::Failed { call, error: error.at(&pending.name) });
-                self.background_jobs.add(BackgroundJob::RetryTokenCall(call), at);
-                return;
+                let error = error.at(&pending.name);
+                self.background_jobs.add(BackgroundJob::RetryTokenCall(id), at);
+                return self.report_token_result(id, Err(error), None);
             }
             (Ok(Next::Request(request)), _) => {
                 pending.request = request;
-                return self.send_token_request(call);
+                return self.send_token_request(id);
             }
-            (Ok(Next::End(until)), _) => {
-                let valid = until.map(|until| match until {
-                    Moment::NEVER => Duration::MAX,
-                    until => until.since(pending.since),
-                });
-                Event::Held { call, valid }
-            }
-            (Err(error), _) => Event::Failed { call, error: error.at(&pending.name) },
+            (Ok(Next::End(until)), _) => Ok(until),
+            (Err(error), _) => Err(error.at(&pending.name)),
         };
-        if !pending.is_in_background {
-            self.events.push_back(event);
+        if let Some(ended) = self.token_calls.remove(&id).filter(|call| !call.is_in_background) {
+            let result = result.map(|until| until.map(|until| time_between(ended.since, until)));
+            self.report_token_result(id, result, ended.undo);
         }
-        self.token_calls.remove(&call);
     }
+
+    /// Reports for how long a lock is held: to its set, or else to the caller.
+    fn report_token_result(
+        &mut self,
+        id: TokenCallId,
+        result: Result<Option<Duration>>,
+        undo: Option<ExpiryUndo>,
+    ) {
+        match result {
+            _ if self.token_sets.contains_key(&id.call) => {
+                self.note_member_result(id, result, undo)
+            }
+            Ok(valid) => self.events.push_back(Event::Held { call: id.call, valid }),
+            Err(error) => self.fail(id.call, error),
+        }
+    }
+}
+
+/// The time from one moment to another; `Duration::MAX` if that never comes.
+pub(super) fn time_between(since: Moment, until: Moment) -> Duration {
+    if until == Moment::NEVER { Duration::MAX } else { until.since(since) }
 }

@@ -86,6 +86,15 @@ impl Warnings {
             .then(|| LogRecord::warning(text).of(lock))
     }
 
+    /// Returns the warning about a lease that has expired while its release waited, or `None` if it
+    /// goes into the next summary.
+    pub(super) fn expired_in_release(&mut self, lock: &Arc<str>, now: Moment) -> Option<LogRecord> {
+        let text = "a lease expired while its release waited for the server. As far as this client \
+                    knows, it was held until the release began";
+        self.should_log_now("leases expired during their release", 1, lock, now)
+            .then(|| LogRecord::warning(text).of(lock))
+    }
+
     /// Returns the warning about a failed renewal, or `None` if it goes into the next summary.
     pub(super) fn not_renewed(
         &mut self,

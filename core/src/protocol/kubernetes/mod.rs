@@ -207,6 +207,9 @@ impl Leases {
             Request::FenceRefresh { .. } => Response::FenceRefresh(None),
             Request::Replicate { .. } => return Err(no_replicas()),
             Request::Expire(_) => return Err(needs_redis("an expiry that the server owns")),
+            Request::ReleaseAll { .. } | Request::ExpireAll { .. } => {
+                return Err(crate::protocol::no_sets());
+            }
             Request::InspectAll { .. } => {
                 return Err(unsupported("inspecting locks in bulk", "inspect each lock"));
             }

@@ -129,6 +129,9 @@ impl Client {
             Request::ForceRelease { .. } => force_release(store, name, None)?,
             Request::ReleaseHolder { holder, .. } => force_release(store, name, Some(holder))?,
             Request::Expire(_) => return Err(needs_redis("an expiry that the server owns").into()),
+            Request::ReleaseAll { .. } | Request::ExpireAll { .. } => {
+                return Err(crate::protocol::no_sets().into());
+            }
             Request::Replicate { .. } => return Err(without_replicas().into()),
         })
     }

@@ -137,6 +137,12 @@ impl PostgresService {
             Request::RetryRelease { claim } => {
                 Response::Released(self.release(&claim, true, deadline).await?)
             }
+            Request::ReleaseAll { claims } => {
+                let releases = claims.iter().map(|claim| self.release(claim, false, deadline));
+                let each = super::tasks::join_all(releases).await;
+                Response::Each(each.into_iter().map(|one| one.map(Response::Released)).collect())
+            }
+            Request::ExpireAll { .. } => return Err(needs_redis("an expiry that the server owns")),
             Request::Extend { claims } => {
                 let renewed = self.extend(&claims, deadline).await;
                 Response::Extended(claims.into_iter().zip(renewed).collect())

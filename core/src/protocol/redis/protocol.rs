@@ -1,15 +1,16 @@
 //! The wire protocol (`protocol/redis/README.md`): makes commands, and reads messages. It has no
 //! socket.
 
+mod sets;
+
 use std::borrow::Cow;
 use std::time::Duration;
 
 use super::call::{COMMAND_CAPACITY, Call, WatermarkKey};
 use super::command::Command;
-use super::correlation::CorrelationId;
 use super::scripts;
 use super::scripts::Script;
-use super::slots::{slot_of, tag_in_slot_of};
+use super::slots::tag_in_slot_of;
 use super::watermark::WatermarkScope;
 use crate::base::error::LossReason;
 use crate::base::expiry::Expiry;
@@ -95,6 +96,12 @@ const ALL_KEYS: &str = "fqwhi";
 /// whose braces form no tag, such as `job:{}`, is prefixed with a tag in its slot.
 pub(super) fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
     command.arg(lock);
+    add_side_keys(command, lock, suffixes);
+}
+
+/// As [`add_keys`], without the lock's own key.
+#[inline]
+fn add_side_keys(command: &mut Command, lock: &str, suffixes: &str) {
     let tag;
     let parts: &[&str] = if hash_tag(lock).is_some() {
         &[lock, ":flt:?"]
@@ -112,6 +119,46 @@ fn expiry_ms(fixed: &Fixed) -> u64 {
     match fixed.expiry {
         Expiry::After(time) => whole_ms(time.max(MIN_TTL)),
         Expiry::Never => 0,
+    }
+}
+
+/// The arguments `action`, `ms` and `number` of `expire.lua`.
+fn expire_action(request: &ExpiryRequest) -> (&'static str, i64, u64) {
+    let bound = match request.limit {
+        Limit::None => 0,
+        Limit::Read { age_ms } => age_ms,
+        Limit::Fence(fence) => fence,
+    };
+    match request.change {
+        _ if request.reads_limit() => ("limit", bound.cast_signed(), 0),
+        Change::Check => ("check", 0, 0),
+        Change::Touch => ("touch", 0, 0),
+        Change::Release => ("release", bound.cast_signed(), 0),
+        Change::Set { expiry: Expiry::Never, number } => ("set", -1, number),
+        Change::Set { expiry: Expiry::After(time), number } => {
+            ("set", whole_ms(time).cast_signed(), number)
+        }
+        Change::Replace { ms, number } => ("replace", ms.cast_signed(), number),
+        Change::Prolong { ms, number } => ("prolong", ms.cast_signed(), number),
+        Change::Add { ms, number } => ("add", ms, number),
+    }
+}
+
+/// The argument `limit` of `expire.lua`, which a release has in `ms`.
+fn expire_limit(request: &ExpiryRequest) -> Option<u64> {
+    match request.limit {
+        Limit::Fence(fence @ 1..) if request.change != Change::Release => Some(fence),
+        _ => None,
+    }
+}
+
+/// Tells the connection when a call for this request may be repeated, and whether it may be late.
+fn with_expire_flags(call: Call, request: &ExpiryRequest) -> Call {
+    Call {
+        may_arrive_late: request.reads_limit() || !request.change.sets_expiry(),
+        overwrites_expiry: matches!(expire_action(request).0, "set" | "replace"),
+        once: !request.is_idempotent(),
+        ..call
     }
 }
 
@@ -212,7 +259,7 @@ impl CommandBuilder {
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified
     /// of grants. Any other listener is notified by messages.
     pub fn acquire(&self, claim: &Claim, queue: bool, mode: PushMode) -> Call {
-        if claim.followers.is_some() && self.shares_server_with_followers(claim) {
+        if claim.followers.is_some() && self.takes_with_followers(claim) {
             return self.acquire_set(claim, queue, mode);
         }
         if let Some(fixed) = &claim.fixed {
@@ -258,44 +305,6 @@ impl CommandBuilder {
         call.command.joined_arg(&[&client, " ", mode.letter(), " ", window, " ", ticket]);
     }
 
-    /// Whether one script can reach the locks of a claim and its followers. That is so if they share
-    /// a watermark, which needs the same proof.
-    fn shares_server_with_followers(&self, claim: &Claim) -> bool {
-        match self.watermark {
-            WatermarkScope::None => false,
-            WatermarkScope::Server => true,
-            WatermarkScope::Slot => {
-                let slot = slot_of(&self.key_of(&claim.name));
-                claim.followers().iter().all(|other| slot_of(&self.key_of(&other.name)) == slot)
-            }
-        }
-    }
-
-    fn acquire_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
-        let script = scripts::acquire_set();
-        let count = 1 + first.followers().len();
-        let mut command = Command::with_capacity("EVALSHA", COMMAND_CAPACITY * count);
-        command.arg(&script.marked.sha1).number(4 * count as u64 + 1);
-        for claim in first.with_followers() {
-            add_keys(&mut command, &self.key_of(&claim.name), EXCLUSIVE_KEYS);
-        }
-        self.watermark.add_key(&mut command, &self.prefix, &self.key_of(&first.name));
-        for claim in first.with_followers() {
-            let fixed = claim.fixed.as_deref();
-            command.arg(claim.token.as_bytes()).number(fixed.map_or(claim.ttl_ms, expiry_ms));
-            command.arg(&*claim.label).arg(fixed.map_or(&[][..], |fixed| fixed.value.as_bytes()));
-        }
-        let mut call = Call::new(script, command);
-        call.watermark = WatermarkKey::Present;
-        call.correlation_id = CorrelationId::Owner(first.token);
-        if queue {
-            self.add_place(&mut call, first, mode);
-        } else {
-            call.command.arg(if first.fixed.is_some() { "fixed" } else { "" });
-        }
-        self.with_retention(call, 4 * count + 1)
-    }
-
     fn acquire_fixed(&self, claim: &Claim, fixed: &Fixed) -> Call {
         let expiry = expiry_ms(fixed);
         let mut call = self.granting_call(scripts::acquire_fixed(), &claim.name, EXCLUSIVE_KEYS);
@@ -305,24 +314,7 @@ impl CommandBuilder {
 
     /// Checks, changes or ends a lock's expiry. `is_split` if the lock's keys are on two servers.
     pub(crate) fn expire(&self, request: &ExpiryRequest, is_split: bool) -> Call {
-        let bound = match request.limit {
-            Limit::None => 0,
-            Limit::Read { age_ms } => age_ms,
-            Limit::Fence(fence) => fence,
-        };
-        let (action, ms, number) = match request.change {
-            _ if request.reads_limit() => ("limit", bound.cast_signed(), 0),
-            Change::Check => ("check", 0, 0),
-            Change::Touch => ("touch", 0, 0),
-            Change::Release => ("release", bound.cast_signed(), 0),
-            Change::Set { expiry: Expiry::Never, number } => ("set", -1, number),
-            Change::Set { expiry: Expiry::After(time), number } => {
-                ("set", whole_ms(time).cast_signed(), number)
-            }
-            Change::Replace { ms, number } => ("replace", ms.cast_signed(), number),
-            Change::Prolong { ms, number } => ("prolong", ms.cast_signed(), number),
-            Change::Add { ms, number } => ("add", ms, number),
-        };
+        let (action, ms, number) = expire_action(request);
         let mut call = if is_split {
             self.call(scripts::expire(), &request.name, "")
         } else {
@@ -330,14 +322,10 @@ impl CommandBuilder {
         };
         call.command.arg(request.value.as_bytes()).arg(action).arg(itoa::Buffer::new().format(ms));
         call.command.arg(&self.client).number(number);
-        if request.change != Change::Release
-            && let Limit::Fence(fence @ 1..) = request.limit
-        {
+        if let Some(fence) = expire_limit(request) {
             call.command.number(fence);
         }
-        call.may_arrive_late = request.reads_limit() || !request.change.sets_expiry();
-        call.overwrites_expiry = matches!(action, "set" | "replace");
-        Call { once: !request.is_idempotent(), ..self.with_retention(call, 6) }
+        with_expire_flags(self.with_retention(call, 6), request)
     }
 
     /// Polls the state of queued claims, which all have the same lock and listener.

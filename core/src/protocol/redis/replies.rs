@@ -8,13 +8,15 @@ use super::protocol::PushMode;
 use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
+use crate::base::expiry::Expiry;
 use crate::base::log::log;
+use crate::base::options::{MIN_TTL, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
 use crate::protocol::{
-    Answer, Claim, Granted, Mode, Obstacle, Released, Response, SetAnswer, mode_conflict,
-    queue_full, unparsable_reply,
+    Answer, Claim, ExpiryRequest, Granted, Mode, Obstacle, Released, Response, SetAnswer,
+    mode_conflict, queue_full, unparsable_reply,
 };
 
 impl Reply {
@@ -171,6 +173,14 @@ pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> 
             let index = index.int().and_then(|index| usize::try_from(index).ok());
             index.filter(|&index| index < count).map(SetAnswer::Taken)
         }
+        Some([word, fence]) if word.text() == Some("quick") => fence.unsigned().map(|fence| {
+            let time =
+                claim.fixed.as_ref().map_or(Expiry::After(claim.ttl()), |fixed| fixed.expiry);
+            // The script takes this path only for locks that expire, and all at the same time.
+            let time = if let Expiry::After(time) = time { time } else { Duration::ZERO };
+            let until = exchange.valid_until(Duration::from_millis(whole_ms(time.max(MIN_TTL))));
+            SetAnswer::Granted(vec![(Granted::alone(fence), until); count])
+        }),
         Some([word, grants @ ..]) if word.text() == Some("set") => {
             let grants: Option<Vec<_>> = grants.chunks(2).map(read_grant).collect();
             grants.filter(|grants| (1..=count).contains(&grants.len())).map(SetAnswer::Granted)
@@ -317,6 +327,32 @@ pub(crate) fn read_expire(exchange: Exchange, reply: &Reply) -> Result<Option<Mo
 /// Reads the limit for a release by value; `None` if the lock's key has another value.
 pub(crate) fn read_release_limit(reply: &Reply) -> Result<Option<u64>> {
     Ok(number_of_expire(reply)?.try_into().ok())
+}
+
+/// Reads the reply to a request about the expiries of several locks, as one response for each.
+pub(super) fn read_expire_set(
+    requests: &[std::sync::Arc<ExpiryRequest>],
+    exchange: Exchange,
+    reply: &Reply,
+) -> Result<Response> {
+    let pairs = numbers_of_expire_set(reply).filter(|pairs| pairs.len() == requests.len());
+    let pairs = pairs.ok_or_else(|| unparsable_reply("expire").maybe_done())?;
+    let each = requests.iter().zip(pairs).map(|(request, (before, answer))| {
+        Ok(match exchange.held_until(answer) {
+            _ if request.reads_limit() => Response::Limit(answer.try_into().ok()),
+            Some(until) if request.change.sets_expiry() => {
+                let left = u64::try_from(before).map(Duration::from_millis);
+                Response::Changed { until, before: left.map_or(Expiry::Never, Expiry::After) }
+            }
+            until => Response::Expiry(until),
+        })
+    });
+    Ok(Response::Each(each.collect()))
+}
+
+/// For each lock of `expire_set.lua`: the ms that it had left, and the answer of `expire.lua`.
+pub(super) fn numbers_of_expire_set(reply: &Reply) -> Option<Vec<(i64, i64)>> {
+    reply.list()?.chunks(2).map(|pair| Some((pair.first()?.int()?, pair.get(1)?.int()?))).collect()
 }
 
 pub(super) fn number_of_expire(reply: &Reply) -> Result<i64> {

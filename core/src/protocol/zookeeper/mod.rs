@@ -164,6 +164,9 @@ impl EnsembleClient {
             Request::LetLapse { .. } => Ok(Response::Done),
             Request::FenceRefresh { .. } => Ok(Response::FenceRefresh(None)),
             Request::Expire(_) => Err(needs_redis("an expiry that the server owns")),
+            Request::ReleaseAll { .. } | Request::ExpireAll { .. } => {
+                Err(crate::protocol::no_sets())
+            }
             Request::InspectAll { .. } => {
                 Err(unsupported("ZooKeeper can't inspect locks in bulk", "inspect each lock"))
             }

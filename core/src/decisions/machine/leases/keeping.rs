@@ -55,6 +55,7 @@ impl Machine {
             maybe_in_flight,
             renew_calls: Vec::new(),
             release_call: None,
+            was_ended_in_release: false,
             has_handle,
             replicas: 0,
             job: Job::None,
@@ -146,7 +147,7 @@ impl Machine {
             }
             error = error.at(&lease.claim.name);
         }
-        self.fail(call, error);
+        self.end_release_call(call, Err(error));
     }
 
     pub(super) fn begin_renewal(&mut self, lease: LeaseId) {
@@ -200,6 +201,9 @@ impl Machine {
                 self.end_renewals(id, &Err(super::released(&claim.name)));
                 return false;
             };
+            if lease.has_replaced_offer(claim) {
+                return false;
+            }
             if claim.ttl_ms < lease.claim.ttl_ms {
                 *claim = lease.renewal_claim(now);
             }
@@ -252,6 +256,9 @@ impl Machine {
     ) {
         let (now, id) = (self.now, self.leases.schedule.get(&claim.token).copied());
         let lease = id.and_then(|id| self.leases.all.get(&id));
+        if lease.is_some_and(|lease| lease.has_replaced_offer(claim)) {
+            return;
+        }
         // A lease that was only confirmed gains no time, however late the request was sent.
         let max_until = match lease {
             Some(lease) if claim.ttl_ms < lease.claim.ttl_ms || claim.fixed.is_some() => {
@@ -259,7 +266,9 @@ impl Machine {
             }
             _ => Moment::NEVER,
         };
-        if let Some(lease) = lease.filter(|lease| lease.is_held() && lease.renews) {
+        if let Some(lease) =
+            lease.filter(|lease| lease.is_held() && lease.renews && !lease.is_offer)
+        {
             self.meter.renewal(&lease.lock, &response, (lease.state.until.since(now), lease.lasts));
         }
         let response = response.map(|until| until.map(|until| until.min(max_until)));
@@ -343,6 +352,10 @@ impl Machine {
         reason: LossReason,
     ) {
         if let Some(lease) = self.leases.schedule.remove(&token) {
+            if let Some(found) = self.leases.all.get_mut(&lease) {
+                found.was_ended_in_release =
+                    found.state.phase == LeasePhase::Releasing && self.now < found.state.until;
+            }
             return self.mark_lost(lease, reason);
         }
         self.leases.early_ends.truncate(MAX_EARLY_ENDS - 1);
@@ -390,6 +403,7 @@ impl Machine {
                 self.handle_outer_lost(id, &name, reason);
             } else {
                 self.events.push_back(Event::Lost { lease: id, reason });
+                self.note_member_lost(id, reason, true);
             }
             self.withdraw_late_request(id);
         }
@@ -438,11 +452,15 @@ impl Machine {
     pub(in crate::decisions::machine) fn handle_release_response(
         &mut self,
         id: LeaseId,
-        response: Result<Released>,
+        mut response: Result<Released>,
         servers: &dyn Servers,
     ) {
-        if matches!(response, Ok(Released::Unknown)) {
-            self.warn_of_possible_loss(id);
+        match response {
+            Ok(Released::Unknown) => self.warn_of_possible_loss(id),
+            Ok(Released::NotHeld) if self.warn_if_expired_in_release(id) => {
+                response = Ok(Released::Unknown);
+            }
+            _ => {}
         }
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         let (name, waiting) = (lease.claim.name.clone(), lease.release_call.take());
@@ -455,6 +473,7 @@ impl Machine {
                 });
                 if let Some(reason) = result.as_ref().err().and_then(Error::loss) {
                     self.count_loss(id, reason);
+                    self.note_member_lost(id, reason, false);
                 }
                 self.finish_release(id);
                 result
@@ -480,11 +499,19 @@ impl Machine {
         };
         if let Some((call, until)) = waiting {
             self.leases.clear_deadline(call, id, until);
-            match result {
-                Ok(()) => self.done(call),
-                Err(error) => self.fail(call, error.at(&name)),
-            }
+            self.end_release_call(call, result.map_err(|error| error.at(&name)));
         }
+    }
+
+    /// Logs that a lease has expired while its release waited, and returns whether it has. The server
+    /// then lacks it although it was held for all of the holder's work, so that is no loss.
+    fn warn_if_expired_in_release(&mut self, id: LeaseId) -> bool {
+        let has_expired =
+            |lease: &&Lease| self.now >= lease.state.until && !lease.was_ended_in_release;
+        let Some(lease) = self.leases.all.get(&id).filter(has_expired) else { return false };
+        let warning = self.warnings.expired_in_release(&lease.claim.name, self.now);
+        self.log_lease_warning(id, warning);
+        true
     }
 
     /// Ends the call, if there is one, that waits for the retries of this lease's release.
@@ -498,10 +525,7 @@ impl Machine {
         lease.has_handle &= result.is_err();
         let result = result.map_err(|error| error.permanent().at(&lease.claim.name));
         self.leases.clear_deadline(call, id, until);
-        match result {
-            Ok(()) => self.done(call),
-            Err(error) => self.fail(call, error),
-        }
+        self.end_release_call(call, result);
     }
 
     /// Finishes a release, because the server has confirmed it or the lease has expired.

@@ -7,8 +7,8 @@ use crate::protocol::redis::inspection::{read_inspect, read_waiters};
 use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::renewal::{is_exclusive_lease, renewal_call};
 use crate::protocol::redis::replies::{
-    Exchange, read_attempt, read_expire, read_fence_refresh, read_poll, read_release,
-    read_release_limit,
+    Exchange, read_attempt, read_expire, read_expire_set, read_fence_refresh, read_poll,
+    read_release, read_release_limit,
 };
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{FenceRefresh, Request, Response};
@@ -37,6 +37,7 @@ pub(super) fn script_call(
                 commands.release(claim)
             }
         }
+        Request::ReleaseAll { claims } => commands.release_set(claims),
         Request::Waiters { name } if super::HAS_REPORTS => commands.waiters(name),
         Request::Extend { claims } => {
             Call { is_renewal: true, ..renewal_call(commands, claims, is_split) }
@@ -48,6 +49,7 @@ pub(super) fn script_call(
         Request::ForceRelease { name } => commands.force_release(name, None),
         Request::ReleaseHolder { name, holder } => commands.force_release(name, Some(holder)),
         Request::Expire(request) => commands.expire(request, is_split),
+        Request::ExpireAll { requests } => commands.expire_set(requests, is_split)?,
         _ => return None,
     })
 }
@@ -80,6 +82,7 @@ pub(super) fn read_response(
             Response::Limit(read_release_limit(reply)?)
         }
         Request::Expire(_) => Response::Expiry(read_expire(exchange, reply)?),
+        Request::ExpireAll { requests } => read_expire_set(requests, exchange, reply)?,
         _ => Response::Done,
     })
 }

@@ -21,6 +21,9 @@ impl RedisProtocol {
                 | Request::Release { claim }
                 | Request::RetryRelease { claim },
             ) => claim.with_followers().any(|claim| claim.token == *token),
+            Operation::Request(Request::ReleaseAll { claims }) => {
+                claims.iter().any(|claim| claim.token == *token)
+            }
             _ => false,
         })
     }

@@ -5,13 +5,17 @@
 //! client has extended the lock, so that copy must never shorten it. A renewal never does. A new
 //! expiry joins a crowd as a *prolongation*, and is sent again if the lock had more time left.
 
+use std::sync::Arc;
+
+use rustc_hash::FxHashSet;
+
 use super::{Operation, Pending, RedisProtocol, Reply};
 use crate::base::clock::Moment;
 use crate::base::expiry::Expiry;
 use crate::base::ids::ServerId;
 use crate::base::options::whole_ms;
 use crate::base::token::Token;
-use crate::protocol::redis::replies::number_of_expire;
+use crate::protocol::redis::replies::{number_of_expire, numbers_of_expire_set};
 use crate::protocol::{Change, Claim, ExpiryRequest, Request};
 
 /// How an operation was last sent.
@@ -27,27 +31,40 @@ pub(super) enum Form {
 impl Pending {
     /// Returns the prolongation to send in place of a new expiry, if that `may_be_repeated`.
     pub(super) fn choose_form(&mut self, may_be_repeated: bool) -> Option<Operation> {
-        let Operation::Request(Request::Expire(request)) = &self.operation else { return None };
-        if self.form == Form::Shortening || request.reads_limit() {
+        let Operation::Request(request) = &self.operation else { return None };
+        let first = request.expiries().first()?;
+        if self.form == Form::Shortening || first.reads_limit() {
             return None;
         }
-        let (ms, number) = match request.change {
+        let (ms, number) = match first.change {
             Change::Set { expiry: Expiry::After(time), number } => (whole_ms(time), number),
             Change::Replace { ms, number } => (ms, number),
             _ => return None,
         };
         self.form = if may_be_repeated { Form::Prolonging(ms) } else { Form::AsAsked };
+        let change = Change::Prolong { ms, number };
+        let prolong =
+            |request: &ExpiryRequest| Arc::new(ExpiryRequest { change, ..request.clone() });
         may_be_repeated.then(|| {
-            let change = Change::Prolong { ms, number };
-            let prolongation = ExpiryRequest { change, ..ExpiryRequest::clone(request) };
-            Operation::Request(Request::Expire(prolongation.into()))
+            Operation::Request(match request {
+                Request::ExpireAll { requests } => {
+                    let requests = requests.iter().map(|request| prolong(request)).collect();
+                    Request::ExpireAll { requests }
+                }
+                _ => Request::Expire(prolong(first)),
+            })
         })
     }
 
     /// Whether this reply to a prolongation shows more time left than was asked for, or no expiry.
     pub(super) fn has_yet_to_shorten(&self, reply: &Reply) -> bool {
         let Form::Prolonging(ms) = self.form else { return false };
-        number_of_expire(reply).is_ok_and(|left| left == -1 || left > ms.cast_signed())
+        let is_longer = |left: i64| left == -1 || left > ms.cast_signed();
+        if let Operation::Request(Request::ExpireAll { .. }) = self.operation {
+            numbers_of_expire_set(reply).into_iter().flatten().any(|(_, left)| is_longer(left))
+        } else {
+            number_of_expire(reply).is_ok_and(is_longer)
+        }
     }
 }
 
@@ -55,23 +72,23 @@ impl RedisProtocol {
     /// Whether an operation that is about to be sent to this server may pass.
     pub(super) fn may_pass(&self, number: u64, server: ServerId) -> bool {
         let Some(pending) = self.pending.get(&number) else { return false };
-        let request = match &pending.operation {
+        let requests = match &pending.operation {
             Operation::Request(Request::Extend { .. } | Request::InspectOwn { .. }) => return true,
             // While its slot migrates, a lock is apart from its record.
-            Operation::Request(Request::Expire(request)) if !pending.route.is_split => request,
+            Operation::Request(request) if !pending.route.is_split => request.expiries(),
             _ => return false,
         };
-        keeps_lock(request)
-            && !(self.servers.is_crowded(server) && self.follows_holder(number, request))
+        requests.first().is_some_and(|first| keeps_lock(first))
+            && !(self.servers.is_crowded(server) && self.follows_holder(number, requests))
     }
 
     /// Whether an earlier request of the same holder may still wait in the crowd. A program need not
     /// await its calls on one lock, so they have to keep their order.
-    fn follows_holder(&self, number: u64, own: &ExpiryRequest) -> bool {
+    fn follows_holder(&self, number: u64, own: &[Arc<ExpiryRequest>]) -> bool {
+        let own: FxHashSet<_> = own.iter().map(|request| holder_of(request)).collect();
         let is_own = |claim: &Claim| {
             let value = claim.fixed.as_ref().map(|fixed| fixed.value.as_bytes());
-            claim.name == own.name
-                && value.unwrap_or(claim.token.as_bytes()) == own.value.as_bytes()
+            own.contains(&(&*claim.name, value.unwrap_or(claim.token.as_bytes())))
         };
         let mut earlier = self.pending.iter().filter(|(other, _)| **other < number);
         earlier.any(|(_, pending)| match &pending.operation {
@@ -80,9 +97,12 @@ impl RedisProtocol {
                 | Request::Release { claim }
                 | Request::RetryRelease { claim },
             ) => claim.with_followers().any(is_own),
-            Operation::Request(Request::Expire(other)) => {
-                has_same_holder(other, own) && (!keeps_lock(other) || may_lack_record(other))
+            Operation::Request(Request::ReleaseAll { claims }) => {
+                claims.iter().any(|claim| is_own(claim))
             }
+            Operation::Request(request) => request.expiries().iter().any(|other| {
+                (!keeps_lock(other) || may_lack_record(other)) && own.contains(&holder_of(other))
+            }),
             _ => false,
         })
     }
@@ -104,8 +124,9 @@ fn keeps_lock(request: &ExpiryRequest) -> bool {
     !matches!(request.change, Change::Touch | Change::Release | Change::Add { ms: ..0, .. })
 }
 
-fn has_same_holder(one: &ExpiryRequest, other: &ExpiryRequest) -> bool {
-    one.name == other.name && one.value == other.value
+/// The lock and the value that identify a request's holder.
+fn holder_of(request: &ExpiryRequest) -> (&str, &[u8]) {
+    (&request.name, request.value.as_bytes())
 }
 
 /// Whether the request changes the expiry of a lock with a chosen value.

@@ -1,0 +1,264 @@
+//! Keeps several leases as one set: whether it is held, its losses, and its release.
+//!
+//! A set only refers to its leases. Each still has its own handle, and can be released or lost alone.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Event, LeasePhase, Machine, Numbered};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, LossReason, Result};
+use crate::base::ids::{CallId, Id, LeaseId, SetId};
+
+const RELEASED: &str = "all leases of the set were released before";
+
+/// The loss of one lease of a set.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct SetLoss {
+    /// The lease's index in its set.
+    pub(crate) index: u32,
+    pub(crate) name: Arc<str>,
+    pub(crate) reason: LossReason,
+    /// When the client noticed the loss.
+    pub(crate) at: Moment,
+}
+
+impl SetLoss {
+    pub(crate) fn error(&self) -> Error {
+        Error::lost(self.reason).at(&self.name)
+    }
+}
+
+/// How a set ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetEnd {
+    /// Waits for each release. It fails if no lease is left.
+    Release,
+    /// The end of a scope, which waits only for the locks that have `confirm_release`.
+    Leave,
+    /// Waits for no response.
+    Drop,
+}
+
+/// The sets of one client.
+#[derive(Debug, Default)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) struct HeldSets {
+    all: Numbered<SetId, HeldSet>,
+    last_id: SetId,
+    /// The sets that each lease belongs to, with its index in them.
+    memberships: BTreeSet<(LeaseId, SetId, u32)>,
+    releases: Numbered<CallId, SetRelease>,
+}
+
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+struct HeldSet {
+    members: Vec<LeaseId>,
+    /// The losses, in the order in which they were noticed.
+    losses: Vec<SetLoss>,
+    /// No held member ends before this moment, so a check until then need not visit them.
+    valid_until: Moment,
+    /// The members before this index have all ended.
+    first_held: usize,
+}
+
+/// A call that waits for the releases of a set.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+struct SetRelease {
+    /// How many releases have no result yet.
+    pending: usize,
+    /// The first loss, or else the first other error.
+    failure: Option<Error>,
+}
+
+impl HeldSets {
+    /// Whether a set refers to this id, so that no new lease may get it.
+    pub(super) fn has_member(&self, lease: LeaseId) -> bool {
+        !self.memberships.is_empty() && self.sets_of(lease).next().is_some()
+    }
+
+    fn sets_of(&self, lease: LeaseId) -> impl Iterator<Item = (SetId, u32)> {
+        let range = (lease, SetId(0), 0)..=(lease, SetId(u32::MAX), u32::MAX);
+        self.memberships.range(range).map(|&(_, set, index)| (set, index))
+    }
+}
+
+impl Machine {
+    /// Makes a set of these leases, which lasts until [`forget_set`](Self::forget_set). An id that is
+    /// no longer valid counts as a released lease.
+    pub(crate) fn form_set(&mut self, members: Vec<LeaseId>, now: Moment) -> SetId {
+        let sets = &mut self.leases.sets;
+        while sets.last_id.advance() == SetId(0) || sets.all.contains_key(&sets.last_id) {}
+        let id = sets.last_id;
+        let mut losses = Vec::new();
+        for (index, &lease) in (0..).zip(&members) {
+            sets.memberships.insert((lease, id, index));
+            if let Some(found) = self.leases.all.get(&lease)
+                && let Some(reason) = found.state.phase.loss()
+            {
+                losses.push(SetLoss { index, name: found.claim.name.clone(), reason, at: now });
+            }
+        }
+        sets.all.insert(id, HeldSet { members, losses, valid_until: Moment::PAST, first_held: 0 });
+        id
+    }
+
+    /// Invalidates a set's id. Its leases, and a release that has begun, go on.
+    pub(crate) fn forget_set(&mut self, id: SetId) {
+        let sets = &mut self.leases.sets;
+        let members = sets.all.remove(&id).into_iter().flat_map(|set| set.members);
+        for (index, lease) in (0..).zip(members) {
+            sets.memberships.remove(&(lease, id, index));
+        }
+    }
+
+    /// The leases of a set, in the order in which they were given.
+    pub(crate) fn set_members(&self, id: SetId) -> &[LeaseId] {
+        self.leases.sets.all.get(&id).map_or(&[], |set| &set.members)
+    }
+
+    /// The losses that the client has noticed in a set, the earliest first.
+    pub(crate) fn set_losses(&self, id: SetId) -> &[SetLoss] {
+        self.leases.sets.all.get(&id).map_or(&[], |set| &set.losses)
+    }
+
+    /// Checks that no lease of a set was lost, and that at least one is still held. This takes constant
+    /// time, except once in each period of renewal.
+    ///
+    /// # Errors
+    ///
+    /// The set's first loss, even if that lease was released since. `NotHeld` if all were released.
+    pub(crate) fn check_set(&mut self, id: SetId, now: Moment) -> Result<()> {
+        if self.leases.sets.all.get(&id).is_some_and(|set| now >= set.valid_until) {
+            self.refresh_set(id, now);
+        }
+        let set = self.leases.sets.all.get_mut(&id).ok_or_else(|| Error::not_held(RELEASED))?;
+        if let Some(loss) = set.losses.first() {
+            return Err(loss.error());
+        }
+        while let Some(lease) = set.members.get(set.first_held) {
+            if self.leases.all.get(lease).is_some_and(super::Lease::is_held) {
+                return Ok(());
+            }
+            set.first_held += 1;
+        }
+        Err(Error::not_held(RELEASED))
+    }
+
+    /// How long all held leases of a set last without a renewal; zero if the set is not held.
+    pub(crate) fn set_remaining(&mut self, id: SetId, now: Moment) -> Duration {
+        let valid_until = self.refresh_set(id, now);
+        self.check_set(id, now).map_or(Duration::ZERO, |()| valid_until.since(now))
+    }
+
+    /// Marks the overdue leases of a set as lost, and returns when the first of the others ends.
+    fn refresh_set(&mut self, id: SetId, now: Moment) -> Moment {
+        self.now = self.now.max(now);
+        let mut overdue = Vec::new();
+        let mut valid_until = Moment::NEVER;
+        for &lease in self.set_members(id) {
+            let held = self.leases.all.get(&lease).filter(|found| found.is_held());
+            match held.map(|found| self.leases.state(found).valid_until()) {
+                Some(until) if until <= now => overdue.push((until, lease)),
+                until => valid_until = valid_until.min(until.unwrap_or(Moment::NEVER)),
+            }
+        }
+        // The lease that has ended first is the set's first loss.
+        overdue.sort_unstable();
+        for (_, lease) in overdue {
+            drop(self.check(lease, now));
+        }
+        if let Some(set) = self.leases.sets.all.get_mut(&id) {
+            set.valid_until = valid_until;
+        }
+        valid_until
+    }
+
+    /// Records the loss of a lease in its sets. `is_news` is false if the lease's own release reports
+    /// the loss, so that it needs no event.
+    pub(super) fn note_member_lost(&mut self, lease: LeaseId, reason: LossReason, is_news: bool) {
+        let Some(name) = self.leases.name(lease) else { return };
+        let sets = &mut self.leases.sets;
+        for (set, index) in sets.sets_of(lease).collect::<Vec<_>>() {
+            if let Some(found) = sets.all.get_mut(&set) {
+                found.losses.push(SetLoss { index, name: name.clone(), reason, at: self.now });
+            }
+            if is_news {
+                self.events.push_back(Event::MemberLost { set, index, reason });
+            }
+        }
+    }
+
+    /// Releases the leases that a set has left. The call ends after the last release that it waits for:
+    /// with the set's first loss, or else with the first error, or else with [`Event::Done`]. `limit` is
+    /// as for [`release`](Self::release).
+    pub(crate) fn release_set(
+        &mut self,
+        id: SetId,
+        call: CallId,
+        (end, limit): (SetEnd, Option<Duration>),
+        now: Moment,
+    ) {
+        let failure = self.check_set(id, now).err();
+        let failure = failure.filter(|error| error.loss().is_some() || end == SetEnd::Release);
+        self.now = now;
+        let mut left: Vec<_> = (self.set_members(id).iter())
+            .filter_map(|lease| Some((*lease, self.leases.all.get(lease)?)))
+            .filter(|(_, found)| {
+                matches!(found.state.phase, LeasePhase::Held | LeasePhase::Lost(_))
+            })
+            .map(|(lease, found)| {
+                let waits = match end {
+                    SetEnd::Release => true,
+                    SetEnd::Leave => found.lock.options.confirm_release,
+                    SetEnd::Drop => false,
+                };
+                (Reverse(found.claim.name.clone()), lease, waits || !found.is_held())
+            })
+            .collect();
+        // A waiting set queues at its first name. If that is released last, it finds the others free.
+        left.sort_unstable();
+        left.dedup();
+        // The extra count keeps the call from ending before all releases have begun.
+        let pending = 1 + left.iter().filter(|(.., waits)| *waits).count();
+        self.leases.sets.releases.insert(call, SetRelease { pending, failure });
+        for (_, lease, waits) in left {
+            if waits {
+                self.release(lease, call, limit, now);
+            } else {
+                self.drop_lease(lease, now);
+            }
+        }
+        self.end_release_call(call, Ok(()));
+    }
+
+    /// Reports the result of one lease's release: to its caller, or to the release of its set.
+    #[inline]
+    pub(super) fn end_release_call(&mut self, call: CallId, mut result: Result<()>) {
+        let releases = &mut self.leases.sets.releases;
+        if !releases.is_empty()
+            && let Some(release) = releases.get_mut(&call)
+        {
+            // A loss matters most, as the work may have run without its lock.
+            let is_loss = |error: &Error| error.loss().is_some();
+            if let Err(error) = result
+                && release.failure.as_ref().is_none_or(|first| is_loss(&error) && !is_loss(first))
+            {
+                release.failure = Some(error);
+            }
+            release.pending -= 1;
+            if release.pending > 0 {
+                return;
+            }
+            result = releases.remove(&call).and_then(|release| release.failure).map_or(Ok(()), Err);
+        }
+        match result {
+            Ok(()) => self.done(call),
+            Err(error) => self.fail(call, error),
+        }
+    }
+}

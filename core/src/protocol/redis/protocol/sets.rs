@@ -1,0 +1,128 @@
+//! Builds the commands that acquire, release or extend several locks by one script.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::{
+    COMMAND_CAPACITY, Call, Claim, Command, CommandBuilder, ExpiryRequest, PushMode, Script,
+    WatermarkKey, WatermarkScope, add_side_keys, expire_action, expire_limit, expiry_ms, scripts,
+    with_expire_flags,
+};
+use crate::protocol::redis::correlation::CorrelationId;
+use crate::protocol::redis::slots::slot_of;
+
+/// About how many bytes each lock adds to a command.
+const BYTES_PER_LOCK: usize = 192;
+
+/// The time for which a claim asks: its TTL or its fixed expiry, in ms.
+fn time_of(claim: &Claim) -> u64 {
+    claim.fixed.as_deref().map_or(claim.ttl_ms, expiry_ms)
+}
+
+/// The value that a lock with a fixed expiry stores; empty for a lease.
+fn value_of(claim: &Claim) -> &[u8] {
+    claim.fixed.as_ref().map_or(&[], |fixed| fixed.value.as_bytes())
+}
+
+impl CommandBuilder {
+    /// Whether one script can reach both locks. That is so if they share a watermark, which needs the
+    /// same proof.
+    pub(crate) fn shares_server(&self, lock: &str, other: &str) -> bool {
+        match self.watermark {
+            WatermarkScope::None => false,
+            WatermarkScope::Server => true,
+            WatermarkScope::Slot => slot_of(&self.key_of(lock)) == slot_of(&self.key_of(other)),
+        }
+    }
+
+    /// Whether one script can take the locks of a claim and its followers.
+    pub(super) fn takes_with_followers(&self, first: &Claim) -> bool {
+        first.followers().iter().all(|other| {
+            self.shares_server(&first.name, &other.name) && value_of(other) == value_of(first)
+        })
+    }
+
+    /// Begins the command of a script about several locks, with its keys. They are grouped by kind,
+    /// so that the script can pass all locks and all queues to one command.
+    fn set_call<'a>(&self, script: &'static Script, names: impl Iterator<Item = &'a str>) -> Call {
+        let locks: Vec<Cow<'_, str>> = names.map(|name| self.key_of(name)).collect();
+        let has_watermark = self.watermark != WatermarkScope::None;
+        let capacity = COMMAND_CAPACITY + BYTES_PER_LOCK * locks.len();
+        let mut command = Command::with_capacity("EVALSHA", capacity);
+        command.arg(&script.marked.sha1).number(4 * locks.len() as u64 + u64::from(has_watermark));
+        for lock in &locks {
+            command.arg(&**lock);
+        }
+        for suffix in ["q", "f", "w"] {
+            for lock in &locks {
+                add_side_keys(&mut command, lock, suffix);
+            }
+        }
+        self.watermark.add_key(&mut command, &self.prefix, locks.first().map_or("", |lock| lock));
+        let watermark = if has_watermark { WatermarkKey::Present } else { WatermarkKey::Absent };
+        Call { watermark, ..Call::new(script, command) }
+    }
+
+    /// Takes the locks of a claim and its followers. The other arguments are as for
+    /// [`acquire`](Self::acquire).
+    pub(super) fn acquire_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
+        let names = first.with_followers().map(|claim| &*claim.name);
+        let mut call = self.set_call(scripts::acquire_set(), names);
+        call.correlation_id = CorrelationId::Owner(first.token);
+        for claim in first.with_followers() {
+            call.command.arg(claim.token.as_bytes());
+        }
+        if queue {
+            self.add_place(&mut call, first, mode);
+        } else {
+            call.command.arg(if first.fixed.is_some() { "fixed" } else { "" });
+        }
+        // Each argument costs the server time, and ElastiCache Serverless allows only 3,999.
+        let is_alike =
+            |other: &Claim| time_of(other) == time_of(first) && other.label == first.label;
+        let count = 1 + first.followers().len();
+        let terms = if first.with_followers().all(is_alike) { 1 } else { count };
+        call.command.arg(value_of(first)).number(terms as u64);
+        for claim in first.with_followers().take(terms) {
+            call.command.number(time_of(claim)).arg(&*claim.label);
+        }
+        self.with_retention(call, count + 3 + 2 * terms)
+    }
+
+    /// Releases exclusive leases that [share a server](Self::shares_server), in their order.
+    pub fn release_set(&self, claims: &[Arc<Claim>]) -> Call {
+        let mut call =
+            self.set_call(scripts::release_set(), claims.iter().map(|claim| &*claim.name));
+        for claim in claims {
+            call.command.arg(claim.token.as_bytes());
+        }
+        self.with_retention(call, claims.len()).allow_late_arrival()
+    }
+
+    /// As [`expire`](Self::expire), for locks that share a server and a change. With `is_split`,
+    /// there is only one lock. Returns `None` without any.
+    pub(crate) fn expire_set(
+        &self,
+        requests: &[Arc<ExpiryRequest>],
+        is_split: bool,
+    ) -> Option<Call> {
+        let first = requests.first()?;
+        let mut call = if is_split {
+            self.call(scripts::expire_set(), &first.name, "")
+        } else {
+            self.set_call(scripts::expire_set(), requests.iter().map(|request| &*request.name))
+        };
+        let (action, _, number) = expire_action(first);
+        let scope = if first.change.sets_expiry() { "all" } else { "each" };
+        call.command.arg(action).arg(&self.client).number(number).arg(scope);
+        for request in requests {
+            let (_, ms, _) = expire_action(request);
+            call.command.arg(request.value.as_bytes()).arg(itoa::Buffer::new().format(ms));
+            match expire_limit(request) {
+                Some(fence) => call.command.number(fence),
+                None => call.command.arg(""),
+            };
+        }
+        Some(with_expire_flags(self.with_retention(call, 4 + 3 * requests.len()), first))
+    }
+}
