@@ -163,6 +163,7 @@ pub use api::{
     every::Every,
     fenced_file::FencedFile,
     lease::Lease,
+    leases::Leases,
     lock::{Acquire, Lock, TryAcquire},
     measurements,
     once::Once,

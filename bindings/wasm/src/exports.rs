@@ -4,6 +4,7 @@
 use fencelock::portable::{self, Group, Handshake, SetEnd, json};
 use fencelock::{Credentials, TokenAction, fenced};
 
+use crate::fenced::Holder;
 use crate::input::{Input, millis, text};
 use crate::instance::{
     Instance, describe, to_response, with, with_client, with_group, with_hosted, with_lock,
@@ -159,13 +160,23 @@ export! {
     fn fenced_name(lease: u32, has_mark: i32, now: f64) -> *const Record {
         respond_with_text(with_client(|client, _| Some(client.fenced_name(lease, has_mark != 0, moment(now)))))
     }
-    fn fenced_call(count: usize, length: usize) -> *const Record { with(|instance| instance.fenced_call(count, length)) }
+    fn fenced_call(count: usize, length: usize) -> *const Record { with(|instance| instance.fenced_call(Holder::Lease, count, length)) }
     fn fenced_status(status: i32, name: usize, failure: usize) -> *const Record {
         with(|instance| {
             let (name, failure) = instance.input()[..name + failure].split_at(name);
             let checked = fenced::check_status(&text(name), status.into(), &text(failure));
             instance.respond(to_response(checked))
         })
+    }
+    fn fenced_locks(set: u32, now: f64) -> *const Record {
+        respond_with_text(with_client(|client, _| Some(client.fenced_locks(set, moment(now)))))
+    }
+    fn fenced_set_call(count: usize, length: usize) -> *const Record { with(|instance| instance.fenced_call(Holder::Set, count, length)) }
+    fn fenced_set_status(set: u32, status: i32, length: usize, now: f64) -> *const Record {
+        let checked = with_client(|client, buffer| {
+            Some(client.fenced_set_status(set, status.into(), &text(&buffer[..length]), moment(now)))
+        });
+        with(|instance| instance.respond(to_response(checked.unwrap_or_else(|| Err(portable::closed())))))
     }
     fn confirm(lease: u32, now: f64) { with_client(|client, _| client.confirm(lease, moment(now))); }
     fn force_release(call: u32, length: usize, now: f64) {

@@ -1,13 +1,26 @@
 //! Encodes the calls of the fenced script, which the host sends by the program's Redis client.
 
 use fencelock::Result;
-use fencelock::fenced::{ScriptCall, script_call};
+use fencelock::fenced::{ScriptCall, script_call, set_script_call};
 
 use crate::input::Input;
 
+/// What a call checks.
+#[derive(Clone, Copy)]
+pub(crate) enum Holder {
+    /// One lease. The description has its fence and its lock's name.
+    Lease,
+    /// A set. The description has the texts of `fenced_locks` in place of the name.
+    Set,
+}
+
 /// Builds a call from a description of `count` numbers and their texts. Returns the number of keys,
 /// and the keys and arguments, each with its length as a `u32` before it.
-pub(crate) fn encode_call(description: &[u8], count: usize) -> Result<(u32, Vec<u8>)> {
+pub(crate) fn encode_call(
+    holder: Holder,
+    description: &[u8],
+    count: usize,
+) -> Result<(u32, Vec<u8>)> {
     let mut input = Input::new(description, count);
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
     let fence =
@@ -19,7 +32,10 @@ pub(crate) fn encode_call(description: &[u8], count: usize) -> Result<(u32, Vec<
         commands.push((at + 1..end).map(|word| input.bytes(word).unwrap_or_default()).collect());
         at = end;
     }
-    let ScriptCall { keys, args, .. } = script_call(&name, fence, mark, &commands)?;
+    let ScriptCall { keys, args, .. } = match holder {
+        Holder::Lease => script_call(&name, fence, mark, &commands)?,
+        Holder::Set => set_script_call(&name, mark, &commands)?,
+    };
     let length = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     let mut encoded = Vec::new();
     for word in keys.iter().chain(&args) {

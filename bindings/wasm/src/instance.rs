@@ -161,8 +161,13 @@ impl Instance {
     }
 
     /// Returns the keys and arguments of a fenced call, whose description is in the buffer.
-    pub(crate) fn fenced_call(&mut self, count: usize, length: usize) -> *const Record {
-        match fenced::encode_call(&self.input()[..length], count) {
+    pub(crate) fn fenced_call(
+        &mut self,
+        holder: fenced::Holder,
+        count: usize,
+        length: usize,
+    ) -> *const Record {
+        match fenced::encode_call(holder, &self.input()[..length], count) {
             Ok((keys, words)) => {
                 self.response.clear();
                 self.response.add(Record { detail: keys, ..Record::new(kind::TOLD, 0) }, words);

@@ -69,7 +69,7 @@ fn order(first: &LockDescription) -> Result<Vec<usize>> {
 
 /// Rejects locks that can't be acquired together, before anything is sent.
 pub(crate) fn check(first: &LockDescription) -> Result<()> {
-    all(first).try_for_each(LockDescription::check)?;
+    all(first).try_for_each(|lock| lock.check().map_err(|error| error.at(&lock.lock.name)))?;
     order(first).map(drop)
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn needs_one_client(first: &LockDescription) -> bool {
 pub(crate) fn join(first: &LockDescription) -> Result<LockDescription> {
     if !has_one_client(first) {
         let what = "the locks of a drop-in belong to different clients";
-        return Err(Error::invalid(what, "take them by one client"));
+        return Err(Error::invalid(what, "take them by one client").about_set());
     }
     let others = first.others.iter().map(|other| other.lock.clone()).collect();
     let mut joined = first.clone();

@@ -12,12 +12,14 @@ use crate::client::{SetEnd, SetLoss};
 use crate::native::{Call, Caller, LeaseHandle, SetHandle, SetWatch};
 use crate::process::event_loop::EventLoop;
 use crate::process::interrupt::Interrupt;
+use crate::protocol::redis::fenced::{ScriptCall, check_set_status};
+use crate::protocol::redis::fenced_set::set_call;
 
 /// Several leases as one. They may belong to different clients.
 ///
 /// The set only refers to its leases. Keep their handles for as long as they are to be held: each can
 /// still be released, dropped or lost alone. Dropping the set releases nothing.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LeaseSet {
     /// One entry for each client.
     clients: Vec<ClientSet>,
@@ -144,6 +146,40 @@ impl LeaseSet {
             lost(index, reason);
         }
         LossWatch(watches)
+    }
+
+    /// Builds the call of the [fenced](crate::fenced) script that runs `commands` only while all leases
+    /// hold that the program has not released.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check); an empty set is `NotHeld`. `Unsupported` for a mark, for more than 500
+    /// locks, for locks in several slots or databases, and for a lock that lingers or is not on Redis.
+    /// `InvalidArgument` for a command, as for a single lease.
+    pub fn fenced_call(&self, mark: Option<&[u8]>, commands: &[Vec<&[u8]>]) -> Result<ScriptCall> {
+        self.check()?;
+        let mut clients: Vec<_> = self.clients.iter().collect();
+        // An error blames the lock that differs from the set's first one.
+        clients.sort_unstable_by_key(|client| client.indexes[0]);
+        let locks = clients.iter().map(|client| client.handle.fenced_locks());
+        set_call(&locks.collect::<Result<Vec<_>>>()?, mark, commands)
+    }
+
+    /// Interprets the reply to a [`fenced_call`](Self::fenced_call): a status, and then each command's
+    /// reply. `failure` is the reply's text at the index `-status`, and at 1 for the status 0.
+    ///
+    /// # Errors
+    ///
+    /// `Lost` if the script has refused a fence, and no command has run. The error names that lock, and
+    /// the server is asked to confirm its lease. `Backend` if a command has failed; the others have run.
+    pub fn fenced_status(&self, status: i64, failure: &str) -> Result<()> {
+        if status == 0 {
+            let each = self.clients.iter().map(|client| client.handle.fenced_status(0, failure));
+            if let Some(error) = each.filter_map(Result::err).find(|error| error.lock().is_some()) {
+                return Err(error);
+            }
+        }
+        check_set_status(None, status, failure)
     }
 
     /// Starts the release for each client. Returns the calls, and what is known without a response.

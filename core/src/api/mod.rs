@@ -24,6 +24,8 @@ pub(crate) mod lease;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod lease_set;
 #[cfg(not(target_family = "wasm"))]
+pub(crate) mod leases;
+#[cfg(not(target_family = "wasm"))]
 pub(crate) mod listing;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod lock;

@@ -27,8 +27,8 @@ impl Client {
     /// ```
     ///
     /// Callers of `lock_all` can't deadlock, as each acquires the locks in the order of their
-    /// names. Each lease is released or lost by itself. Dropping the `Vec` sends all releases
-    /// together, without waiting for their responses.
+    /// names. Make [`Leases`](crate::Leases) from the result, to check and release the leases as
+    /// one. In a plain `Vec`, each lease is released or lost by itself.
     pub fn lock_all(&self, locks: impl IntoIterator<Item = Lock>) -> Locks {
         let mut locks = locks.into_iter();
         Locks(locks.next().map(|first| first.and(locks)))

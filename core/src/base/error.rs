@@ -208,6 +208,8 @@ struct Inner {
     ambiguous: bool,
     is_refusal: bool,
     is_backlog: bool,
+    /// Whether the error is about a set as a whole, so that it names no lock.
+    is_about_set: bool,
     /// If the server is in a recovery pause, how long that still lasts.
     pause_left: Option<Duration>,
     loss: Option<LossReason>,
@@ -245,6 +247,7 @@ impl Error {
             ambiguous: false,
             is_refusal: false,
             is_backlog: false,
+            is_about_set: false,
             pause_left: None,
             loss: None,
             detail: None,
@@ -325,12 +328,26 @@ impl Error {
         )
     }
 
-    /// Adds the lock's name, unless the error already has one.
+    /// The error of a call on a set that has no lease left.
+    pub(crate) fn set_released() -> Self {
+        Self::not_held("all leases of the set were released before")
+    }
+
+    /// Keeps [`at`](Self::at) from blaming one lock for a mistake in the whole set.
+    #[must_use]
+    pub(crate) fn about_set(mut self) -> Self {
+        self.0.is_about_set = true;
+        self
+    }
+
+    /// Adds the lock's name, unless the error already has one, or is about a whole set.
     #[must_use]
     pub(crate) fn at(mut self, lock: &str) -> Self {
         let shown =
             || truncate_middle(lock, MAX_SHOWN_NAME_BYTES).unwrap_or_else(|| lock.to_owned());
-        self.0.lock.get_or_insert_with(shown);
+        if !self.0.is_about_set {
+            self.0.lock.get_or_insert_with(shown);
+        }
         self
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Lock;
-use crate::base::error::Result;
+use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, LockOptions, check_name};
 use crate::base::url::{self, Url};
 use crate::decisions::done_markers::{check_tick, job_lock_name, mark_of};
@@ -119,7 +119,7 @@ pub(crate) fn group_order<'a>(
     let mut all = locks.clone().map(|(_, lock)| lock);
     check_count(all.clone())?;
     if let Some(first) = all.next() {
-        first.check_group_options(all)?;
+        first.check_group_options(all).map_err(Error::about_set)?;
     }
     order(
         locks.map(|(of, lock)| ((format!("{}{}", of.prefix, lock.name), of.server.clone()), lock)),

@@ -36,7 +36,8 @@ pub(crate) fn check_count<'a>(locks: impl Iterator<Item = impl Into<Member<'a>>>
     Err(Error::invalid(
         "more than 10,000 locks are requested at once",
         "give at most 10,000, or use one lock that stands for all of them",
-    ))
+    )
+    .about_set())
 }
 
 /// Returns the indexes of the locks in the order in which to acquire them.
@@ -63,7 +64,9 @@ pub(crate) fn order<'a>(
     match places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         Some(pair) => {
             let what = "the lock is named twice, and would wait for itself";
-            Err(Error::invalid(what, "give each lock once").at(pair[0].2))
+            let advice =
+                "give each lock once: to remove duplicates, put the names into a set first";
+            Err(Error::invalid(what, advice).at(pair[0].2))
         }
         None => Ok(places.into_iter().map(|(_, at, _)| at).chain(permits).collect()),
     }

@@ -13,6 +13,7 @@ use crate::base::error::{Error, LossReason, Result};
 use crate::base::ids::SetId;
 use crate::client::{Client, Command, SetEnd, SetLoss};
 use crate::process::fork::{self, ProcessLocal};
+use crate::protocol::redis::fenced_set::FencedLocks;
 
 /// Called for each loss in a set, with the lease's index.
 pub(crate) type LossCallback = Arc<dyn Fn(u32, LossReason) + Send + Sync>;
@@ -132,6 +133,20 @@ impl SetHandle {
             (callbacks.last_number, state.client.set_losses(self.id).to_vec())
         });
         (Some(SetWatch { session: self.session.clone(), set: self.id, number }), losses)
+    }
+
+    /// As [`Client::fenced_locks`].
+    pub(crate) fn fenced_locks(&self) -> Result<FencedLocks> {
+        fork::detect_closed_descriptors();
+        let session = self.session()?;
+        session.update(Caller::Background, |state, _, now| state.client.fenced_locks(self.id, now))
+    }
+
+    /// As [`Client::fenced_set_status`].
+    pub(crate) fn fenced_status(&self, status: i64, failure: &str) -> Result<()> {
+        self.session()?.update(Caller::Background, |state, _, now| {
+            state.client.fenced_set_status(self.id, status, failure, now)
+        })
     }
 
     /// Starts to release the leases that are left.

@@ -57,4 +57,31 @@ impl Client {
     ) {
         self.start(call, Command::ReleaseSet { set: SetId(set), end, limit }, now);
     }
+
+    /// Checks a set for a [fenced](crate::fenced) write, and returns a text that describes its leases
+    /// to [`set_script_call`](crate::fenced::set_script_call).
+    ///
+    /// # Errors
+    ///
+    /// The set's first loss. `Unsupported` unless Redis knows the fence of each lease.
+    pub fn fenced_locks(&mut self, set: u32, now: Moment) -> Result<String> {
+        self.inner.fenced_locks(SetId(set), now).map(|locks| locks.encode())
+    }
+
+    /// Interprets the reply to a set's fenced call. `failure` is the reply's text at the index
+    /// `-status`, and at 1 for the status 0.
+    ///
+    /// # Errors
+    ///
+    /// `Lost` if the script has refused a fence. If that lock is in this set, the error names it, and
+    /// the server is asked to confirm its lease. `Backend` if a command has failed.
+    pub fn fenced_set_status(
+        &mut self,
+        set: u32,
+        status: i64,
+        failure: &str,
+        now: Moment,
+    ) -> Result<()> {
+        self.with_client(now, |client| client.fenced_set_status(SetId(set), status, failure, now))
+    }
 }

@@ -259,6 +259,10 @@ impl Protocol for AnyProtocol {
         forward!(self.batches_release(claim))
     }
 
+    fn database(&self) -> Option<super::Database> {
+        forward!(self.database())
+    }
+
     fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
         forward!(self.lanes())
     }

@@ -38,7 +38,7 @@ pub(crate) use self::request::{Request, Response, release_outcome, why};
 pub(crate) use self::restorable::Restorable;
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
-    Capabilities, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
+    Capabilities, Database, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
 };
 #[cfg(any(
     feature = "kubernetes",

@@ -70,6 +70,11 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
         true
     }
 
+    /// The Redis database that has the locks; `None` for another backend.
+    fn database(&self) -> Option<Database> {
+        None
+    }
+
     /// Returns the source of lanes; `None` if all requests use the shared connections.
     fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
         None
@@ -94,6 +99,15 @@ pub(crate) struct Capabilities {
     pub(crate) max_set_size: usize,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,
+}
+
+/// The Redis database of a client, which decides whether one script can reach several locks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Database {
+    /// A text that the clients of one database share, if their URLs spell its hosts alike.
+    pub(crate) address: String,
+    /// Whether a script can only use the keys of one hash slot, as in a cluster.
+    pub(crate) has_slots: bool,
 }
 
 /// What a client knows about the server of a lock.

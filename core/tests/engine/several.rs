@@ -158,6 +158,26 @@ fn a_set_has_at_most_ten_thousand_locks() {
 }
 
 #[test]
+fn a_mistake_in_a_set_blames_no_other_lock_and_its_error_stays_short() {
+    let client = Client::connect("memory:").unwrap();
+    let fail = |last: &str, count: usize| {
+        let names = (0..count).map(|number| format!("n{number}")).chain([last.to_owned()]);
+        let locks = client.lock_all(names.map(|name| client.lock(name)));
+        let error = locks.acquire().unwrap_err();
+        assert_eq!(locks.try_acquire().unwrap_err().lock(), error.lock());
+        assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+        assert!(error.to_string().len() < 700, "{error}");
+        error
+    };
+    assert!(fail(&"x".repeat(600), 1_000).lock().unwrap().starts_with("xxx"));
+    assert_eq!(fail("", 1_000).lock(), Some(""));
+    assert_eq!(fail("one too many", 10_000).lock(), None);
+    let twice = fail("n7", 1_000);
+    assert_eq!(twice.lock(), Some("n7"));
+    assert!(twice.to_string().contains("to remove duplicates"), "{twice}");
+}
+
+#[test]
 fn unusual_locks_are_taken_between_the_others() {
     let stage = Stage::new();
     let client = connect_patiently(&stage.url()).unwrap();

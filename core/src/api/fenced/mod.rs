@@ -24,4 +24,7 @@ pub use self::handle::Fenced;
 pub use self::redis_crate::RunError;
 pub use crate::protocol::redis::fenced::{SOURCE, ScriptCall, sha1};
 #[doc(hidden)]
-pub use crate::protocol::redis::fenced::{check_status, script_call};
+pub use crate::protocol::redis::{
+    fenced::{check_status, script_call},
+    fenced_set::set_script_call,
+};

@@ -103,7 +103,7 @@ impl Fenced<'_> {
         let Some(&Value::Int(status)) = replies.first() else {
             return Err(unparsable_reply("a fenced script").maybe_done().into());
         };
-        let failure = match usize::try_from(-status).ok().and_then(|at| replies.get(at)) {
+        let failure = match usize::try_from(-status).ok().and_then(|at| replies.get(at.max(1))) {
             Some(Value::BulkString(text)) => String::from_utf8_lossy(text).into_owned(),
             _ => String::new(),
         };

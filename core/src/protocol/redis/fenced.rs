@@ -47,28 +47,41 @@ pub fn script_call(
 ) -> Result<ScriptCall> {
     check_name("", name)?;
     check_fence(fence).map_err(|error| error.at(name))?;
-    let mut keys = match mark {
+    let keys = match mark {
         Some([]) => {
             let advice = "name a key beside the data, or leave the mark out";
             return Err(Error::invalid("the mark is empty", advice).at(name));
         }
         Some(mark) => vec![mark.to_vec()],
-        None => {
-            let mut lock_keys = Command::with_capacity("", 4 * name.len() + 96);
-            add_keys(&mut lock_keys, name, "fhi");
-            lock_keys.args().skip(1).map(<[u8]>::to_vec).collect()
-        }
+        None => lock_keys(name),
     };
-    let number = |number: u64| itoa::Buffer::new().format(number).as_bytes().to_vec();
-    let mut args = vec![if mark.is_some() { b"mark" } else { b"held" }.to_vec(), number(fence)];
-    let mut declared = FxHashSet::default();
-    for (index, words) in commands.iter().enumerate() {
-        let found = check_command(index + 1, words).map_err(|error| error.at(name))?;
-        keys.extend(found.into_iter().filter(|key| declared.insert(*key)).map(<[u8]>::to_vec));
-        args.push(number(words.len() as u64));
-        args.extend(words.iter().map(|word| word.to_vec()));
+    let args = vec![if mark.is_some() { b"mark" } else { b"held" }.to_vec(), number(fence)];
+    ScriptCall { keys, args }.with(commands).map_err(|error| error.at(name))
+}
+
+impl ScriptCall {
+    /// Adds the program's commands, and their keys.
+    pub(super) fn with(mut self, commands: &[Vec<&[u8]>]) -> Result<Self> {
+        let mut declared = FxHashSet::default();
+        for (index, words) in commands.iter().enumerate() {
+            let found = check_command(index + 1, words)?.into_iter();
+            self.keys.extend(found.filter(|key| declared.insert(*key)).map(<[u8]>::to_vec));
+            self.args.push(number(words.len() as u64));
+            self.args.extend(words.iter().map(|word| word.to_vec()));
+        }
+        Ok(self)
     }
-    Ok(ScriptCall { keys, args })
+}
+
+/// The four keys that the script reads to check a lock. `name` includes the client's prefix.
+pub(super) fn lock_keys(name: &str) -> Vec<Vec<u8>> {
+    let mut keys = Command::with_capacity("", 4 * name.len() + 96);
+    add_keys(&mut keys, name, "fhi");
+    keys.args().skip(1).map(<[u8]>::to_vec).collect()
+}
+
+fn number(number: u64) -> Vec<u8> {
+    itoa::Buffer::new().format(number).as_bytes().to_vec()
 }
 
 /// Rejects a number that no lease can have as its fencing token.
@@ -106,19 +119,32 @@ fn check_command<'a>(number: usize, words: &[&'a [u8]]) -> Result<Vec<&'a [u8]>>
 /// `Lost` if the script has refused the fence, and no command has run. `Backend` if a command has
 /// failed; the others have run.
 pub fn check_status(name: &str, status: i64, failure: &str) -> Result<()> {
-    let error = match status {
-        1.. => return Ok(()),
-        0 => Error::lost(LossReason::Refused)
+    let advice = "stop the work: the lease has ended, or the Redis client uses another server or \
+                  database than the lock, and needs a mark";
+    read_status(status, failure, advice).map_err(|error| error.at(name))
+}
+
+/// As [`check_status`], for a call that has checked a set. `refused` is the lock whose token the script
+/// has refused, if that is known.
+pub(crate) fn check_set_status(refused: Option<&str>, status: i64, failure: &str) -> Result<()> {
+    let advice = "stop the work: the lease has ended, or the Redis client's server or database does \
+                  not have all locks of the set";
+    read_status(status, failure, advice).map_err(|error| match refused {
+        Some(name) => error.at(name),
+        None => error,
+    })
+}
+
+fn read_status(status: i64, failure: &str, advice_for_refusal: &'static str) -> Result<()> {
+    match status {
+        1.. => Ok(()),
+        0 => Err(Error::lost(LossReason::Refused)
             .with_message("Redis has refused the fencing token, and has run no command".to_owned())
-            .advise(
-                "stop the work: the lease has ended, or the Redis client uses another server or \
-                 database than the lock, and needs a mark",
-            ),
-        _ => Error::new(
+            .advise(advice_for_refusal)),
+        _ => Err(Error::new(
             ErrorKind::Backend,
             format!("command {} has failed: {failure}", status.unsigned_abs()),
             "correct that command; the others have run",
-        ),
-    };
-    Err(error.at(name))
+        )),
+    }
 }

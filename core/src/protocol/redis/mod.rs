@@ -12,6 +12,7 @@ mod correlation;
 pub(crate) mod errors;
 pub(crate) mod eviction;
 pub(crate) mod fenced;
+pub(crate) mod fenced_set;
 pub(crate) mod inspection;
 mod login;
 pub(crate) mod protocol;

@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use super::{Event, LeasePhase, Machine, Numbered};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, LossReason, Result};
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, Id, LeaseId, SetId};
-
-const RELEASED: &str = "all leases of the set were released before";
 
 /// The loss of one lease of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -136,7 +134,7 @@ impl Machine {
         if self.leases.sets.all.get(&id).is_some_and(|set| now >= set.valid_until) {
             self.refresh_set(id, now);
         }
-        let set = self.leases.sets.all.get_mut(&id).ok_or_else(|| Error::not_held(RELEASED))?;
+        let set = self.leases.sets.all.get_mut(&id).ok_or_else(Error::set_released)?;
         if let Some(loss) = set.losses.first() {
             return Err(loss.error());
         }
@@ -146,13 +144,48 @@ impl Machine {
             }
             set.first_held += 1;
         }
-        Err(Error::not_held(RELEASED))
+        Err(Error::set_released())
     }
 
     /// How long all held leases of a set last without a renewal; zero if the set is not held.
     pub(crate) fn set_remaining(&mut self, id: SetId, now: Moment) -> Duration {
         let valid_until = self.refresh_set(id, now);
         self.check_set(id, now).map_or(Duration::ZERO, |()| valid_until.since(now))
+    }
+
+    /// The name and the fencing token of each lease that a set still holds, for a fenced write.
+    ///
+    /// # Errors
+    ///
+    /// The set's first loss. `Unsupported` if a lock lingers.
+    pub(crate) fn fenced_members(&mut self, id: SetId, now: Moment) -> Result<Vec<(String, u64)>> {
+        // Another client may still hold leases of the program's set.
+        self.check_set(id, now).or_else(|error| error.loss().map_or(Ok(()), |_| Err(error)))?;
+        let members = self.set_members(id).iter().filter_map(|lease| self.leases.all.get(lease));
+        let describe = |found: &super::Lease| {
+            if found.lingers() {
+                let what = "Redis does not know the fences of a lock that lingers";
+                let advice = "turn linger off for the locks of a set that fences a write";
+                return Err(Error::new(ErrorKind::Unsupported, what, advice).at(&found.claim.name));
+            }
+            Ok((found.claim.name.to_string(), found.grant.fence))
+        };
+        members.filter(|found| found.is_held()).map(describe).collect()
+    }
+
+    /// Has the server confirm the lease of a set whose lock has this `key`, because a script has refused
+    /// its fence. Returns the lock's name. If the key is empty, all leases are confirmed.
+    pub(crate) fn confirm_member(&mut self, id: SetId, key: &str, now: Moment) -> Option<Arc<str>> {
+        let mut refused = None;
+        for lease in self.set_members(id).to_vec() {
+            let name = self.leases.name(lease);
+            let name = name.filter(|name| key.strip_prefix(&*self.prefix) == Some(name));
+            if name.is_some() || key.is_empty() {
+                self.confirm(lease, now);
+            }
+            refused = refused.or(name);
+        }
+        refused
     }
 
     /// Marks the overdue leases of a set as lost, and returns when the first of the others ends.

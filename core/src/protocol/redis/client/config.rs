@@ -65,6 +65,19 @@ impl Config {
         matches!(self.url.address, url::Address::Tcp { tls: true, .. })
     }
 
+    /// The parts of the URL that decide which database it names.
+    pub(super) fn database_address(&self) -> String {
+        let mut hosts = match &self.url.address {
+            url::Address::Unix(path) => vec![path.display().to_string()],
+            url::Address::Tcp { hosts, .. } => {
+                hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect()
+            }
+        };
+        hosts.sort_unstable();
+        let group = self.url.sentinel.as_ref().and_then(|sentinel| sentinel.group.as_deref());
+        format!("{} {} {}", hosts.join(","), group.unwrap_or_default(), self.url.db)
+    }
+
     /// The address that the URL names first.
     pub(super) fn first_address(&self) -> Address {
         match &self.url.address {

@@ -1,8 +1,9 @@
--- fenced | KEYS L f h i, or the mark; then the commands' keys | ARGV mode(held,mark) fence (count word×count)… | {status reply…}
+-- fenced | KEYS L f h i for each lock, or the mark; then the commands' keys | ARGV mode(held,all,mark) fence (count word×count)… | {status reply…}
 -- Runs a program's commands only for the holder. status: 0 refused, 1 done, -n if command n was the first to fail.
+-- In the mode all, fence has a token for each lock, separated by spaces, and a refusal is {0 L} for the first lost lock.
 -- If the server refuses writes, the reply is the server's error, so that the program's client can act on it.
 -- The commands' keys are among KEYS, so that a cluster or an ACL refuses them before anything is written.
-local call, fence = redis.call, ARGV[2]
+local call = redis.call
 
 -- Returns the error, if this reply says that the server refuses writes. It does so only before a script's first write.
 local function refusal_of(reply)
@@ -34,37 +35,38 @@ end
 
 -- Whether L has the expiry that the record names. Another library may have taken L with the same chosen value, which
 -- leaves the record unchanged: see fixed.lua, also for the reason to read the clock twice.
-local function has_recorded_expiry(owner)
+local function has_recorded_expiry(lock, record, owner)
   local recorded = string.match(owner, '~@(%d*)$')
   for _ = 1, 5 do
-    local before, left = now_ms(), call('PTTL', KEYS[1])
+    local before, left = now_ms(), call('PTTL', lock)
     -- A release gives the record an expiry.
-    if left == -1 then return recorded == '' and call('PTTL', KEYS[2]) == -1 end
+    if left == -1 then return recorded == '' and call('PTTL', record) == -1 end
     if now_ms() == before then return tonumber(recorded or '') == before + left end
   end
 end
 
-local function is_held()
-  local holder = call('GET', KEYS[1])
+local function is_held(fence, lock, record, expiries, holders)
+  local holder = call('GET', lock)
   if not holder then return false end
   if string.sub(holder, 1, 6) ~= 'fl1-=:' then
-    local recorded, owner = string.match(call('GET', KEYS[2]) or '', '^(%d+) %d+ (%S+)')
+    local recorded, owner = string.match(call('GET', record) or '', '^(%d+) %d+ (%S+)')
     if recorded ~= fence then return false end
     if owner == holder then return true end
     -- The lock may have a fixed expiry: see fixed.lua.
     return string.sub(owner, 1, 41) == '~' .. redis.sha1hex(holder)
-      and (string.sub(holder, 1, 4) == 'fl1-' or has_recorded_expiry(owner))
+      and (string.sub(holder, 1, 4) == 'fl1-' or has_recorded_expiry(lock, record, owner))
   end
   -- Several hold the lock: see shared.lua.
-  local sharers = call('HGETALL', KEYS[4])
+  local sharers = call('HGETALL', holders)
   for at = 1, #sharers, 2 do
     if string.match(sharers[at + 1], '^%d+') == fence then
-      return math.floor(tonumber(call('ZSCORE', KEYS[3], sharers[at]) or 0) / 1024) >= now_ms()
+      return math.floor(tonumber(call('ZSCORE', expiries, sharers[at]) or 0) / 1024) >= now_ms()
     end
   end
 end
 
 if ARGV[1] == 'mark' then
+  local fence = ARGV[2]
   local greatest, own = tonumber(call('GET', KEYS[1]) or 0), tonumber(fence)
   if not greatest then return redis.error_reply('ERR the mark has a value that is no fencing token') end
   if own < greatest then return {0} end
@@ -72,10 +74,19 @@ if ARGV[1] == 'mark' then
     local raised = redis.pcall('SET', KEYS[1], fence)
     if raised.err then return refusal_of(raised) or raised end
   end
-elseif not is_held() then
-  -- A replica may lack the lock of a rightful holder, whose client has to learn that it is on the wrong server.
-  local refusal = probe('ZREM', KEYS[3], '')
-  return refusal and string.sub(refusal.err, 1, 8) == 'READONLY' and refusal or {0}
+else
+  local at = 1
+  for fence in string.gmatch(ARGV[2], '[^ ]+') do
+    if not is_held(fence, unpack(KEYS, at, at + 3)) then
+      -- A replica may lack the lock of a rightful holder, whose client has to learn that it is on the wrong server.
+      local refusal = probe('ZREM', KEYS[3], '')
+      if refusal and string.sub(refusal.err, 1, 8) == 'READONLY' then return refusal end
+      return ARGV[1] == 'all' and {0, KEYS[at]} or {0}
+    end
+    at = at + 4
+  end
+  -- A call without a token has checked no lock.
+  if at == 1 then return {0} end
 end
 
 -- Ask before the first of several commands. It may be one that the server allows, such as PUBLISH, or DEL on a full

@@ -1,0 +1,73 @@
+//! Rust's types for a held set. The scenarios have what all languages share.
+
+use std::future::pending;
+use std::sync::mpsc;
+
+use fencelock::{ErrorKind, blocking};
+
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, connect_patiently, eventually};
+use crate::several::{held, set};
+
+#[test]
+fn a_dropped_set_is_released_by_parts_before_the_next_attempt() {
+    let stage = Stage::new();
+    let client = connect_patiently(&stage.url()).unwrap();
+    let locks = client.lock_all((0..1_200).map(|at| client.lock(format!("n{at}")).ttl(LONG_TTL)));
+    let leases = blocking::Leases::from(locks.acquire().unwrap());
+    let before = stage.script_calls();
+    drop(leases);
+    let _again = locks.try_acquire().unwrap().unwrap();
+    // A login calls a script too, and the client resends a request if the server stalls.
+    assert!(stage.script_calls() - before < 100);
+}
+
+#[test]
+fn the_leases_outlast_a_set_that_returns_them() {
+    let client = connect_patiently("memory:").unwrap();
+    let leases = blocking::Leases::from(set(&client, "kept-a kept-b").acquire().unwrap());
+    let leases = leases.into_vec();
+    assert!(leases.iter().all(blocking::Lease::is_held));
+    drop(leases);
+    eventually("the leases are released", || held(&client, "kept-a kept-b").is_empty());
+}
+
+#[test]
+fn a_callback_gets_earlier_and_later_losses_and_ends_with_the_set() {
+    let stage = Stage::new();
+    let client = connect_patiently(&stage.url()).unwrap();
+    let leases = blocking::Leases::from(set(&client, "a b c").acquire().unwrap());
+    let lose = |index: usize| {
+        stage.query::<()>(&format!("DEL {}", leases[index].name()));
+        leases[index].renew().unwrap_err();
+    };
+    lose(2);
+    let (sender, names) = mpsc::channel();
+    leases.on_lost(move |name, _| sender.send(name.to_owned()).unwrap());
+    lose(0);
+    assert_eq!([(); 2].map(|()| names.recv_timeout(HANG_LIMIT).unwrap()), ["c", "a"]);
+    drop(leases);
+    assert_eq!(names.recv_timeout(HANG_LIMIT), Err(mpsc::RecvTimeoutError::Disconnected));
+}
+
+#[tokio::test]
+async fn a_loss_ends_the_guarded_work_and_leaves_the_other_leases() {
+    let stage = Stage::new();
+    let client = fencelock::Client::connect(&stage.url()).await.unwrap();
+    let locks = client.lock_all(["a", "b", "c"].map(|name| client.lock(name).ttl(LONG_TTL)));
+    let leases = fencelock::Leases::from(locks.acquire().await.unwrap());
+    leases.release_at(0).await.unwrap();
+    assert_eq!(leases.release_at(0).await.unwrap_err().kind(), ErrorKind::NotHeld);
+    assert_eq!(leases.guard(async { leases.is_held() }).await.ok(), Some(true));
+
+    let work = async {
+        stage.query::<()>("DEL b");
+        leases[1].renew().await.unwrap_err();
+        pending::<()>().await;
+    };
+    let error = tokio::time::timeout(HANG_LIMIT, leases.guard(work)).await.unwrap().unwrap_err();
+    assert_eq!((error.kind(), error.lock()), (ErrorKind::Lost, Some("b")));
+    assert_eq!(Some(leases.lost().await), leases.loss());
+    assert!(leases[2].is_held() && leases.remaining().is_zero());
+    assert_eq!(leases.release().await.unwrap_err().lock(), Some("b"));
+    assert_eq!(stage.query::<u64>("EXISTS a b c"), 0);
+}
