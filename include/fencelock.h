@@ -347,6 +347,9 @@ typedef struct fencelock_leader_watch fencelock_leader_watch;
 /**
  * One holding of a lock, from its grant until it is released or lost. It is renewed in the
  * background.
+ *
+ * A lease can also stand for several locks: see `fencelock_options_add_lock` and
+ * `fencelock_lease_join`.
  */
 typedef struct fencelock_lease fencelock_lease;
 
@@ -374,11 +377,6 @@ typedef void (*fencelock_credentials_callback)(void *userdata, fencelock_credent
  * Called when fencelock no longer needs `userdata`.
  */
 typedef void (*fencelock_destroy_callback)(void *userdata);
-
-/**
- * Called when a lease is lost, with one of `FENCELOCK_LOSS_…`.
- */
-typedef void (*fencelock_lost_callback)(void *userdata, int32_t reason);
 
 /**
  * Called for each line of the log, with one of `FENCELOCK_LOG_…`. The message ends in NUL, and is
@@ -438,6 +436,20 @@ typedef struct {
  * Called for each log record. The record and its strings are valid only during the call.
  */
 typedef void (*fencelock_record_callback)(void *userdata, const fencelock_log_record *record);
+
+/**
+ * Called when a lease is lost, with one of `FENCELOCK_LOSS_…`.
+ */
+typedef void (*fencelock_lost_callback)(void *userdata, int32_t reason);
+
+/**
+ * Called for each lock that is lost, with one of `FENCELOCK_LOSS_…`. Its name has `name_len` bytes
+ * of UTF-8, ends in NUL, and is valid during the call.
+ */
+typedef void (*fencelock_each_lost_callback)(void *userdata,
+                                             const char *name,
+                                             size_t name_len,
+                                             int32_t reason);
 
 /**
  * A metric that fencelock records. Its texts end in NUL. Later versions may add members at the
@@ -1582,8 +1594,9 @@ int32_t fencelock_lease_slot(const fencelock_lease *lease, uint32_t *slot, fence
 /**
  * Gives the lease of the next lock that was acquired together with this one
  * (`fencelock_options_add_lock`), in the order of the calls. NULL if none is left. It is a lease
- * of its own, and has to be freed like any other. Leases that the program does not take end when
- * this one is freed. Any thread.
+ * of its own, and has to be freed like any other. This lease no longer answers for it;
+ * `fencelock_lease_join` makes a set that does. Leases that the program does not take end with
+ * this one. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1695,27 +1708,13 @@ int32_t fencelock_leave(fencelock_lease *lease, fencelock_error **error);
 int32_t fencelock_begin_release(fencelock_lease *lease, void *userdata, fencelock_error **error);
 
 /**
- * Reports the loss of this lease as an event `FENCELOCK_EVENT_LOST` with this `userdata` from
- * `fencelock_next_event`. The event comes at most once, and not after the lease was released or
- * freed. Any thread.
+ * Releases the lock without waiting for the response, as `fencelock_lease_free` does. The release
+ * is sent before the next request of this thread, and its result is not reported. For a lease that
+ * has ended, the call does nothing. The lease still has to be freed. Does not block. Any thread.
  *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_INTERNAL`.
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
-int32_t fencelock_lease_watch(fencelock_lease *lease, void *userdata, fencelock_error **error);
-
-/**
- * Calls back once if this lease is lost, with `userdata` and one of `FENCELOCK_LOSS_…`. Callbacks
- * run one at a time, on a thread of fencelock that does nothing else. They may block, and may call
- * every function that does not block. After a release, there is no callback. When
- * `fencelock_lease_free` has returned, no callback runs any more, unless `fencelock_lease_free`
- * was called from the callback itself. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_INTERNAL` if no thread can be started.
- */
-int32_t fencelock_lease_on_lost(fencelock_lease *lease,
-                                fencelock_lost_callback callback,
-                                void *userdata,
-                                fencelock_error **error);
+int32_t fencelock_release_nowait(fencelock_lease *lease, fencelock_error **error);
 
 /**
  * Stops the renewal without a release. The lock stays taken until its TTL is over. This is for
@@ -1742,11 +1741,37 @@ int32_t fencelock_lease_abandon_for(fencelock_lease *lease, uint64_t keep, fence
 /**
  * Frees a lease; NULL does nothing. A lease that was not released is released now. The release is
  * sent before the next request of this thread, and its result is not reported. If a callback of
- * this lease is running, the call waits for it. Otherwise it does not block. Any thread.
+ * this lease is running, the call waits for it. Otherwise it does not block. Freeing a set
+ * from `fencelock_lease_join` releases nothing. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
  */
 int32_t fencelock_lease_free(fencelock_lease *lease);
+
+/**
+ * Joins `count` leases, at least one, into a set. They may belong to different clients. `*set` is
+ * a lease that answers for all of them in these calls:
+ *
+ * - `fencelock_lease_check`, `fencelock_lease_is_held`, `fencelock_lease_lost_reason` and
+ *   `fencelock_lease_remaining_ms`. The set is held while each lease that the program has not
+ *   released is held. It reports its first loss, even if that lease was released since.
+ * - `fencelock_lease_watch`, `fencelock_lease_on_lost` and their forms for each loss.
+ * - `fencelock_release`, `fencelock_leave` and their other forms. They release the leases that are
+ *   left, by one request for each part of the set, and one failure stops no other release. The
+ *   result is the first loss, or else the first other error. If no lease is left, a release gives
+ *   `FENCELOCK_NOT_HELD`, and `fencelock_leave` succeeds.
+ *
+ * Other calls refuse a set. Its events come from the client of the first lease.
+ *
+ * The set only refers to its leases. Each can still be released alone, and has to be freed.
+ * Freeing the set with `fencelock_lease_free` releases nothing. Does not block. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if one of the leases is a set.
+ */
+int32_t fencelock_lease_join(fencelock_lease *const *leases,
+                             size_t count,
+                             fencelock_lease **set,
+                             fencelock_error **error);
 
 /**
  * Lists the locks that any client holds or waits for: the first `limit` by name, such as 1000.
@@ -1869,6 +1894,48 @@ int32_t fencelock_set_log_records(int32_t level,
                                   fencelock_error **error);
 
 /**
+ * Reports the loss of this lease as an event `FENCELOCK_EVENT_LOST` with this `userdata` from
+ * `fencelock_next_event`. The event comes at most once, and not after the lease was released or
+ * freed. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_INTERNAL`.
+ */
+int32_t fencelock_lease_watch(fencelock_lease *lease, void *userdata, fencelock_error **error);
+
+/**
+ * As `fencelock_lease_watch`, but a lease that stands for several locks gives an event for each
+ * one that is lost. `fencelock_error_lock` of the event's error names it. Any thread.
+ *
+ * Errors: as `fencelock_lease_watch`.
+ */
+int32_t fencelock_lease_watch_each(fencelock_lease *lease, void *userdata, fencelock_error **error);
+
+/**
+ * Calls back once if this lease is lost, with `userdata` and one of `FENCELOCK_LOSS_…`. Callbacks
+ * run one at a time, on a thread of fencelock that does nothing else. They may block, and may call
+ * every function that does not block. After a release, there is no callback. When
+ * `fencelock_lease_free` has returned, no callback runs any more, unless `fencelock_lease_free`
+ * was called from the callback itself. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_INTERNAL` if no thread can be started.
+ */
+int32_t fencelock_lease_on_lost(fencelock_lease *lease,
+                                fencelock_lost_callback callback,
+                                void *userdata,
+                                fencelock_error **error);
+
+/**
+ * As `fencelock_lease_on_lost`, but a lease that stands for several locks calls back for each one
+ * that is lost, with its name. Any thread.
+ *
+ * Errors: as `fencelock_lease_on_lost`.
+ */
+int32_t fencelock_lease_on_each_lost(fencelock_lease *lease,
+                                     fencelock_each_lost_callback callback,
+                                     void *userdata,
+                                     fencelock_error **error);
+
+/**
  * Starts (non-zero) or stops (0, the default) recording measurements for all clients of this
  * process. Starting drops measurements that were not taken. Memory is bounded, even if the program
  * never takes any. A forked child keeps recording, without its parent's measurements. Any thread.
@@ -1907,6 +1974,16 @@ int32_t fencelock_list_instruments(fencelock_instrument_callback callback,
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if `options` is NULL.
  */
 int32_t fencelock_options_new(fencelock_options **options, fencelock_error **error);
+
+/**
+ * Copies options, so that each can be changed alone; NULL gives the defaults. Free `*copy` with
+ * `fencelock_options_free`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_copy(const fencelock_options *options,
+                               fencelock_options **copy,
+                               fencelock_error **error);
 
 /**
  * Sets the option of a lock with this `name`, a NUL-terminated text such as "ttl" or "label". The
@@ -2115,11 +2192,13 @@ int32_t fencelock_options_set_adopt(fencelock_options *options,
 /**
  * Adds a lock that is acquired together with the one of the call: both or none. Further calls add
  * more, up to 10,000 locks. `other` has the options of this lock, or is NULL for the defaults; both
- * are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
- * can't deadlock, whatever the order in which they name the locks. Any thread.
+ * are copied. Two callers can't deadlock, whatever the order in which they name the locks. Any
+ * thread.
  *
- * To send the releases together, end each lease by `fencelock_lease_free`, or by
- * `fencelock_begin_release` to get its result. `fencelock_release` waits for each response.
+ * The acquire gives one lease, which carries the others until `fencelock_lease_next` takes them.
+ * It answers for those that it carries, as a set from `fencelock_lease_join` does: it reports
+ * their losses, and releases them together. It also renews, abandons and frees them. Its fencing
+ * token, slot and owner token are those of the first lock.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
  */

@@ -43,12 +43,12 @@ pub unsafe extern "C" fn fencelock_lease_detach(
 ) -> i32 {
     run_export("fencelock_lease_detach", error, || {
         let text = Out::new(text, "text")?;
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         refuse_in_callback()?;
         // `blocking::Lease::detach` would not say whether a failure has ended the lease.
         let (sender, receiver) = oneshot();
         let done = move |outcome| sender.send(outcome);
-        let _operation = lease.inner.begin_detach(to_keep(keep_ms), done)?;
+        let _operation = lease.end_alone(|lease| lease.begin_detach(to_keep(keep_ms), done))?;
         lease.set_detached();
         let outcome = receiver.recv().map_err(|_| Failure::internal("the detach was dropped"))?;
         text.set(Buffer::hand_out(outcome?)?);
@@ -73,12 +73,12 @@ pub unsafe extern "C" fn fencelock_begin_detach(
 ) -> i32 {
     run_export("fencelock_begin_detach", error, || {
         let text = Out::new(text, "text")?;
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         let (queue, buffer) = (lease.client.events.queue()?, Buffer::default());
         let (filled, userdata) = (buffer.clone(), userdata.expose_provenance());
         let call = queue.register(FENCELOCK_EVENT_DETACH, Some(lease.inner.name()), userdata, None);
         let done = call.callback(|text: String| Delivery::new(move || filled.fill(text.into())));
-        call.start(lease.inner.begin_detach(to_keep(keep_ms), done))?;
+        call.start(lease.end_alone(|lease| lease.begin_detach(to_keep(keep_ms), done)))?;
         lease.set_detached();
         text.set(handle::hand_out(buffer)?);
         Ok(())
@@ -128,7 +128,7 @@ pub unsafe extern "C" fn fencelock_adopt(
         settings.lock.adopt = Some(text.as_bytes().into());
         let args = AcquireArgs::new(client, &detached_name(text)?, settings)?;
         let taken = args.run_blocking(|interrupt| args.lock.acquire_with(None, interrupt))?;
-        lease.set(handle::hand_out(Lease::new(taken, &args.client))?);
+        lease.set(handle::hand_out(args.lease(taken))?);
         Ok(())
     })
 }

@@ -1,7 +1,7 @@
 //! The thread that runs the program's callbacks, so that engine threads never wait for its code.
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::ffi::{c_char, c_void};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,12 @@ use crate::log::Writer;
 /// Called when a lease is lost, with one of `FENCELOCK_LOSS_…`.
 pub type fencelock_lost_callback = Option<unsafe extern "C" fn(userdata: *mut c_void, reason: i32)>;
 
+/// Called for each lock that is lost, with one of `FENCELOCK_LOSS_…`. Its name has `name_len` bytes
+/// of UTF-8, ends in NUL, and is valid during the call.
+pub type fencelock_each_lost_callback = Option<
+    unsafe extern "C" fn(userdata: *mut c_void, name: *const c_char, name_len: usize, reason: i32),
+>;
+
 /// Called for each line of the log, with one of `FENCELOCK_LOG_…`. The message ends in NUL, and is
 /// valid during the call.
 pub type fencelock_log_callback =
@@ -22,9 +28,25 @@ pub type fencelock_log_callback =
 
 /// A C function, and the opaque `userdata` address that is passed to it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Callback<F = unsafe extern "C" fn(*mut c_void, i32)> {
+pub(crate) struct Callback<F = LossFunction> {
     pub(crate) function: F,
     pub(crate) userdata: usize,
+}
+
+/// The two signatures of a loss callback.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LossFunction {
+    Plain(unsafe extern "C" fn(*mut c_void, i32)),
+    WithName(unsafe extern "C" fn(*mut c_void, *const c_char, usize, i32)),
+}
+
+/// A registered loss callback.
+#[derive(Debug)]
+struct LossListener {
+    callback: Callback,
+    mask: SignalMask,
+    /// The lock and the reason of each loss for which the callback has yet to run.
+    pending: VecDeque<(Arc<str>, LossReason)>,
 }
 
 /// The callbacks that are registered in this process.
@@ -38,7 +60,7 @@ pub(crate) struct Callbacks {
 struct State {
     started: bool,
     last: u64,
-    lost: HashMap<u64, (Callback, SignalMask, Option<LossReason>)>,
+    lost: HashMap<u64, LossListener>,
     log: Option<(Callback<Writer>, SignalMask)>,
     running: Option<Running>,
 }
@@ -109,18 +131,16 @@ impl Callbacks {
         let mut state = self.state();
         state.last += 1;
         let number = state.last;
-        state.lost.insert(number, (callback, SignalMask::current(), None));
+        let mask = SignalMask::current();
+        state.lost.insert(number, LossListener { callback, mask, pending: VecDeque::new() });
         number
     }
 
-    /// Handles the end of a lease: schedules the callback after a loss, and removes it after a
-    /// release.
-    pub(crate) fn handle_lease_end(&self, number: u64, reason: Option<LossReason>) {
+    /// Schedules a call of a loss callback, unless it was unregistered.
+    pub(crate) fn schedule(&self, number: u64, lock: Arc<str>, reason: LossReason) {
         let mut state = self.state();
-        if reason.is_none() {
-            state.lost.remove(&number);
-        } else if let Some((_, _, known)) = state.lost.get_mut(&number) {
-            *known = reason;
+        if let Some(listener) = state.lost.get_mut(&number) {
+            listener.pending.push_back((lock, reason));
             drop(state);
             queue().push(Event::Lost(number));
         }
@@ -148,12 +168,24 @@ impl Callbacks {
 
     fn call_lost(&self, number: u64) {
         let mut state = self.state();
-        let Some((callback, mask, reason)) = state.lost.remove(&number) else { return };
+        let Some(listener) = state.lost.get_mut(&number) else { return };
+        let Some((lock, reason)) = listener.pending.pop_front() else { return };
+        let LossListener { callback, mask, .. } = *listener;
         state.running = Some(Running::Lost(number));
         drop(state);
+        let userdata = pointer(callback.userdata);
+        let reason = loss_code(Some(reason));
+        let name = [lock.as_bytes(), &[0]].concat();
         // SAFETY: the program registered this function with this `userdata`, and no call that frees
-        // the lease has returned.
-        mask.run(|| unsafe { (callback.function)(pointer(callback.userdata), loss_code(reason)) });
+        // the lease has returned. `name` outlives the call.
+        mask.run(|| unsafe {
+            match callback.function {
+                LossFunction::Plain(function) => function(userdata, reason),
+                LossFunction::WithName(function) => {
+                    function(userdata, name.as_ptr().cast(), lock.len(), reason);
+                }
+            }
+        });
         self.finish_callback();
     }
 

@@ -94,10 +94,13 @@ impl Failure {
         Self::new(ErrorKind::Closed, message)
     }
 
-    /// Builds the error for the loss of a lease that has since been freed.
-    pub(crate) fn lost(reason: LossReason) -> Self {
-        let message = format!("the lease was lost ({}); stop the protected work", reason.name());
-        Self { loss: Some(reason), ..Self::new(ErrorKind::Lost, message) }
+    /// Builds the error for the loss of a lease that has since been released or freed.
+    pub(crate) fn lost(lock: &str, reason: LossReason) -> Self {
+        let message = format!(
+            "lock {lock:?}: the lease was lost ({}); stop the protected work",
+            reason.name()
+        );
+        Self { loss: Some(reason), lock: Some(lock.into()), ..Self::new(ErrorKind::Lost, message) }
     }
 
     /// `lock` is `None` for an acquire of several locks, which may have waited for any of them.

@@ -3,9 +3,9 @@
 
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
-use fencelock::{LossReason, blocking};
+use fencelock::LossReason;
 use fencelock_bridge::PerProcess;
 
 use crate::boundary::{Out, run_export};
@@ -16,6 +16,7 @@ use crate::codes::{FENCELOCK_EVENT_ACQUIRE, FENCELOCK_EVENT_LOST, FENCELOCK_EVEN
 use crate::error::{Failure, fencelock_error};
 use crate::handle::{self, Kind, Registry};
 use crate::lease::{Lease, fencelock_lease};
+use crate::lease_set::Member;
 use crate::queue::Queue;
 
 /// An event for an event loop.
@@ -55,7 +56,7 @@ impl Delivery {
 
 /// The loss of a lease that the program may have freed since.
 pub(crate) struct Loss {
-    pub(crate) lease: Weak<blocking::Lease>,
+    pub(crate) member: Member,
     pub(crate) reason: LossReason,
     pub(crate) wanted: Arc<AtomicBool>,
 }
@@ -171,10 +172,12 @@ impl Payload {
 }
 
 impl Loss {
-    /// Returns the core's error while the lease still exists, and a generic one otherwise.
+    /// Returns the core's error while the lease still reports its loss, and a generic one otherwise.
     fn to_failure(&self) -> Failure {
-        let lease = self.lease.upgrade().and_then(|lease| lease.check().err());
-        lease.map_or_else(|| Failure::lost(self.reason), Failure::from)
+        let lease = self.member.lease.upgrade();
+        let error =
+            lease.and_then(|lease| lease.check().err()).filter(|error| error.loss().is_some());
+        error.map_or_else(|| Failure::lost(&self.member.name, self.reason), Failure::from)
     }
 }
 

@@ -115,7 +115,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_name(
 ) -> i32 {
     run_export("fencelock_lease_fenced_name", error, || {
         let name = Out::new(name, "name")?;
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         name.set(Buffer::hand_out(lease.inner.fenced_name(has_mark != 0)?)?);
         Ok(())
     })
@@ -131,7 +131,7 @@ pub unsafe extern "C" fn fencelock_lease_confirm(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_confirm", error, || {
-        handle::find::<Lease>(lease)?.inner.confirm();
+        Lease::find(lease)?.inner.confirm();
         Ok(())
     })
 }

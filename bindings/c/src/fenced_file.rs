@@ -55,7 +55,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_file(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_fenced_file", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         open(path, file, |path| lease.inner.fenced_file(path))
     })
 }

@@ -182,16 +182,21 @@ pub(crate) fn hand_out<T: Kind>(value: T) -> Result<*mut T::Opaque, Failure> {
     Ok(ptr::without_provenance_mut(usize::try_from(handle).unwrap_or(0)))
 }
 
+/// Whether a handle has the tag of this kind. It may have been freed.
+pub(crate) fn is_of_kind<T: Kind>(handle: *const T::Opaque) -> bool {
+    (handle.addr() as u64 ^ HANDLE_TAG) >> KIND_SHIFT == T::NUMBER
+}
+
 /// Resolves a handle, and keeps its value alive until the result is dropped.
 pub(crate) fn find<T: Kind>(handle: *const T::Opaque) -> Result<HandleRef<T>, Failure> {
     let wrong = |what: &str| Failure::invalid(format!("the handle of a {} {what}", T::NAME));
     if handle.is_null() {
         return Err(wrong("is NULL"));
     }
-    let handle = handle.addr() as u64;
-    if (handle ^ HANDLE_TAG) >> KIND_SHIFT != T::NUMBER {
+    if !is_of_kind::<T>(handle) {
         return Err(wrong("is not valid: it is of another kind, or never existed"));
     }
+    let handle = handle.addr() as u64;
     let freed = || wrong("was freed before");
     let generation = u64::from(low_half(handle >> GENERATION_SHIFT));
     let index = low_half(handle) & (MAX_SLOTS - 1);

@@ -1,20 +1,27 @@
-//! Leases: their accessors, renewal, release, and notification of a loss.
+//! Leases: their accessors, renewal and release.
 
 use std::ffi::c_void;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fencelock::{blocking, completion, fork_generation};
+use fencelock::completion::oneshot;
+use fencelock::{Error, SetEnd, blocking};
 
 use crate::boundary::{Out, run_export};
-use crate::callbacks::{Callback, callbacks, fencelock_lost_callback, refuse_in_callback};
+use crate::callbacks::refuse_in_callback;
+use crate::carried::Carried;
 use crate::client::Client;
 use crate::error::{Failure, fencelock_error, loss_code};
-use crate::handle::{self, Kind, Registry};
+use crate::handle::{self, HandleRef, Kind, Registry};
+use crate::lease_set::{Holding, Joined, Leases, Set};
+use crate::losses::Listeners;
 
 /// One holding of a lock, from its grant until it is released or lost. It is renewed in the
 /// background.
+///
+/// A lease can also stand for several locks: see `fencelock_options_add_lock` and
+/// `fencelock_lease_join`.
 #[derive(Debug)]
 pub struct fencelock_lease {
     _opaque: [u8; 0],
@@ -25,31 +32,46 @@ pub(crate) struct Lease {
     pub(crate) client: Arc<Client>,
     /// Whether the lease came from an event loop, whose connection then also sends its release.
     of_loop: bool,
-    generation: u64,
     /// Whether the lease was detached, so that the end of its scope has nothing to do.
     detached: AtomicBool,
-    /// Whether the lease's handle still exists: after it was freed, no callback may run.
-    pub(crate) wanted: Arc<AtomicBool>,
-    watches: Mutex<Vec<completion::Operation>>,
-    callbacks: Mutex<Vec<u64>>,
+    /// Set if this is the first lease of an acquire of several locks.
+    carried: Option<Box<Carried>>,
+    pub(crate) listeners: Listeners,
 }
 
 impl Lease {
-    pub(crate) fn new(inner: blocking::Lease, client: &Arc<Client>) -> Self {
+    /// `is_first_of_several` says whether the acquire has taken further locks.
+    pub(crate) fn new(
+        inner: impl Into<Arc<blocking::Lease>>,
+        client: &Arc<Client>,
+        is_first_of_several: bool,
+    ) -> Self {
         Self {
-            inner: Arc::new(inner),
+            inner: inner.into(),
             client: client.clone(),
             of_loop: false,
-            generation: fork_generation(),
             detached: AtomicBool::new(false),
-            wanted: Arc::new(AtomicBool::new(true)),
-            watches: Mutex::default(),
-            callbacks: Mutex::default(),
+            carried: is_first_of_several.then(Box::default),
+            listeners: Listeners::new(),
         }
     }
 
-    pub(crate) fn of_loop(inner: blocking::Lease, client: &Arc<Client>) -> Self {
-        Self { of_loop: true, ..Self::new(inner, client) }
+    /// Marks the lease as one that came from an event loop.
+    pub(crate) fn of_loop(self) -> Self {
+        Self { of_loop: true, ..self }
+    }
+
+    /// Resolves a handle for a call that takes no set.
+    pub(crate) fn find(handle: *const fencelock_lease) -> Result<HandleRef<Self>, Failure> {
+        if handle::is_of_kind::<Joined>(handle) {
+            return Err(Failure::invalid("this call takes no set; pass one of its leases"));
+        }
+        handle::find(handle)
+    }
+
+    /// The lock's name; `None` for the first lease of several locks.
+    pub(crate) fn sole_name(&self) -> Option<&str> {
+        self.carried.is_none().then(|| self.inner.name())
     }
 
     pub(crate) fn set_detached(&self) {
@@ -60,11 +82,88 @@ impl Lease {
         self.detached.load(Ordering::Acquire)
     }
 
-    /// Adds an item to one of this lease's lists. A forked child skips that, as the list may be
-    /// locked.
-    fn keep<T>(&self, list: &Mutex<Vec<T>>, item: T) {
-        if self.generation == fork_generation() {
-            list.lock().unwrap_or_else(PoisonError::into_inner).push(item);
+    /// The leases that this one carries. A forked child gets `None`, as their list may be locked for
+    /// ever. There, this lease is lost itself.
+    pub(crate) fn carried(&self) -> Option<&Carried> {
+        self.carried.as_deref().filter(|_| self.listeners.is_of_this_process())
+    }
+
+    /// The set of this lease and those that it carries; `None` if it carries none.
+    pub(crate) fn carried_set(&self) -> Option<Arc<Set>> {
+        self.carried()?.set(&self.inner).map(|(set, _)| set)
+    }
+
+    /// This lease, followed by those that it carries.
+    pub(crate) fn with_carried(&self) -> impl Iterator<Item = Arc<blocking::Lease>> + use<> {
+        let carried = self.carried().map(|carried| carried.to_vec(&self.inner));
+        std::iter::once(self.inner.clone()).chain(carried.into_iter().flatten())
+    }
+
+    /// Makes `fencelock_lease_next` give no more leases, as they end with this one.
+    pub(crate) fn stop_handing_out(&self) {
+        if let Some(carried) = self.carried() {
+            carried.stop_handing_out(&self.inner);
+        }
+    }
+
+    /// Checks this lease and those that it carries.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.carried().is_some_and(|carried| carried.is_last_set_held(&self.inner))
+            && self.inner.is_held()
+        {
+            return Ok(());
+        }
+        self.carried_set().map_or_else(|| self.inner.check(), |set| set.inner.check())
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        if self.carried().is_some() { self.check().is_ok() } else { self.inner.is_held() }
+    }
+
+    /// Runs a call that ends only this lease, and then releases those that it carries. The call is
+    /// not made if one of those was lost.
+    pub(crate) fn end_alone<T>(
+        &self,
+        end: impl FnOnce(&blocking::Lease) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Some(set) = self.carried_set() else { return end(&self.inner) };
+        set.inner.check()?;
+        let result = end(&self.inner);
+        if !self.inner.is_held() {
+            self.stop_handing_out();
+            set.inner.give_back(None);
+        }
+        result
+    }
+
+    /// Renews this lease and those that it carries, all at the same time.
+    fn renew(&self) -> Result<(), Failure> {
+        let Some(set) = self.carried_set() else { return Ok(self.inner.renew()?) };
+        set.inner.check()?;
+        let mut renewals = Vec::new();
+        for lease in self.with_carried() {
+            let (sender, receiver) = oneshot();
+            renewals.push((lease.begin_renew(move |outcome| sender.send(outcome))?, receiver));
+        }
+        let mut result = Ok(());
+        for (_operation, receiver) in renewals {
+            let outcome =
+                receiver.recv().map_err(|_| Failure::internal("a renewal was dropped"))?;
+            result = result.and(outcome);
+        }
+        Ok(set.inner.check().and(result)?)
+    }
+
+    /// Releases this lease and those that it carries, without waiting for a response.
+    fn give_back(&self) {
+        let uses_loop = self.of_loop && self.listeners.is_of_this_process();
+        let queue = uses_loop.then(|| self.client.events.queue().ok()).flatten();
+        let event_loop = queue.as_ref().map(|queue| queue.event_loop());
+        self.stop_handing_out();
+        match (self.carried_set(), event_loop) {
+            (Some(set), _) => set.inner.give_back(event_loop),
+            (None, Some(event_loop)) => self.inner.give_back_by(event_loop),
+            (None, None) => self.inner.give_back(),
         }
     }
 }
@@ -80,18 +179,10 @@ impl Kind for Lease {
     }
 
     fn retire(&self) {
-        self.wanted.store(false, Ordering::Release);
-        if self.generation == fork_generation() {
-            let mut numbers = self.callbacks.lock().unwrap_or_else(PoisonError::into_inner);
-            let numbers = std::mem::take(&mut *numbers);
-            for number in numbers {
-                callbacks().unregister(number);
-            }
-            if self.of_loop
-                && let Ok(queue) = self.client.events.queue()
-            {
-                queue.give_back(&self.inner);
-            }
+        self.listeners.end();
+        // For any other lease, dropping it does the same.
+        if self.of_loop || self.carried.is_some() {
+            self.give_back();
         }
     }
 }
@@ -108,7 +199,7 @@ pub unsafe extern "C" fn fencelock_lease_fence(
 ) -> i32 {
     run_export("fencelock_lease_fence", error, || {
         let fence = Out::new(fence, "fence")?;
-        fence.set(handle::find::<Lease>(lease)?.inner.fence());
+        fence.set(Lease::find(lease)?.inner.fence());
         Ok(())
     })
 }
@@ -125,7 +216,7 @@ pub unsafe extern "C" fn fencelock_lease_waited_us(
 ) -> i32 {
     run_export("fencelock_lease_waited_us", error, || {
         let waited_us = Out::new(waited_us, "waited_us")?;
-        let waited = handle::find::<Lease>(lease)?.inner.waited().as_nanos().div_ceil(1000);
+        let waited = Lease::find(lease)?.inner.waited().as_nanos().div_ceil(1000);
         waited_us.set(u64::try_from(waited).unwrap_or(u64::MAX));
         Ok(())
     })
@@ -143,7 +234,7 @@ pub unsafe extern "C" fn fencelock_lease_replicas(
 ) -> i32 {
     run_export("fencelock_lease_replicas", error, || {
         let replicas = Out::new(replicas, "replicas")?;
-        replicas.set(handle::find::<Lease>(lease)?.inner.replicas());
+        replicas.set(Lease::find(lease)?.inner.replicas());
         Ok(())
     })
 }
@@ -160,15 +251,16 @@ pub unsafe extern "C" fn fencelock_lease_slot(
 ) -> i32 {
     run_export("fencelock_lease_slot", error, || {
         let slot = Out::new(slot, "slot")?;
-        slot.set(handle::find::<Lease>(lease)?.inner.slot().into());
+        slot.set(Lease::find(lease)?.inner.slot().into());
         Ok(())
     })
 }
 
 /// Gives the lease of the next lock that was acquired together with this one
 /// (`fencelock_options_add_lock`), in the order of the calls. NULL if none is left. It is a lease
-/// of its own, and has to be freed like any other. Leases that the program does not take end when
-/// this one is freed. Any thread.
+/// of its own, and has to be freed like any other. This lease no longer answers for it;
+/// `fencelock_lease_join` makes a set that does. Leases that the program does not take end with
+/// this one. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -179,11 +271,11 @@ pub unsafe extern "C" fn fencelock_lease_next(
 ) -> i32 {
     run_export("fencelock_lease_next", error, || {
         let next = Out::new(next, "next")?;
-        let lease = handle::find::<Lease>(lease)?;
-        next.set(match lease.inner.take_other() {
+        let lease = Lease::find(lease)?;
+        next.set(match lease.carried().and_then(|carried| carried.take(&lease.inner)) {
             None => std::ptr::null_mut(),
             Some(other) => {
-                let other = Lease::new(other, &lease.client);
+                let other = Lease::new(other, &lease.client, false);
                 handle::hand_out(Lease { of_loop: lease.of_loop, ..other })?
             }
         });
@@ -203,7 +295,7 @@ pub unsafe extern "C" fn fencelock_lease_is_done(
 ) -> i32 {
     run_export("fencelock_lease_is_done", error, || {
         let done = Out::new(done, "done")?;
-        done.set(i32::from(handle::find::<Lease>(lease)?.inner.is_done()));
+        done.set(i32::from(Lease::find(lease)?.inner.is_done()));
         Ok(())
     })
 }
@@ -221,7 +313,7 @@ pub unsafe extern "C" fn fencelock_lease_mark_done(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_mark_done", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         refuse_in_callback()?;
         Ok(lease.inner.mark_done_with(None)?)
     })
@@ -240,7 +332,7 @@ pub unsafe extern "C" fn fencelock_lease_is_held(
 ) -> i32 {
     run_export("fencelock_lease_is_held", error, || {
         let held = Out::new(held, "held")?;
-        held.set(i32::from(handle::find::<Lease>(lease)?.inner.is_held()));
+        held.set(i32::from(Holding::find(lease)?.is_held()));
         Ok(())
     })
 }
@@ -257,8 +349,11 @@ pub unsafe extern "C" fn fencelock_lease_remaining_ms(
 ) -> i32 {
     run_export("fencelock_lease_remaining_ms", error, || {
         let remaining_ms = Out::new(remaining_ms, "remaining_ms")?;
-        let remaining = handle::find::<Lease>(lease)?.inner.remaining().as_millis();
-        remaining_ms.set(u64::try_from(remaining).unwrap_or(u64::MAX));
+        let remaining = match Holding::find(lease)?.leases() {
+            Leases::One(lease) => lease.inner.remaining(),
+            Leases::Set(set) => set.inner.remaining(),
+        };
+        remaining_ms.set(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
         Ok(())
     })
 }
@@ -275,7 +370,7 @@ pub unsafe extern "C" fn fencelock_lease_lost_reason(
 ) -> i32 {
     run_export("fencelock_lease_lost_reason", error, || {
         let reason = Out::new(reason, "reason")?;
-        reason.set(loss_code(handle::find::<Lease>(lease)?.inner.loss()));
+        reason.set(loss_code(Holding::find(lease)?.loss()));
         Ok(())
     })
 }
@@ -289,9 +384,7 @@ pub unsafe extern "C" fn fencelock_lease_check(
     lease: *const fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    run_export("fencelock_lease_check", error, || {
-        Ok(handle::find::<Lease>(lease)?.inner.check()?)
-    })
+    run_export("fencelock_lease_check", error, || Ok(Holding::find(lease)?.check()?))
 }
 
 /// Renews the lease now, for its full TTL. Blocks for the response timeout at most (5 s by
@@ -306,9 +399,9 @@ pub unsafe extern "C" fn fencelock_lease_renew(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_renew", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         refuse_in_callback()?;
-        Ok(lease.inner.renew()?)
+        lease.renew()
     })
 }
 
@@ -326,9 +419,12 @@ pub unsafe extern "C" fn fencelock_release(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_release", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let holding = Holding::find(lease)?;
         refuse_in_callback()?;
-        Ok(lease.inner.release()?)
+        Ok(match holding.leases_to_release() {
+            Leases::One(lease) => lease.inner.release(),
+            Leases::Set(set) => set.inner.release_with(SetEnd::Release, None),
+        }?)
     })
 }
 
@@ -345,9 +441,13 @@ pub unsafe extern "C" fn fencelock_leave(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_leave", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let holding = Holding::find(lease)?;
         refuse_in_callback()?;
-        if lease.is_detached() { Ok(()) } else { Ok(lease.inner.leave()?) }
+        Ok(match holding.leases_to_release() {
+            Leases::One(lease) if lease.is_detached() => Ok(()),
+            Leases::One(lease) => lease.inner.leave(),
+            Leases::Set(set) => set.inner.release_with(SetEnd::Leave, None),
+        }?)
     })
 }
 
@@ -364,59 +464,31 @@ pub unsafe extern "C" fn fencelock_begin_release(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_begin_release", error, || {
-        let lease = handle::find::<Lease>(lease)?;
-        lease.client.events.queue()?.release(&lease.inner, userdata.expose_provenance())
-    })
-}
-
-/// Reports the loss of this lease as an event `FENCELOCK_EVENT_LOST` with this `userdata` from
-/// `fencelock_next_event`. The event comes at most once, and not after the lease was released or
-/// freed. Any thread.
-///
-/// Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_INTERNAL`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn fencelock_lease_watch(
-    lease: *mut fencelock_lease,
-    userdata: *mut c_void,
-    error: *mut *mut fencelock_error,
-) -> i32 {
-    run_export("fencelock_lease_watch", error, || {
-        let lease = handle::find::<Lease>(lease)?;
-        let watch = lease.client.events.queue()?.watch(&lease, userdata.expose_provenance());
-        lease.keep(&lease.watches, watch);
-        Ok(())
-    })
-}
-
-/// Calls back once if this lease is lost, with `userdata` and one of `FENCELOCK_LOSS_…`. Callbacks
-/// run one at a time, on a thread of fencelock that does nothing else. They may block, and may call
-/// every function that does not block. After a release, there is no callback. When
-/// `fencelock_lease_free` has returned, no callback runs any more, unless `fencelock_lease_free`
-/// was called from the callback itself. Any thread.
-///
-/// Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_INTERNAL` if no thread can be started.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn fencelock_lease_on_lost(
-    lease: *mut fencelock_lease,
-    callback: fencelock_lost_callback,
-    userdata: *mut c_void,
-    error: *mut *mut fencelock_error,
-) -> i32 {
-    run_export("fencelock_lease_on_lost", error, || {
-        let function = callback.ok_or_else(|| Failure::invalid("callback is NULL"))?;
-        let lease = handle::find::<Lease>(lease)?;
-        let callbacks = callbacks();
-        callbacks.start()?;
-        let number =
-            callbacks.register(Callback { function, userdata: userdata.expose_provenance() });
-        lease.keep(&lease.callbacks, number);
-        if !lease.wanted.load(Ordering::Acquire) {
-            // Another thread freed the lease meanwhile, and may have missed this callback.
-            callbacks.unregister(number);
+        let holding = Holding::find(lease)?;
+        let queue = holding.client().events.queue()?;
+        let userdata = userdata.expose_provenance();
+        match holding.leases_to_release() {
+            Leases::One(lease) => queue.release(&lease.inner, userdata),
+            Leases::Set(set) => queue.release_set(&set.inner, userdata),
         }
-        let watch =
-            lease.inner.begin_watch(move |reason| callbacks.handle_lease_end(number, reason));
-        lease.keep(&lease.watches, watch);
+    })
+}
+
+/// Releases the lock without waiting for the response, as `fencelock_lease_free` does. The release
+/// is sent before the next request of this thread, and its result is not reported. For a lease that
+/// has ended, the call does nothing. The lease still has to be freed. Does not block. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_release_nowait(
+    lease: *mut fencelock_lease,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_release_nowait", error, || {
+        match Holding::find(lease)? {
+            Holding::Lease(lease) => lease.give_back(),
+            Holding::Joined(joined) => joined.set.inner.give_back(None),
+        }
         Ok(())
     })
 }
@@ -432,7 +504,9 @@ pub unsafe extern "C" fn fencelock_lease_abandon(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_abandon", error, || {
-        handle::find::<Lease>(lease)?.inner.abandon();
+        let lease = Lease::find(lease)?;
+        lease.stop_handing_out();
+        lease.with_carried().for_each(|each| each.abandon());
         Ok(())
     })
 }
@@ -453,18 +527,24 @@ pub unsafe extern "C" fn fencelock_lease_abandon_for(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_abandon_for", error, || {
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         refuse_in_callback()?;
-        Ok(lease.inner.abandon_for(Duration::from_millis(keep))?)
+        Ok(lease.end_alone(|lease| lease.abandon_for(Duration::from_millis(keep)))?)
     })
 }
 
 /// Frees a lease; NULL does nothing. A lease that was not released is released now. The release is
 /// sent before the next request of this thread, and its result is not reported. If a callback of
-/// this lease is running, the call waits for it. Otherwise it does not block. Any thread.
+/// this lease is running, the call waits for it. Otherwise it does not block. Freeing a set
+/// from `fencelock_lease_join` releases nothing. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_free(lease: *mut fencelock_lease) -> i32 {
-    run_export("fencelock_lease_free", std::ptr::null_mut(), || handle::free::<Lease>(lease))
+    run_export("fencelock_lease_free", std::ptr::null_mut(), || {
+        if handle::is_of_kind::<Joined>(lease) {
+            return handle::free::<Joined>(lease);
+        }
+        handle::free::<Lease>(lease)
+    })
 }

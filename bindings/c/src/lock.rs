@@ -42,6 +42,11 @@ impl AcquireArgs {
         Ok(Self { client, lock, settings })
     }
 
+    /// Wraps the lease that this acquire was granted.
+    pub(crate) fn lease(&self, granted: blocking::Lease) -> Lease {
+        Lease::new(granted, &self.client, self.lock.sole_name().is_none())
+    }
+
     /// Runs a blocking acquire, which the cancel token of the options can interrupt.
     pub(crate) fn run_blocking<T>(
         &self,
@@ -90,7 +95,7 @@ pub unsafe extern "C" fn fencelock_acquire(
         let args = AcquireArgs::read(client, name, name_len, options)?;
         let timeout = to_timeout(timeout_ms);
         let taken = args.run_blocking(|interrupt| args.lock.acquire_with(timeout, interrupt))?;
-        lease.set(handle::hand_out(Lease::new(taken, &args.client))?);
+        lease.set(handle::hand_out(args.lease(taken))?);
         Ok(())
     })
 }
@@ -116,7 +121,7 @@ pub unsafe extern "C" fn fencelock_try_acquire(
         let taken = args.run_blocking(|interrupt| args.lock.try_acquire_with(within, interrupt))?;
         lease.set(match taken {
             None => std::ptr::null_mut(),
-            Some(taken) => handle::hand_out(Lease::new(taken, &args.client))?,
+            Some(taken) => handle::hand_out(args.lease(taken))?,
         });
         Ok(())
     })

@@ -103,6 +103,23 @@ pub unsafe extern "C" fn fencelock_options_new(
     })
 }
 
+/// Copies options, so that each can be changed alone; NULL gives the defaults. Free `*copy` with
+/// `fencelock_options_free`. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_copy(
+    options: *const fencelock_options,
+    copy: *mut *mut fencelock_options,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_options_copy", error, || {
+        let copy = Out::new(copy, "copy")?;
+        copy.set(handle::hand_out(ArcSwap::from_pointee(Settings::of(options)?))?);
+        Ok(())
+    })
+}
+
 /// Sets the option of a lock with this `name`, a NUL-terminated text such as "ttl" or "label". The
 /// reference lists the options. If `text` is NULL, the value is `number`: a time in ms, a count, or
 /// 0 or 1. Otherwise it is the `text_len` bytes of `text`, which are copied. The range is checked
@@ -447,11 +464,13 @@ pub unsafe extern "C" fn fencelock_options_set_adopt(
 
 /// Adds a lock that is acquired together with the one of the call: both or none. Further calls add
 /// more, up to 10,000 locks. `other` has the options of this lock, or is NULL for the defaults; both
-/// are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
-/// can't deadlock, whatever the order in which they name the locks. Any thread.
+/// are copied. Two callers can't deadlock, whatever the order in which they name the locks. Any
+/// thread.
 ///
-/// To send the releases together, end each lease by `fencelock_lease_free`, or by
-/// `fencelock_begin_release` to get its result. `fencelock_release` waits for each response.
+/// The acquire gives one lease, which carries the others until `fencelock_lease_next` takes them.
+/// It answers for those that it carries, as a set from `fencelock_lease_join` does: it reports
+/// their losses, and releases them together. It also renews, abandons and frees them. Its fencing
+/// token, slot and owner token are those of the first lock.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
 #[unsafe(no_mangle)]

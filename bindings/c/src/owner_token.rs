@@ -34,7 +34,7 @@ pub unsafe extern "C" fn fencelock_lease_owner_token(
 ) -> i32 {
     run_export("fencelock_lease_owner_token", error, || {
         let token = Out::new(token, "token")?;
-        let secret = handle::find::<Lease>(lease)?.inner.owner_token();
+        let secret = Lease::find(lease)?.inner.owner_token();
         if secret.len() > 31 || !secret.is_ascii() || secret.contains('\0') {
             return Err(Failure::invalid("the chosen token does not fit; use your own copy of it"));
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use fencelock::{Error, blocking, completion};
+use fencelock::{Error, EventLoop, LeaseSet, SetEnd, blocking, completion};
 use fencelock_bridge::{Completions, Sender};
 
 use crate::cancel::Cancel;
@@ -178,7 +178,7 @@ impl Queue {
 
     fn resume(&self, lease: &Lease, userdata: usize, cancel: Option<Arc<Cancel>>) {
         let is_cancelled = cancel.as_ref().is_some_and(|cancel| cancel.is_fired());
-        let (begun, done) = self.begin(&lease.client, Some(lease.inner.name()), userdata, cancel);
+        let (begun, done) = self.begin(&lease.client, lease.sole_name(), userdata, cancel);
         // The offer must not be claimed: a claim with a chosen token can't always be undone.
         if is_cancelled {
             lease.inner.give_back();
@@ -249,10 +249,11 @@ impl Queue {
     {
         let begun = self.register(FENCELOCK_EVENT_ACQUIRE, lock, userdata, cancel);
         let (told, client) = (begun.clone(), client.clone());
+        let is_several = lock.is_none();
         let done = move |outcome: Result<blocking::Lease, Error>| {
             // The lease is made here, so that a lease that comes too late is dropped, and so
             // released.
-            let lease = outcome.map(|lease| Lease::of_loop(lease, &client));
+            let lease = outcome.map(|lease| Lease::new(lease, &client, is_several).of_loop());
             told.decide(Payload::Acquired(lease.map_err(Failure::from)));
         };
         (begun, done)
@@ -299,7 +300,7 @@ impl Queue {
         let operation = match started {
             Ok(completion::Started::Begun(operation)) => operation,
             Ok(completion::Started::Done(lease)) => {
-                return Ok(Started::Done(Lease::new(lease, client)));
+                return Ok(Started::Done(args.lease(lease)));
             }
             Err(error) => {
                 begun.inspect(|begun| begun.drop_operation());
@@ -356,20 +357,36 @@ impl Queue {
         Ok(lease.begin_release(self.completions.event_loop(), None, done)?)
     }
 
-    /// As [`release`](Self::release), without an event.
-    pub(crate) fn give_back(&self, lease: &blocking::Lease) {
-        lease.give_back_by(self.completions.event_loop());
+    /// As [`release`](Self::release), for a set.
+    pub(crate) fn release_set(&self, set: &LeaseSet, userdata: usize) -> Result<(), Failure> {
+        if self.end_set(set, SetEnd::Release, false, userdata)? {
+            self.released(userdata)(Ok(()));
+        }
+        Ok(())
     }
 
-    pub(crate) fn watch(&self, lease: &Lease, userdata: usize) -> completion::Operation {
-        let (sender, wanted) = (self.sender.clone(), lease.wanted.clone());
-        let known = Arc::downgrade(&lease.inner);
-        lease.inner.begin_watch(move |reason| {
-            if let Some(reason) = reason {
-                let what = Payload::Lost(Loss { lease: known, reason, wanted });
-                sender.send(QueuedEvent { userdata, what, cancel: None });
-            }
-        })
+    /// Begins the release of a set, and never blocks. Returns false if an event will report the
+    /// outcome. A caller that may not block makes its acquires on this queue's connection.
+    pub(crate) fn end_set(
+        &self,
+        set: &LeaseSet,
+        end: SetEnd,
+        may_block: bool,
+        userdata: usize,
+    ) -> Result<bool, Failure> {
+        let event_loop = (!may_block).then(|| self.event_loop());
+        let outcome = set.begin_release(event_loop, end, None, self.released(userdata));
+        Ok(outcome.transpose()?.is_some())
+    }
+
+    pub(crate) fn event_loop(&self) -> &EventLoop {
+        self.completions.event_loop()
+    }
+
+    /// Returns a function that reports a loss as an event with this `userdata`.
+    pub(crate) fn loss_sender(&self, userdata: usize) -> impl Fn(Loss) + Send + Sync + use<> {
+        let sender = self.sender.clone();
+        move |loss| sender.send(QueuedEvent { userdata, what: Payload::Lost(loss), cancel: None })
     }
 }
 

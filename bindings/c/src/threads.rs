@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use std::{io, ptr};
 
+use fencelock::SetEnd;
 use fencelock::completion::IfTaken;
 
 use crate::boundary::{Out, run_export};
@@ -18,6 +19,7 @@ use crate::error::{Failure, fencelock_error};
 use crate::events::QueuedEvent;
 use crate::handle;
 use crate::lease::{Lease, fencelock_lease};
+use crate::lease_set::{Holding, Leases};
 use crate::lock::{AcquireArgs, to_timeout};
 use crate::options::fencelock_options;
 use crate::queue::{Queue, Started};
@@ -219,7 +221,7 @@ pub unsafe extern "C" fn fencelock_accept_or_resume(
 ) -> i32 {
     run_export("fencelock_accept_or_resume", error, || {
         let cancel = Out::new(cancel, "cancel")?;
-        let lease = handle::find::<Lease>(lease)?;
+        let lease = Lease::find(lease)?;
         cancel.set(if lease.inner.accept() {
             ptr::null_mut()
         } else {
@@ -245,7 +247,7 @@ pub unsafe extern "C" fn fencelock_release_or_begin(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_release_or_begin", error, || {
-        end(Queue::release_or_begin, lease, may_block, userdata, done)
+        end(SetEnd::Release, lease, may_block, userdata, done)
     })
 }
 
@@ -263,23 +265,31 @@ pub unsafe extern "C" fn fencelock_leave_or_begin(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_leave_or_begin", error, || {
-        end(Queue::leave_or_begin, lease, may_block, userdata, done)
+        end(SetEnd::Leave, lease, may_block, userdata, done)
     })
 }
 
 /// The shared body of `fencelock_release_or_begin` and `fencelock_leave_or_begin`.
 fn end(
-    how: fn(&Queue, &Lease, bool, usize) -> Result<bool, Failure>,
+    how: SetEnd,
     lease: *mut fencelock_lease,
     may_block: i32,
     userdata: *mut c_void,
     done: *mut i32,
 ) -> Result<(), Failure> {
     let done = Out::new(done, "done")?;
-    let lease = handle::find::<Lease>(lease)?;
+    let holding = Holding::find(lease)?;
     refuse_in_callback()?;
-    let queue = lease.client.events.queue()?;
-    let is_done = how(&queue, &lease, may_block != 0, userdata.expose_provenance())?;
+    let queue = holding.client().events.queue()?;
+    let may_block = may_block != 0;
+    let userdata = userdata.expose_provenance();
+    let is_done = match holding.leases_to_release() {
+        Leases::Set(set) => queue.end_set(&set.inner, how, may_block, userdata),
+        Leases::One(lease) if how == SetEnd::Leave => {
+            queue.leave_or_begin(lease, may_block, userdata)
+        }
+        Leases::One(lease) => queue.release_or_begin(lease, may_block, userdata),
+    }?;
     done.set(i32::from(is_done));
     Ok(())
 }

@@ -64,6 +64,9 @@ static const char DETACHED[] = "fl1-0000000000000000000000.1..78.fbca42dc";
 static void *handles[KINDS];
 
 static void on_lost(void *userdata, int32_t reason) { (void)userdata, (void)reason; }
+static void on_each_lost(void *userdata, const char *name, size_t length, int32_t reason) {
+  (void)userdata, (void)name, (void)length, (void)reason;
+}
 static void on_request(void *userdata, fencelock_credentials *request) {
   (void)userdata, (void)request;
 }
@@ -117,6 +120,10 @@ CALL(lease_fence, handle, &out.wide, where)
 CALL(lease_waited_us, handle, &out.wide, where)
 CALL(lease_replicas, handle, &out.count, where)
 CALL(lease_slot, handle, &out.count, where)
+CALL(lease_join, (fencelock_lease *[]){handle}, 1, &out.lease, where)
+CALL(lease_watch_each, handle, NULL, where)
+CALL(lease_on_each_lost, handle, on_each_lost, NULL, where)
+CALL(release_nowait, handle, where)
 CALL(lease_next, handle, &out.lease, where)
 CALL(lease_is_done, handle, &out.number, where)
 CALL(lease_mark_done, handle, where)
@@ -157,6 +164,7 @@ CALL(options_set_expiry_ms, handle, 1000, where)
 CALL(options_set_token, handle, "x", 1, where)
 CALL(options_set_outage_ms, handle, 1000, where)
 CALL(options_set_replaces, handle, "x", 1, where)
+CALL(options_copy, handle, &out.options, where)
 CALL(options_add_lock, handle, NULL, "x", 1, NULL, where)
 CALL(options_set_every_ms, handle, 1000, where)
 CALL(options_set_once, handle, "x", 1, 0, where)
@@ -280,6 +288,10 @@ static const struct export EXPORTS[] = {
     EXPORT(lease_waited_us, LEASE, 0),
     EXPORT(lease_replicas, LEASE, 0),
     EXPORT(lease_slot, LEASE, 0),
+    EXPORT(lease_join, LEASE, 0),
+    EXPORT(lease_watch_each, LEASE, 0),
+    EXPORT(lease_on_each_lost, LEASE, 0),
+    EXPORT(release_nowait, LEASE, 0),
     EXPORT(lease_next, LEASE, 0),
     EXPORT(lease_is_done, LEASE, 0),
     EXPORT(lease_mark_done, LEASE, 0),
@@ -320,6 +332,7 @@ static const struct export EXPORTS[] = {
     EXPORT(options_set_token, OPTIONS, 0),
     EXPORT(options_set_outage_ms, OPTIONS, 0),
     EXPORT(options_set_replaces, OPTIONS, 0),
+    EXPORT(options_copy, OPTIONS, 1),
     EXPORT(options_add_lock, OPTIONS, 0),
     EXPORT(options_set_every_ms, OPTIONS, 0),
     EXPORT(options_set_once, OPTIONS, 0),

@@ -63,6 +63,11 @@ macro_rules! test_each_program {
         }
 
         #[test]
+        fn one_lease_answers_for_several_locks() {
+            program("sets", &[]);
+        }
+
+        #[test]
         fn measurements_and_log_fields_reach_callbacks() {
             program("measurements", &[]);
         }
