@@ -194,6 +194,17 @@ template <class Call> bool coded(std::error_code &code, Call call) {
   return status == FENCELOCK_OK;
 }
 
+// Runs a call that throws. After an error, sets `code` and returns an empty result.
+template <class Call> auto caught(std::error_code &code, Call call) -> decltype(call()) {
+  code.clear();
+  try {
+    return call();
+  } catch (const error &thrown) {
+    code = thrown.code();
+    return {};
+  }
+}
+
 inline std::uint64_t ms(std::optional<std::chrono::milliseconds> time) {
   if (!time)
     return FENCELOCK_FOREVER;
@@ -538,6 +549,69 @@ private:
   detail::owned<fencelock_lease, fencelock_lease_free> handle_;
 };
 
+/// The leases of several locks as one, in the order of the locks; made by Client::acquire_all. It
+/// is move-only, and its destructor releases the leases that are left, also those that were moved
+/// out. Each lease has its own fencing token, and can be released or lost alone. After a move, or
+/// if made by default, the set is empty: is_held() is false, and calls fail.
+class Leases {
+public:
+  Leases() = default;
+  /// Joins at least one lease into a set. The leases may belong to different clients.
+  explicit Leases(std::vector<Lease> leases) : leases_(std::move(leases)) {
+    std::vector<fencelock_lease *> handles;
+    for (const Lease &lease : leases_)
+      handles.push_back(lease.handle());
+    all_ = Lease(detail::made<fencelock_lease>([&](auto set, auto error) {
+      return fencelock_lease_join(handles.data(), handles.size(), set, error);
+    }));
+  }
+  Leases(Leases &&) noexcept = default;
+  Leases &operator=(Leases &&other) noexcept {
+    Leases replaced(std::move(other));
+    std::swap(leases_, replaced.leases_);
+    std::swap(all_, replaced.all_);
+    return *this;
+  }
+  ~Leases() { fencelock_release_nowait(handle(), nullptr); }
+
+  explicit operator bool() const noexcept { return is_held(); }
+
+  std::size_t size() const noexcept { return leases_.size(); }
+  Lease &operator[](std::size_t index) noexcept { return leases_[index]; }
+  const Lease &operator[](std::size_t index) const noexcept { return leases_[index]; }
+  std::vector<Lease>::iterator begin() noexcept { return leases_.begin(); }
+  std::vector<Lease>::iterator end() noexcept { return leases_.end(); }
+  std::vector<Lease>::const_iterator begin() const noexcept { return leases_.begin(); }
+  std::vector<Lease>::const_iterator end() const noexcept { return leases_.end(); }
+
+  /// Whether no lease was lost, and at least one is not released yet.
+  bool is_held() const noexcept { return all_.is_held(); }
+  /// The time until the first lease ends if none is renewed.
+  std::chrono::milliseconds remaining() const noexcept { return all_.remaining(); }
+  /// The reason for the set's first loss; none if no lease was lost.
+  fencelock::loss lost_reason() const noexcept { return all_.lost_reason(); }
+
+  /// Throws the set's first loss, even if that lease was released since; error::lock names it.
+  /// Throws errc::not_held if all leases were released.
+  void check() const { all_.check(); }
+  bool check(std::error_code &code) const noexcept { return all_.check(code); }
+  /// Releases the leases that are left, together. One failure stops no other release. Throws the
+  /// first loss, or else the first other error.
+  void release() { all_.release(); }
+  bool release(std::error_code &code) noexcept { return all_.release(code); }
+  /// As release(), but doesn't wait for the locks that have Options::confirm_release off, and
+  /// succeeds if no lease is left. Unlike the destructor, it reports a loss.
+  void leave() { all_.leave(); }
+  bool leave(std::error_code &code) noexcept { return all_.leave(code); }
+
+  /// The set's handle, for calls such as fencelock_lease_on_each_lost.
+  fencelock_lease *handle() const noexcept { return all_.handle(); }
+
+private:
+  std::vector<Lease> leases_;
+  Lease all_;
+};
+
 /// Returns the name of the lock whose lease a text of Lease::detach stands for.
 inline std::string detached_name(std::string_view text) {
   return detail::take_bytes(detail::made<fencelock_buffer>([&](auto name, auto error) {
@@ -770,6 +844,45 @@ public:
     return attempt(name, options.handle(), code);
   }
 
+  /// Acquires 1 to 10,000 different locks, all or none. Callers can't deadlock, in whatever order
+  /// they name the locks. The options are for every lock, and the timeout for all together.
+  Leases acquire_all(const std::vector<std::string> &names,
+                     std::optional<std::chrono::milliseconds> timeout = {}) {
+    return acquire_all(names, Options(), timeout);
+  }
+  Leases acquire_all(const std::vector<std::string> &names, const Options &options,
+                     std::optional<std::chrono::milliseconds> timeout = {}) {
+    const auto all = combine(names, options);
+    return collect_leases(take(names.front(), timeout, all.get()));
+  }
+  Leases acquire_all(const std::vector<std::string> &names,
+                     std::optional<std::chrono::milliseconds> timeout, std::error_code &code) {
+    return acquire_all(names, Options(), timeout, code);
+  }
+  Leases acquire_all(const std::vector<std::string> &names, const Options &options,
+                     std::optional<std::chrono::milliseconds> timeout, std::error_code &code) {
+    return detail::caught(code, [&] { return acquire_all(names, options, timeout); });
+  }
+
+  /// Acquires all locks if they are free at this moment; otherwise returns nothing.
+  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names) {
+    return try_acquire_all(names, Options());
+  }
+  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
+                                        const Options &options) {
+    const auto all = combine(names, options);
+    std::optional<Lease> first = attempt(names.front(), all.get());
+    return first ? std::optional(collect_leases(std::move(*first))) : std::nullopt;
+  }
+  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
+                                        std::error_code &code) {
+    return try_acquire_all(names, Options(), code);
+  }
+  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
+                                        const Options &options, std::error_code &code) {
+    return detail::caught(code, [&] { return try_acquire_all(names, options); });
+  }
+
   /// Calls `job(lease)` if it is this host's turn, and returns whether it has. Call this on each
   /// host at its start and then once in each period: the job runs that often, and runs never
   /// overlap. If the job throws, or its host dies, the next caller runs it. An outage throws.
@@ -857,6 +970,33 @@ private:
                                  &lease, nullptr);
       });
     return Lease(lease);
+  }
+
+  // Returns the options of the first lock, with the other locks added.
+  detail::owned<fencelock_options, fencelock_options_free>
+  combine(const std::vector<std::string> &names, const Options &each) {
+    if (names.empty())
+      throw error(FENCELOCK_INVALID_ARGUMENT, "the list of locks is empty; give at least one name");
+    detail::owned<fencelock_options, fencelock_options_free> all(detail::made<fencelock_options>(
+        [&](auto copy, auto error) { return fencelock_options_copy(each.handle(), copy, error); }));
+    for (auto name = names.begin() + 1; name != names.end(); ++name)
+      detail::throwing([&](auto error) {
+        return fencelock_options_add_lock(all.get(), handle(), name->data(), name->size(),
+                                          each.handle(), error);
+      });
+    return all;
+  }
+
+  // Returns the set of a first lease and of those that it carries.
+  static Leases collect_leases(Lease first) {
+    const auto take_next = [carrier = first.handle()](auto next, auto error) {
+      return fencelock_lease_next(carrier, next, error);
+    };
+    std::vector<Lease> leases;
+    for (Lease next = std::move(first); next.handle();
+         next = Lease(detail::made<fencelock_lease>(take_next)))
+      leases.push_back(std::move(next));
+    return Leases(std::move(leases));
   }
 
   Lease take_over(std::string_view text, const fencelock_options *options) {

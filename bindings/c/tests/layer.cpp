@@ -14,6 +14,7 @@ static_assert(!std::is_copy_constructible_v<fencelock::Lease>);
 static_assert(!std::is_copy_constructible_v<fencelock::Client>);
 static_assert(std::is_nothrow_move_constructible_v<fencelock::Lease>);
 static_assert(std::is_nothrow_move_assignable_v<fencelock::Client>);
+static_assert(std::is_nothrow_move_assignable_v<fencelock::Leases>);
 
 template <class Call> static fencelock::error thrown(Call call) {
   try {
@@ -41,6 +42,36 @@ static void a_scope_releases(fencelock::Client &client) {
   CHECK(thrown([&] { again.release(); }).code() == errc::not_held);
   again = client.acquire("a");
   CHECK(again.is_held());
+}
+
+static void several_locks_are_one_set(fencelock::Client &client) {
+  const std::vector<std::string> names = {"s1", "s2", "s3"};
+  auto options = std::move(fencelock::Options().ttl(5min));
+  std::error_code code;
+  {
+    auto leases = client.acquire_all(names, options, HANG_LIMIT);
+    CHECK(leases && leases.size() == 3 && leases.remaining() > 1min);
+    for (const fencelock::Lease &lease : leases)
+      CHECK(lease.fence() > 0 && lease.remaining() > 1min);
+    CHECK(!client.try_acquire_all({"s0", "s2"}, code) && !code);
+    CHECK(!client.acquire_all({"s0", "s2"}, 0ms, code) && code == errc::acquire_timeout);
+    leases[0].release();
+    CHECK(leases.check(code));
+    // The options still stand for one lock, and an assignment releases the old set.
+    leases = client.acquire_all({"s1"}, options, HANG_LIMIT);
+    CHECK(leases.size() == 1 && client.acquire("s3", HANG_LIMIT));
+  }
+  auto leases = client.acquire_all(names, options, HANG_LIMIT);
+  int32_t was_held = 0;
+  OK(fencelock_force_release(client.handle(), "s2", 2, &was_held, &error));
+  CHECK(!leases[1].renew(code));
+  CHECK(!leases && leases[0] && leases.lost_reason() != fencelock::loss::none);
+  CHECK(thrown([&] { leases.check(); }).lock() == "s2");
+  CHECK(thrown([&] { leases.leave(); }).lock() == "s2");
+  client.acquire_all(names, HANG_LIMIT).release();
+  CHECK(thrown([&] { (void)client.acquire_all({}); }).code() == errc::invalid_argument);
+  CHECK(!client.try_acquire_all({"s1", "s1"}, code) && code == errc::invalid_argument);
+  CHECK(!fencelock::Leases().release(code) && code == errc::invalid_argument);
 }
 
 static void errors_are_exceptions_or_codes(fencelock::Client &client) {
@@ -184,6 +215,7 @@ int main() {
   held_for_ever = for_ever.acquire("e");
   auto client = fencelock::Client::connect();
   a_scope_releases(client);
+  several_locks_are_one_set(client);
   errors_are_exceptions_or_codes(client);
   a_timeout_names_the_holder(client);
   a_token_cancels(client);
