@@ -34,6 +34,7 @@ mod recipes;
 mod scopes;
 mod secrets;
 mod servers;
+mod sets;
 mod sharing;
 mod threads;
 mod time;
@@ -65,6 +66,7 @@ fn main() -> ExitCode {
         bad_input::ALL,
         foreign::ALL,
         recipes::ALL,
+        sets::ALL,
         periodic::ALL,
         &sharing,
         &lingering,

@@ -75,7 +75,7 @@ fn both_locks_or_none(stage: &Stage) {
 
 /// Waits until exactly `taken` locks of a set of `size` are taken.
 #[track_caller]
-fn await_taken(stage: &Stage, stem: &str, size: usize, taken: usize) {
+pub(crate) fn await_taken(stage: &Stage, stem: &str, size: usize, taken: usize) {
     let names: Vec<_> = (0..size).map(|at| format!("{stem}{at}")).collect();
     let command: Vec<_> = ["EXISTS"].into_iter().chain(names.iter().map(String::as_str)).collect();
     eventually(&format!("{taken} of {size} locks are taken"), || {

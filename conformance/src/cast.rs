@@ -31,6 +31,7 @@ pub const fn languages(
                 "apart",
                 "cancel",
                 "drop",
+                "each_loss",
                 "exact_cancel",
                 "fork",
                 "read_files",

@@ -356,8 +356,19 @@ impl Driver {
 
     /// Waits for an event of this kind on this lease.
     pub fn await_event(&self, event: &str, lease: &str, limit: Duration) -> Option<Fields> {
-        let is_match =
-            |(e, fields): &&(String, Fields)| e == event && fields.get("lease") == Some(lease);
+        self.await_event_with(event, &[("lease", lease)], limit)
+    }
+
+    /// Waits for an event of this kind whose fields have these values.
+    pub fn await_event_with(
+        &self,
+        event: &str,
+        wanted: &[(&str, &str)],
+        limit: Duration,
+    ) -> Option<Fields> {
+        let is_match = |(kind, fields): &&(String, Fields)| {
+            kind == event && wanted.iter().all(|&(key, value)| fields.get(key) == Some(value))
+        };
         let found =
             |state: &mut InboxState| state.events.iter().find(is_match).map(|(_, f)| f.clone());
         self.inbox.find(limit, found)

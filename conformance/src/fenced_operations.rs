@@ -9,7 +9,7 @@ use fencelock::fenced::{Fenced, RunError};
 use crate::line::{DriverError, Fields, Response};
 use crate::support::{lock_mutex, to_driver_error};
 
-/// Handles `fenced`. `of_lease` is set if the request names a lease.
+/// Handles `fenced`. `of_lease` is set if the request names a lease or a set.
 ///
 /// # Errors
 ///

@@ -40,6 +40,7 @@ mod scenario;
 #[cfg(unix)]
 mod selection;
 #[cfg(unix)]
+pub mod set_scope;
 pub mod stage;
 #[cfg(unix)]
 pub mod stall;

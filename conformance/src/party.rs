@@ -16,6 +16,7 @@ use crate::driver::Driver;
 use crate::history::{Claim, History, HoldMode};
 use crate::lease::Lease;
 use crate::line::{DriverError, Fields, Response};
+use crate::set_scope::SetScope;
 use crate::stage::eventually;
 use crate::support::boot_nanos;
 
@@ -98,6 +99,15 @@ impl Party {
             fields: Fields::default().with("client", &self.client).with("name", lock),
             has_default_ttl: false,
         }
+    }
+
+    /// Opens the language's scope over these locks, and waits until its body runs.
+    pub fn set_scope(&self, locks: &[impl std::borrow::Borrow<str>]) -> SetScope {
+        let id = next_id();
+        let fields = Fields::default().with("client", &self.client).with("set", &id);
+        let fields = fields.with("names", locks.join(",")).with("ttl", MINUTES);
+        let request = self.driver.send("set_scope", &fields);
+        SetScope { party: self.clone(), id, request }.await_start()
     }
 
     /// Begins to follow an election. Returns the fields that name the watch in `changed`.

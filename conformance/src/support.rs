@@ -63,6 +63,33 @@ pub fn send_lost(lease: &str, reason: LossReason) {
     send_message(&Message::Event("lost".to_owned(), fields));
 }
 
+/// Emits the `set_lost` event: a set has got its notice of this lock's loss.
+pub fn send_set_lost(set: &str, lock: &str, reason: LossReason) {
+    let fields = Fields::default().with("set", set).with("lock", lock);
+    send_message(&Message::Event("set_lost".to_owned(), fields.with("reason", reason.name())));
+}
+
+/// Converts the end of a set's scope into a response. As with `?`, the body's error comes first.
+///
+/// # Errors
+///
+/// Returns `usage` if the body has failed, or else the error of the release.
+pub fn set_scope_response(is_body_done: bool, left: Result<(), Error>) -> Response {
+    if !is_body_done {
+        return Err(DriverError::usage("failed"));
+    }
+    left.map(|()| Fields::default()).map_err(|error| {
+        let DriverError { kind, fields } = to_driver_error(&error);
+        DriverError { kind, fields: fields.with("cause", 0) }
+    })
+}
+
+/// Splits the id of a set's lease, such as `l3.1`, into the set's id and the lease's index.
+pub fn set_member(fields: &Fields) -> Option<(&str, usize)> {
+    let (set, index) = fields.get("lease")?.split_once('.')?;
+    Some((set, index.parse().ok()?))
+}
+
 /// Emits the `working` event: a `once` job has started with this fencing token.
 pub fn send_working(lease: &str, fence: u64) {
     let fields = Fields::default().with("lease", lease).with("fence", fence);
@@ -287,6 +314,9 @@ pub fn to_driver_error(error: &Error) -> DriverError {
         .with("message", error)
         .with("retryable", u8::from(error.is_retryable()))
         .with("ambiguous", u8::from(error.is_ambiguous()));
+    if let Some(lock) = error.lock() {
+        fields = fields.with("lock", lock);
+    }
     if let Some(reason) = error.loss() {
         fields = fields.with("loss", reason.name());
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fencelock::{Client, LeaderWatch, Lease, Lock};
+use fencelock::{Client, DEFAULT_TTL, LeaderWatch, Lease, Leases, Lock, Locks};
 use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
 use fencelock_conformance::support::{self, AcquireArgs, JobError, boot_nanos, to_driver_error};
@@ -20,11 +20,12 @@ use tokio::task::LocalSet;
 struct Driver {
     clients: RefCell<HashMap<String, Client>>,
     leases: RefCell<HashMap<String, Rc<Lease>>>,
+    sets: RefCell<HashMap<String, Rc<Leases>>>,
     watches: RefCell<HashMap<String, LeaderWatch>>,
     files: Files,
     /// The cancel signal of each running request, by request id.
     cancelled: RefCell<HashMap<u64, Arc<Notify>>>,
-    /// The running `once` jobs, by lease id. Sending `true` finishes a job, and `false` fails it.
+    /// The running `once` jobs and bodies of scopes, by id. Sending `true` finishes a job, and `false` fails it.
     jobs: RefCell<HashMap<String, oneshot::Sender<bool>>>,
 }
 
@@ -81,6 +82,9 @@ impl Driver {
     async fn execute(&self, request: &Request) -> Response {
         let fields = &request.fields;
         let ok = Ok(Fields::default());
+        if let Some((set, index)) = support::set_member(fields) {
+            return on_member(&request.op, &*self.set(set)?, index).await;
+        }
         match request.op.as_str() {
             "hello" => Ok(Fields::default()
                 .with("name", "rust-async")
@@ -141,6 +145,10 @@ impl Driver {
                 self.watches.borrow_mut().insert(id, watch);
                 Ok(support::leader_fields(leader))
             }
+            "fenced" if fields.get("set").is_some() => fenced_operations::run(
+                Some(self.set(&required_text(fields, "set")?)?.fenced()),
+                fields,
+            ),
             op @ ("fenced" | "open_file" | "read_file" | "replace_file") => {
                 let lease = fields.get("lease").map(|_| self.lease(fields)).transpose()?;
                 if op == "fenced" {
@@ -153,6 +161,16 @@ impl Driver {
                 )
             }
             "set_section" => self.set_section(fields).await,
+            "set_scope" => self.set_scope(fields).await,
+            "check_set" => {
+                let set = self.set(&required_text(fields, "set")?)?;
+                set.check().map_err(|e| to_driver_error(&e)).and(ok)
+            }
+            "release_set" => {
+                let set = self.take_set(&required_text(fields, "set")?);
+                let set = set.ok_or_else(|| DriverError::usage("no such set, or it is in use"))?;
+                set.release().await.map_err(|e| to_driver_error(&e)).and(ok)
+            }
             "together" => self.together(fields).await,
             "once" => self.once(fields).await,
             "finish" => {
@@ -274,8 +292,50 @@ impl Driver {
             locks.push(self.lock(&args)?);
         }
         let all = self.client(&args.client)?.lock_all(locks);
-        drop(all.acquire().await.map_err(|e| to_driver_error(&e))?);
-        Ok(Fields::default())
+        let leases = Leases::from(all.acquire().await.map_err(|e| to_driver_error(&e))?);
+        leases.release().await.map(|()| Fields::default()).map_err(|e| to_driver_error(&e))
+    }
+
+    fn set(&self, id: &str) -> Result<Rc<Leases>, DriverError> {
+        self.sets.borrow().get(id).cloned().ok_or_else(|| DriverError::usage("no such set"))
+    }
+
+    /// Removes a set from the map, for the calls that consume it.
+    fn take_set(&self, id: &str) -> Option<Leases> {
+        self.sets.borrow_mut().remove(id).and_then(Rc::into_inner)
+    }
+
+    /// The locks that `set_scope` names.
+    fn set_locks(&self, fields: &Fields) -> Result<Locks, DriverError> {
+        let client = self.client(&required_text(fields, "client")?)?;
+        let ttl = fields.millis("ttl").map_err(DriverError::usage)?.unwrap_or(DEFAULT_TTL);
+        let names = required_text(fields, "names")?;
+        Ok(client.lock_all(names.split(',').map(|name| client.lock(name).ttl(ttl))))
+    }
+
+    async fn set_scope(&self, fields: &Fields) -> Response {
+        let id = required_text(fields, "set")?;
+        let leases = self.set_locks(fields)?.acquire().await.map_err(|e| to_driver_error(&e))?;
+        let set = Leases::from(leases);
+        let (lost, fence) = (set.lost(), set[0].fence());
+        let (end, mut ended) = oneshot::channel();
+        self.jobs.borrow_mut().insert(id.clone(), end);
+        self.sets.borrow_mut().insert(id.clone(), Rc::new(set));
+        support::send_working(&id, fence);
+        let ending = tokio::select! {
+            ending = &mut ended => ending,
+            reason = lost => {
+                let error = self.set(&id)?.check().err();
+                let lock = error.as_ref().and_then(fencelock::Error::lock);
+                support::send_set_lost(&id, lock.unwrap_or_default(), reason);
+                ended.await
+            }
+        };
+        let left = match self.take_set(&id) {
+            Some(set) => set.leave().await,
+            None => Ok(()),
+        };
+        support::set_scope_response(ending == Ok(true), left)
     }
 
     async fn once(&self, fields: &Fields) -> Response {
@@ -326,6 +386,22 @@ async fn acquire(lock: &Lock, timeout: Option<Duration>) -> Result<Lease, Driver
         acquire = acquire.timeout(time);
     }
     acquire.await.map_err(|e| to_driver_error(&e))
+}
+
+/// Handles `held`, `check` and `release` for one lease of a set.
+async fn on_member(op: &str, set: &Leases, index: usize) -> Response {
+    let at = boot_nanos();
+    let lease = &set[index];
+    let result = match op {
+        "held" => {
+            let fields = support::lease_fields(at, lease.fence(), lease.remaining());
+            return Ok(fields.with("held", u8::from(lease.is_held())));
+        }
+        "check" => lease.check(),
+        "release" => set.release_at(index).await,
+        op => return Err(DriverError::usage(format!("no operation {op} for a set's lease"))),
+    };
+    result.map(|()| Fields::default().with("at", at)).map_err(|e| to_driver_error(&e))
 }
 
 fn required_text(fields: &Fields, key: &str) -> Result<String, DriverError> {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 
-use fencelock::blocking::{Client, LeaderWatch, Lease, Lock};
+use fencelock::DEFAULT_TTL;
+use fencelock::blocking::{Client, LeaderWatch, Lease, Leases, Lock, Locks};
 use fencelock_conformance::fenced_operations::{self, Files};
 use fencelock_conformance::line::{DriverError, Fields, Message, Request, Response};
 use fencelock_conformance::support::{
@@ -18,11 +19,12 @@ use fencelock_conformance::{build_election, build_lock};
 struct Driver {
     clients: Mutex<HashMap<String, Client>>,
     leases: Mutex<HashMap<String, Arc<Lease>>>,
+    sets: Mutex<HashMap<String, Arc<Leases>>>,
     watches: Mutex<HashMap<String, LeaderWatch>>,
     files: Files,
     /// The cancel flag of each running request, by request id.
     cancelled: Mutex<HashMap<u64, Arc<AtomicBool>>>,
-    /// The running `once` jobs, by lease id. Sending `true` finishes a job, and `false` fails it.
+    /// The running `once` jobs and bodies of scopes, by id. Sending `true` finishes a job, and `false` fails it.
     jobs: Mutex<HashMap<String, mpsc::Sender<bool>>>,
 }
 
@@ -57,10 +59,15 @@ impl Driver {
     fn execute(&self, request: &Request, cancelled: &AtomicBool) -> Response {
         let fields = &request.fields;
         let ok = Ok(Fields::default());
+        if let Some((set, index)) = support::set_member(fields) {
+            return on_member(&request.op, &self.set(set)?[index]);
+        }
         match request.op.as_str() {
             "hello" => Ok(Fields::default().with("name", "rust-blocking").with(
                 "can",
-                format!("apart,cancel,drop,exact_cancel,{CAN_FORK}read_files,release_twice"),
+                format!(
+                    "apart,cancel,drop,each_loss,exact_cancel,{CAN_FORK}read_files,release_twice"
+                ),
             )),
             "connect" => {
                 let url = fields.text("url").map_err(DriverError::usage)?;
@@ -121,6 +128,10 @@ impl Driver {
                 lock_mutex(&self.watches).insert(id, watch);
                 Ok(support::leader_fields(leader))
             }
+            "fenced" if fields.get("set").is_some() => fenced_operations::run(
+                Some(self.set(&required_text(fields, "set")?)?.fenced()),
+                fields,
+            ),
             op @ ("fenced" | "open_file" | "read_file" | "replace_file") => {
                 let lease = fields.get("lease").map(|_| self.lease(fields)).transpose()?;
                 if op == "fenced" {
@@ -133,6 +144,12 @@ impl Driver {
                 )
             }
             "set_section" => self.set_section(fields),
+            "set_scope" => self.set_scope(fields),
+            op @ ("check_set" | "release_set") => {
+                let set = self.set(&required_text(fields, "set")?)?;
+                let result = if op == "check_set" { set.check() } else { set.release() };
+                result.map_err(|e| to_driver_error(&e)).and(ok)
+            }
             "together" => self.together(fields),
             "once" => self.once(fields),
             "finish" => {
@@ -248,8 +265,35 @@ impl Driver {
             locks.push(self.lock(&args)?);
         }
         let all = self.client(&args.client)?.lock_all(locks);
-        drop(all.acquire().map_err(|e| to_driver_error(&e))?);
-        Ok(Fields::default())
+        let released = all.acquire().and_then(|leases| Leases::from(leases).release());
+        released.map(|()| Fields::default()).map_err(|e| to_driver_error(&e))
+    }
+
+    fn set(&self, id: &str) -> Result<Arc<Leases>, DriverError> {
+        lock_mutex(&self.sets).get(id).cloned().ok_or_else(|| DriverError::usage("no such set"))
+    }
+
+    /// The locks that `set_scope` names.
+    fn set_locks(&self, fields: &Fields) -> Result<Locks, DriverError> {
+        let client = self.client(&required_text(fields, "client")?)?;
+        let ttl = fields.millis("ttl").map_err(DriverError::usage)?.unwrap_or(DEFAULT_TTL);
+        let names = required_text(fields, "names")?;
+        Ok(client.lock_all(names.split(',').map(|name| client.lock(name).ttl(ttl))))
+    }
+
+    fn set_scope(&self, fields: &Fields) -> Response {
+        let id = required_text(fields, "set")?;
+        let leases = self.set_locks(fields)?.acquire().map_err(|e| to_driver_error(&e))?;
+        let set = Arc::new(Leases::from(leases));
+        let set_id = id.clone();
+        set.on_lost(move |lock, reason| support::send_set_lost(&set_id, lock, reason));
+        let (end, ended) = mpsc::channel();
+        lock_mutex(&self.jobs).insert(id.clone(), end);
+        lock_mutex(&self.sets).insert(id.clone(), set.clone());
+        support::send_working(&id, set[0].fence());
+        let is_body_done = ended.recv() == Ok(true);
+        lock_mutex(&self.sets).remove(&id);
+        support::set_scope_response(is_body_done, set.leave())
     }
 
     fn once(&self, fields: &Fields) -> Response {
@@ -293,6 +337,21 @@ impl Driver {
         }
         Ok(Fields::default().with("spans", spans.join(",")))
     }
+}
+
+/// Handles `held`, `check` and `release` for one lease of a set.
+fn on_member(op: &str, lease: &Lease) -> Response {
+    let at = boot_nanos();
+    let result = match op {
+        "held" => {
+            let fields = support::lease_fields(at, lease.fence(), lease.remaining());
+            return Ok(fields.with("held", u8::from(lease.is_held())));
+        }
+        "check" => lease.check(),
+        "release" => lease.release(),
+        op => return Err(DriverError::usage(format!("no operation {op} for a set's lease"))),
+    };
+    result.map(|()| Fields::default().with("at", at)).map_err(|e| to_driver_error(&e))
 }
 
 fn required_text(fields: &Fields, key: &str) -> Result<String, DriverError> {
