@@ -17,6 +17,7 @@ import test_recipes
 import test_reentrant
 import test_schedulers
 import test_services
+import test_several_locks
 from pages import ROOT, all_examples, marked
 from programs import PYTHON, run
 
@@ -32,6 +33,7 @@ MODULES = [
     test_reentrant,
     test_schedulers,
     test_services,
+    test_several_locks,
 ]
 # Examples that this suite only compares with their files.
 COMPARED_ONLY = {
