@@ -654,6 +654,9 @@ public:
 
   /// Commands run while this lease holds. Calls fail once the lease is destroyed.
   explicit Fenced(const Lease &lease) : lease_(lease.handle()) {}
+  /// Commands run while all of these leases hold: at most 500, on one server and in one slot, and
+  /// without a mark. Calls fail once the set is destroyed.
+  explicit Fenced(const Leases &leases) : lease_(leases.handle()) {}
   /// For a process that was only told the lock's name, with its prefix, and the fencing token.
   Fenced(std::string name, std::uint64_t fence) : name_(std::move(name)), fence_(fence) {}
 
@@ -685,7 +688,8 @@ public:
   }
 
   /// Interprets the first element of the reply. If that is negative, `failure` is the text at the
-  /// index -status. Throws errc::lost if no command has run, and errc::backend if one has failed.
+  /// index -status. If it is 0, `failure` is the text at the index 1, which a set's reply has.
+  /// Throws errc::lost if no command has run, and errc::backend if one has failed.
   void check_status(std::int64_t status, std::string_view failure = {}) const {
     detail::throwing([&](auto error) {
       return fencelock_fenced_check(lease_, name_.data(), name_.size(), status, failure.data(),

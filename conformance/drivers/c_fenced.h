@@ -61,7 +61,8 @@ static int32_t fenced(const struct request *request, const fencelock_lease *leas
   } else {
     const char *name = value(request, "name");
     long long result = strtoll(reply.values[0].bytes, NULL, 10);
-    struct text failure = result < 0 ? reply.values[-result] : (struct text){0};
+    size_t at = result < 0 ? (size_t)-result : 1;
+    struct text failure = result <= 0 && at < reply.count ? reply.values[at] : (struct text){0};
     status = fencelock_fenced_check(lease, name, strlen(name), result, failure.bytes,
                                     failure.length, error);
     append(out, "ok replies=");

@@ -25,8 +25,9 @@ static int run(redisContext *redis, fencelock_lease *lease, fencelock_command co
   fencelock_script_call_free(call);
   int has_run = reply && reply->type == REDIS_REPLY_ARRAY;
   if (has_run) {
-    long long status = reply->element[0]->integer; // the commands' replies follow
-    redisReply *failed = reply->element[status < 0 ? -status : 0];
+    long long status = reply->element[0]->integer;             // the commands' replies follow
+    long long names_lock = status == 0 && reply->elements > 1; // only for a set
+    redisReply *failed = reply->element[status < 0 ? -status : names_lock];
     has_run = !fencelock_fenced_check(lease, NULL, 0, status, failed->str, failed->len, error);
   }
   freeReplyObject(reply);

@@ -1,21 +1,23 @@
 //! The parts of a fenced write to Redis, which the program's own Redis client sends.
 
-use std::borrow::Cow;
 use std::ffi::c_char;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use fencelock::fenced::{self, ScriptCall};
+use fencelock::{Error, ErrorKind};
 
 use crate::boundary::{Out, data, name_text, run_export, run_value_export};
 use crate::buffer::{Buffer, fencelock_buffer};
 use crate::error::{Failure, fencelock_error};
-use crate::handle::{self, HandleRef};
 use crate::lease::{Lease, fencelock_lease};
+use crate::lease_set::Holding;
+use crate::log::warn_of_misuse;
 
-/// What a fenced call runs under: a lease, or a lock's name with its prefix and a fencing token.
+/// What a fenced call runs under: a lease or a set, or a lock's name with its prefix and a fencing token.
 pub(crate) enum Authority<'a> {
-    Lease(HandleRef<Lease>),
+    Holding(Holding),
     Fence(&'a str, u64),
 }
 
@@ -25,9 +27,9 @@ impl Authority<'_> {
         (name, name_len): (*const c_char, usize),
         fence: u64,
     ) -> Result<Self, Failure> {
-        match handle::find_or_none::<Lease>(lease)? {
+        match (!lease.is_null()).then(|| Holding::find(lease)).transpose()? {
             None => Ok(Self::Fence(name_text(name, name_len, "name")?, fence)),
-            Some(lease) if name_len == 0 && fence == 0 => Ok(Self::Lease(lease)),
+            Some(lease) if name_len == 0 && fence == 0 => Ok(Self::Holding(lease)),
             Some(_) => Err(Failure::invalid("pass a lease, or a name and a fence, but not both")),
         }
     }
@@ -40,14 +42,48 @@ impl Authority<'_> {
     ) -> Result<ScriptCall, Failure> {
         let has_mark = !mark.is_null() || mark_len != 0;
         let mark = has_mark.then(|| data(mark, mark_len, "mark")).transpose()?;
-        let (name, fence) = match self {
-            Self::Lease(lease) => {
-                (Cow::Owned(lease.inner.fenced_name(has_mark)?), lease.inner.fence())
-            }
-            Self::Fence(name, fence) => (Cow::Borrowed(*name), *fence),
-        };
-        Ok(fenced::script_call(&name, fence, mark, commands)?)
+        Ok(match self {
+            Self::Holding(Holding::Lease(lease)) => call_under(lease, mark, commands),
+            Self::Holding(Holding::Joined(joined)) => joined.set.inner.fenced_call(mark, commands),
+            Self::Fence(name, fence) => fenced::script_call(name, *fence, mark, commands),
+        }?)
     }
+}
+
+/// Builds the call for a lease and those that it carries. Where one script can't check them all, it
+/// checks only the first lock, as programs that pass a first lease rely on getting a call.
+fn call_under(
+    lease: &Lease,
+    mark: Option<&[u8]>,
+    commands: &[Vec<&[u8]>],
+) -> Result<ScriptCall, Error> {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    let refusal = match lease.carried_set().map(|set| set.inner.fenced_call(mark, commands)) {
+        Some(Err(error)) if error.kind() == ErrorKind::Unsupported => Some(error),
+        Some(result) => return result,
+        None => None,
+    };
+    let name = lease.inner.fenced_name(mark.is_some())?;
+    if let Some(refusal) = refusal
+        && !HAS_WARNED.swap(true, Ordering::Relaxed)
+    {
+        warn_of_misuse(&format!(
+            "a fenced write checks only {name:?}, the first of the lease's locks: {refusal}"
+        ));
+    }
+    fenced::script_call(&name, lease.inner.fence(), mark, commands)
+}
+
+/// Interprets the reply to a call from [`call_under`].
+fn check_status_under(lease: &Lease, status: i64, failure: &str) -> Result<(), Error> {
+    let Some(set) = (status == 0).then(|| lease.carried_set()).flatten() else {
+        return lease.inner.fenced().check_status(status, failure);
+    };
+    // Without the refused lock's key, any of the leases may have ended.
+    if failure.is_empty() {
+        lease.with_carried().for_each(|each| each.confirm());
+    }
+    set.inner.fenced_status(status, failure)
 }
 
 /// Returns a copy of a constant text with a NUL at its end, which lasts as long as the process.
@@ -75,9 +111,10 @@ pub extern "C" fn fencelock_fenced_sha1() -> *const c_char {
 }
 
 /// Interprets the script's reply, which is an array: a status, and then each command's reply. For a
-/// negative status, `failure` is the text at the index `-status`; otherwise it may be empty. `lease`
-/// or `name` are those of `fencelock_fenced_call`. A positive status is always a success. Does not
-/// block. Any thread.
+/// negative status, `failure` is the text at the index `-status`. For the status 0, it is the text
+/// at the index 1, if the reply has one: that tells which lock of a set was refused. Otherwise it
+/// may be empty. `lease` or `name` are those of `fencelock_fenced_call`. A positive status is always
+/// a success. Does not block. Any thread.
 ///
 /// Errors: `FENCELOCK_LOST` if the token was refused, and no command has run. The client then asks
 /// the server whether the lease has ended. `FENCELOCK_BACKEND` if a command has failed; the others
@@ -95,7 +132,12 @@ pub unsafe extern "C" fn fencelock_fenced_check(
     run_export("fencelock_fenced_check", error, || {
         let failure = String::from_utf8_lossy(data(failure, failure_len, "failure")?);
         Ok(match Authority::read(lease, (name, name_len), 0)? {
-            Authority::Lease(lease) => lease.inner.fenced().check_status(status, &failure),
+            Authority::Holding(Holding::Lease(lease)) => {
+                check_status_under(&lease, status, &failure)
+            }
+            Authority::Holding(Holding::Joined(joined)) => {
+                joined.set.inner.fenced_status(status, &failure)
+            }
             Authority::Fence(name, _) => fenced::check_status(name, status, &failure),
         }?)
     })
@@ -116,6 +158,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_name(
     run_export("fencelock_lease_fenced_name", error, || {
         let name = Out::new(name, "name")?;
         let lease = Lease::find(lease)?;
+        lease.check()?;
         name.set(Buffer::hand_out(lease.inner.fenced_name(has_mark != 0)?)?);
         Ok(())
     })
@@ -131,7 +174,7 @@ pub unsafe extern "C" fn fencelock_lease_confirm(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     run_export("fencelock_lease_confirm", error, || {
-        Lease::find(lease)?.inner.confirm();
+        Lease::find(lease)?.with_carried().for_each(|each| each.confirm());
         Ok(())
     })
 }

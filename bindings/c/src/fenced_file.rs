@@ -56,6 +56,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_file(
 ) -> i32 {
     run_export("fencelock_lease_fenced_file", error, || {
         let lease = Lease::find(lease)?;
+        lease.check()?;
         open(path, file, |path| lease.inner.fenced_file(path))
     })
 }

@@ -145,6 +145,7 @@ impl Holding {
 ///   left, by one request for each part of the set, and one failure stops no other release. The
 ///   result is the first loss, or else the first other error. If no lease is left, a release gives
 ///   `FENCELOCK_NOT_HELD`, and `fencelock_leave` succeeds.
+/// - `fencelock_fenced_call`, its packed form, and `fencelock_fenced_check`.
 ///
 /// Other calls refuse a set. Its events come from the client of the first lease.
 ///

@@ -222,6 +222,43 @@ static void a_set_only_refers_to_its_leases(void) {
   free_all(NULL, leases);
 }
 
+// Whether a fenced call under this lease has the word among its keys and arguments.
+static int call_has_word(const fencelock_lease *lease, const char *mark, const char *word) {
+  const char *const words[] = {"PING"};
+  const fencelock_command ping = {1, words, NULL};
+  fencelock_script_call *call = NULL;
+  fencelock_command sent;
+  int has = 0;
+  OK(fencelock_fenced_call(lease, NULL, 0, 0, mark, mark ? strlen(mark) : 0, &ping, 1, &call,
+                           &error));
+  OK(fencelock_script_call_command(call, 0, &sent, &error));
+  for (size_t i = 0; i < sent.count; i++)
+    has |= sent.lengths[i] == strlen(word) && memcmp(sent.words[i], word, strlen(word)) == 0;
+  CHECK(fencelock_script_call_free(call) == FENCELOCK_OK);
+  return has;
+}
+
+static void a_fenced_call_checks_every_lock(void) {
+  fencelock_lease *first = acquire_all(client), *set = NULL;
+  fencelock_script_call *call = NULL;
+  OK(fencelock_lease_join(&first, 1, &set, &error));
+  CHECK(call_has_word(first, NULL, "plum") && call_has_word(set, NULL, "plum"));
+  // A mark can't stand for a set, but a first lease still gets its call.
+  CHECK(call_has_word(first, "mark", "mark"));
+  EXPECT(FENCELOCK_UNSUPPORTED,
+         fencelock_fenced_call(set, NULL, 0, 0, "mark", 4, NULL, 0, &call, &error));
+  LOST("pear", fencelock_fenced_check(set, NULL, 0, 0, "pear", 4, &error));
+  LOST("pear", fencelock_fenced_check(first, NULL, 0, 0, "pear", 4, &error));
+  // A program that passes no text for the status 0 still learns of the loss.
+  OK(fencelock_lease_watch(first, first, &error));
+  force("plum");
+  EXPECT(FENCELOCK_LOST, fencelock_fenced_check(first, NULL, 0, 0, NULL, 0, &error));
+  is_loss_of(await_event(FENCELOCK_EVENT_LOST, first).error, "plum");
+  LOST("plum", fencelock_fenced_call(first, NULL, 0, 0, "mark", 4, NULL, 0, &call, &error));
+  CHECK(!fencelock_lease_free(set) && !fencelock_lease_free(first));
+  await_all_free();
+}
+
 int main(void) {
   fencelock_client *second = connected();
   client = connected();
@@ -237,6 +274,7 @@ int main(void) {
   a_first_lease_does_not_answer_for_a_taken_one();
   a_detach_releases_the_carried_leases();
   a_set_only_refers_to_its_leases();
+  a_fenced_call_checks_every_lock();
   CHECK(!fencelock_client_free(client) && !fencelock_client_free(second));
   CHECK(fencelock_client_free(rival) == FENCELOCK_OK);
   return 0;

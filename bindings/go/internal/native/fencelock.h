@@ -1146,9 +1146,10 @@ const char *fencelock_fenced_sha1(void);
 
 /**
  * Interprets the script's reply, which is an array: a status, and then each command's reply. For a
- * negative status, `failure` is the text at the index `-status`; otherwise it may be empty. `lease`
- * or `name` are those of `fencelock_fenced_call`. A positive status is always a success. Does not
- * block. Any thread.
+ * negative status, `failure` is the text at the index `-status`. For the status 0, it is the text
+ * at the index 1, if the reply has one: that tells which lock of a set was refused. Otherwise it
+ * may be empty. `lease` or `name` are those of `fencelock_fenced_call`. A positive status is always
+ * a success. Does not block. Any thread.
  *
  * Errors: `FENCELOCK_LOST` if the token was refused, and no command has run. The client then asks
  * the server whether the lease has ended. `FENCELOCK_BACKEND` if a command has failed; the others
@@ -1760,6 +1761,7 @@ int32_t fencelock_lease_free(fencelock_lease *lease);
  *   left, by one request for each part of the set, and one failure stops no other release. The
  *   result is the first loss, or else the first other error. If no lease is left, a release gives
  *   `FENCELOCK_NOT_HELD`, and `fencelock_leave` succeeds.
+ * - `fencelock_fenced_call`, its packed form, and `fencelock_fenced_check`.
  *
  * Other calls refuse a set. Its events come from the client of the first lease.
  *
@@ -2350,6 +2352,11 @@ int32_t fencelock_fenced_call_packed(const fencelock_lease *lease,
  * including its prefix and the fencing token. If `mark` is NULL, the commands run while the lease
  * holds, and the data must be on the lock's server. Otherwise `mark` is a key in any Redis, and they
  * run if no greater token has used it. Does not block. Any thread.
+ *
+ * With a set from `fencelock_lease_join`, the commands run while all of its leases hold. That needs
+ * at most 500 locks, on one server and in one slot, and no mark: otherwise the call fails with
+ * `FENCELOCK_UNSUPPORTED`. A lease that carries others is checked in the same way where that is
+ * possible. Otherwise the script checks only its first lock, and the first such call logs a warning.
  *
  * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
  * lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,
