@@ -127,13 +127,17 @@ pub enum Seen {
     SetBegun,
     /// A try of several locks that got none.
     SetRefused,
+    /// A request that released several locks.
+    SetReleased,
+    /// A request that changed the expiries of several locks.
+    SetExtended,
     /// A path that was run to quiescence, and left nothing behind.
     Drained,
 }
 
 impl Seen {
     /// All observations.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 31] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -162,6 +166,8 @@ impl Seen {
         Self::SetGranted,
         Self::SetBegun,
         Self::SetRefused,
+        Self::SetReleased,
+        Self::SetExtended,
         Self::Drained,
     ];
 }

@@ -86,12 +86,13 @@ impl World {
             "cancel" => true,
             "acquire" | "acquire_fixed" | "poll" => !matches!(reply, Reply::Error(_)),
             "release" => !matches!(reply, Reply::Int(0)),
-            "expire" => !before.is_free() && held != holders,
+            "expire" | "expire_set" | "release_set" => !before.is_free() && held != holders,
             _ => false,
         };
-        let knows_sharers =
-            !matches!(call.name, "acquire" | "acquire_fixed" | "release" | "expire")
-                || call.token(0).is_some_and(|token| token.mode() != Mode::Exclusive);
+        let knows_sharers = !matches!(
+            call.name,
+            "acquire" | "acquire_fixed" | "release" | "release_set" | "expire" | "expire_set"
+        ) || call.token(0).is_some_and(|token| token.mode() != Mode::Exclusive);
         if walks && (knows_sharers || self.server.is_free()) {
             let may_enter = |token: &Token| self.server.has_room_for(token, true);
             let first = self.server.queue().into_iter().find(|entry| entry.lives);
@@ -383,7 +384,7 @@ fn reported_holders(call: &ScriptCall, reply: &Reply) -> Vec<Token> {
         }
         ("acquire", held) if says_held(held) => token(0).into_iter().collect(),
         ("acquire_set", _) => {
-            call.claims().take(granted_count(reply)).map(|(_, token)| token).collect()
+            call.claims().take(granted_count(call, reply)).map(|(_, token)| token).collect()
         }
         ("extend", Reply::List(parts)) => {
             let renewed = parts.iter().enumerate().filter(|(_, part)| **part == Reply::Int(1));

@@ -1,4 +1,4 @@
-//! Acquires of several locks. A set has the model's lock between two *companions*, so that lock can
+//! Requests about several locks. A set has the model's lock between two *companions*, so that lock can
 //! be a request's first or a follower. The other rules watch only the model's lock.
 
 use std::time::Duration;
@@ -21,13 +21,14 @@ impl ScriptCall {
             "acquire_set" => self.keys.len() / 4,
             name => usize::from(name.starts_with("acquire")),
         };
-        (0..count).filter_map(|at| Some((&self.keys[4 * at][..], self.token(4 * at)?)))
+        (0..count).filter_map(|at| Some((&self.keys[at][..], self.token(at)?)))
     }
 }
 
-/// How many locks a reply to a set grants.
-pub(crate) fn granted_count(reply: &Reply) -> usize {
+/// How many locks the reply to a set's acquire grants.
+pub(crate) fn granted_count(call: &ScriptCall, reply: &Reply) -> usize {
     match reply {
+        Reply::List(parts) if parts[0] == Reply::Text(b"quick".to_vec()) => call.claims().count(),
         Reply::List(parts) if parts[0] == Reply::Text(b"set".to_vec()) => parts.len() / 2,
         _ => 0,
     }
@@ -53,12 +54,15 @@ impl World {
     ) {
         let companions = call.claims().filter(|(lock, _)| *lock != L);
         self.ledger.companions.extend(companions.map(|(_, token)| token));
-        if call.name != "acquire_set" {
-            return;
+        match call.name {
+            "acquire_set" => {}
+            "expire_set" => return self.check_set_extension(before, call, ctx),
+            "release_set" => return ctx.observe(Seen::SetReleased),
+            _ => return,
         }
         let size = call.claims().count();
-        let waits = call.args[4 * size].contains(&b' ');
-        let granted = granted_count(reply);
+        let waits = call.args[size].contains(&b' ');
+        let granted = granted_count(call, reply);
         let is_new = |(lock, token): (&[u8], Token)| {
             self.server.holder_of(lock) == Some(token) && before.holder_of(lock) != Some(token)
         };
@@ -71,6 +75,22 @@ impl World {
             3 => ctx.observe(Seen::SetGranted),
             1.. if granted < size => ctx.observe(Seen::SetBegun),
             _ => {}
+        }
+    }
+
+    /// Checks that a request changes the expiry of no lock unless each has the caller's value.
+    fn check_set_extension(&self, before: &Server, call: &ScriptCall, ctx: &mut RunContext) {
+        let locks = &call.keys[..call.keys.len() / 4];
+        let is_held = |(at, lock): (usize, &Vec<u8>)| {
+            before.keyspace().get(lock).as_deref() == Some(&call.args[4 + 3 * at][..])
+        };
+        let has_changed = |lock: &Vec<u8>| before.expiry_of(lock) != self.server.expiry_of(lock);
+        if call.args[0] != b"set" || !locks.iter().any(has_changed) {
+            return;
+        }
+        ctx.observe(Seen::SetExtended);
+        if !locks.iter().enumerate().all(is_held) {
+            ctx.violate(Rule::AllOrNone, "a request has extended only a part of its locks");
         }
     }
 

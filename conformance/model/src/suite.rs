@@ -587,6 +587,7 @@ fn set_settings() -> Vec<Setting> {
         of_sets("a set beside single locks", vec![ClientConfig { callers: 2, ..NO_PUSH }, SETS]),
         Setting {
             ttl_ms: BRIEF_EXPIRY,
+            faults: &[Reset, GiveUp, Restart, Prolong],
             ..of_sets("a set with a fixed expiry", vec![FIXED_SETS, DEFAULT_CLIENT])
         },
     ]
@@ -602,8 +603,8 @@ fn set_walk_settings() -> Vec<Setting> {
         ..setting(name, vec![FIXED_SETS, SETS, DEFAULT_CLIENT], faults)
     };
     vec![
-        long("sets on a bad network", &[Slow, Drop, Twice, Cut, Reset, GiveUp]),
-        long("sets on a server that loses data", &[Slow, Reset, GiveUp, Flush, Restart]),
+        long("sets on a bad network", &[Slow, Drop, Twice, Cut, Reset, GiveUp, Prolong, Shorten]),
+        long("sets on a server that loses data", &[Slow, Reset, GiveUp, Flush, Restart, Prolong]),
     ]
 }
 

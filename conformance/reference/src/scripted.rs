@@ -204,23 +204,28 @@ impl<S: Server> Scripted<S> {
 
     /// Returns the response and the notifications of each lock of the set.
     pub(crate) fn acquire_set(&mut self, set: &SetParams) -> Vec<(Response, Vec<Notification>)> {
-        let mut keys = Vec::new();
-        let mut args = Vec::new();
-        for (lock, claim) in &set.claims {
-            keys.extend_from_slice(&LOCKS[*lock][..4]);
-            let (ttl, label, value) = match set.fixed {
-                Some((value, expiry)) => (expiry.unwrap_or(0), "", value.text()),
-                None => (claim.ttl, claim.label, String::new()),
-            };
-            args.extend([claim.token.text(), ttl.to_string(), label.to_owned(), value]);
+        let terms_of = |(_, claim): &(usize, AcquireParams)| match set.fixed {
+            Some((_, expiry)) => [expiry.unwrap_or(0).to_string(), String::new()],
+            None => [claim.ttl.to_string(), claim.label.to_owned()],
+        };
+        let mut terms: Vec<_> = set.claims.iter().map(terms_of).collect();
+        if terms.iter().all(|other| *other == terms[0]) {
+            terms.truncate(1);
         }
-        args.push(if set.fixed.is_some() { "fixed".to_owned() } else { place(&set.claims[0].1) });
-        let reply = self.run("acquire_set", &keys, &args);
-        let Value::Array(parts) = reply else { panic!("acquire_set answered {reply:?}") };
-        let received = self.server.received();
-        let mut results = Vec::new();
-        for (index, (lock, claim)) in set.claims.iter().enumerate() {
-            let response = match (&text(&parts[0])[..], parts.get(2 * index + 1..2 * index + 3)) {
+        let mut args: Vec<_> = set.claims.iter().map(|(_, claim)| claim.token.text()).collect();
+        args.extend(match set.fixed {
+            Some((value, _)) => ["fixed".to_owned(), value.text()],
+            None => [place(&set.claims[0].1), String::new()],
+        });
+        args.push(terms.len().to_string());
+        args.extend(terms.into_iter().flatten());
+        self.run_set("acquire_set", set, &args, |parts, index| {
+            let claim = &set.claims[index].1;
+            match (&text(&parts[0])[..], parts.get(2 * index + 1..2 * index + 3)) {
+                ("quick", _) => match set.fixed {
+                    Some((_, expiry)) => Response::Fixed(fence(&parts[1]), expiry.unwrap_or(0)),
+                    None => Response::Held(fence(&parts[1])),
+                },
                 ("set", Some([grant, left])) if set.fixed.is_some() => {
                     Response::Fixed(fence(grant), number(left))
                 }
@@ -229,9 +234,57 @@ impl<S: Server> Scripted<S> {
                     Response::Held(fence(grant))
                 }
                 ("taken", _) if usize::try_from(number(&parts[1])) == Ok(index) => Response::Taken,
-                ("queued", _) if index == 0 => queued(&parts),
+                ("queued", _) if index == 0 => queued(parts),
                 _ => Response::Nothing,
-            };
+            }
+        })
+    }
+
+    /// Releases the leases of the set's tokens. The result is as for `acquire_set`.
+    pub(crate) fn release_set(&mut self, set: &SetParams) -> Vec<(Response, Vec<Notification>)> {
+        let tokens: Vec<_> = set.claims.iter().map(|(_, claim)| claim.token.text()).collect();
+        self.run_set("release_set", set, &tokens, |parts, index| {
+            pick([Response::NotHeld, Response::Freed, Response::HandedOn], number(&parts[index]))
+        })
+    }
+
+    /// Checks, changes or ends the expiries of the set's locks. The result is as for `acquire_set`.
+    pub(crate) fn expire_set(
+        &mut self,
+        set: &SetParams,
+        change: Change,
+    ) -> Vec<(Response, Vec<Notification>)> {
+        let (action, ms, client, request, scope) = match change {
+            Change::Set(ms, client, request) => ("set", ms.unwrap_or(-1), client, request, "all"),
+            Change::Release => ("release", 0, Client(0), 0, "each"),
+            _ => ("check", 0, Client(0), 0, "each"),
+        };
+        let mut args =
+            vec![action.to_owned(), format!("{client:?}"), request.to_string(), scope.to_owned()];
+        for (_, claim) in &set.claims {
+            args.extend([set.value_of(claim).text(), ms.to_string(), String::new()]);
+        }
+        self.run_set("expire_set", set, &args, |parts, index| {
+            Response::Remaining(number(&parts[2 * index + 1]))
+        })
+    }
+
+    /// Runs a script on the locks of a set. `read` gets the reply, and the index of each lock.
+    fn run_set(
+        &mut self,
+        script: &str,
+        set: &SetParams,
+        args: &[String],
+        read: impl Fn(&[Value], usize) -> Response,
+    ) -> Vec<(Response, Vec<Notification>)> {
+        let of_kind = |kind: usize| set.claims.iter().map(move |(lock, _)| LOCKS[*lock][kind]);
+        let keys: Vec<_> = [0, 2, 1, 3].into_iter().flat_map(of_kind).collect();
+        let reply = self.run(script, &keys, args);
+        let Value::Array(parts) = reply else { panic!("{script} answered {reply:?}") };
+        let received = self.server.received();
+        let mut results = Vec::new();
+        for (index, (lock, _)) in set.claims.iter().enumerate() {
+            let response = read(&parts, index);
             self.lock = *lock;
             let name = self.keys()[0].as_bytes();
             let own = received.iter().filter(|(_, message)| message.ends_with(name));

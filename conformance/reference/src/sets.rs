@@ -1,11 +1,11 @@
-//! Compares the scripts with the oracle on several locks, which some acquires request together.
+//! Compares the scripts with the oracle on several locks, which some requests acquire, extend or release together.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 
 use crate::compare::{Comparison, START_US, acquire_params, operation};
-use crate::locks::{AcquireParams, Features, LockBackend, Op, Owner, Token};
+use crate::locks::{AcquireParams, Change, Client, Features, LockBackend, Op, Owner, Token};
 use crate::oracle::Oracle;
 use crate::scripted::{LOCKS, Scripted, Server};
 
@@ -19,6 +19,11 @@ pub struct SetParams {
 }
 
 impl SetParams {
+    /// The value that the lock of this claim stores once it is granted.
+    pub(crate) fn value_of(&self, claim: &AcquireParams) -> Owner {
+        self.fixed.map_or(Owner::Token(claim.token), |(value, _)| value)
+    }
+
     pub(crate) fn waits(&self) -> bool {
         self.fixed.is_none() && self.claims[0].1.wait
     }
@@ -37,6 +42,10 @@ pub enum Step {
     Claim((Owner, Option<i64>)),
     /// The last set's claims are withdrawn.
     Cancel,
+    /// The last set's leases are released together. Two of these in a row are a retry.
+    Release,
+    /// The last set's locks are checked, extended or released together by their values.
+    Expire(Change),
 }
 
 /// Generates random sequences of steps.
@@ -47,16 +56,27 @@ pub fn set_steps() -> impl Strategy<Value = Vec<Step>> {
     };
     let locks = subsequence((0..LOCKS.len()).collect::<Vec<_>>(), 2..=LOCKS.len());
     let claims = vec(acquire_params(Features::REDIS), LOCKS.len());
-    let set = (locks, claims, prop::option::weighted(0.25, fixed()));
+    let set = (locks, claims, prop::option::weighted(0.25, fixed()), any::<bool>());
+    let change = prop_oneof![
+        1 => select(vec![Change::Check, Change::Release]),
+        3 => (select(vec![None, Some(50), Some(5000)]), 1_u8..3).prop_map(|(ms, number)| Change::Set(ms, Client(0), number)),
+    ];
     let step = prop_oneof![
         16 => (0..LOCKS.len(), operation(Features::REDIS)).prop_map(|(at, op)| Step::One(at, op)),
         3 => (0..LOCKS.len()).prop_map(|at| Step::One(at, Op::ForceRelease)),
-        5 => set.prop_map(|(locks, claims, fixed)| {
+        5 => set.prop_map(|(locks, mut claims, fixed, are_alike)| {
+            // Only locks with one TTL and one label can take the script's fast path.
+            let AcquireParams { ttl, label, .. } = claims[0];
+            for claim in claims.iter_mut().filter(|_| are_alike) {
+                (claim.ttl, claim.label) = (ttl, label);
+            }
             Step::Set(SetParams { claims: locks.into_iter().zip(claims).collect(), fixed })
         }),
         2 => Just(Step::Repeat),
         1 => fixed().prop_map(Step::Claim),
         2 => Just(Step::Cancel),
+        2 => Just(Step::Release),
+        3 => change.prop_map(Step::Expire),
     ];
     vec(step, 1..60)
 }
@@ -99,8 +119,15 @@ fn apply(
         _ => {}
     }
     let mut oracles: Vec<_> = locks.iter_mut().map(Comparison::begin_step).collect();
-    let results = Oracle::acquire_set(&mut oracles, set).into_iter().zip(backend.acquire_set(set));
-    for (&(lock, _), (expected, actual)) in set.claims.iter().zip(results) {
+    let (expected, actual) = match step {
+        Step::Release => (Oracle::release_set(&mut oracles, set), backend.release_set(set)),
+        Step::Expire(change) => {
+            (Oracle::expire_set(&mut oracles, set, *change), backend.expire_set(set, *change))
+        }
+        _ => (Oracle::acquire_set(&mut oracles, set), backend.acquire_set(set)),
+    };
+    for (&(lock, _), (expected, actual)) in set.claims.iter().zip(expected.into_iter().zip(actual))
+    {
         locks[lock].check(step, expected, actual)?;
         // The reply says nothing about the locks that were not granted.
         apply_op(backend, locks, lock, &Op::Inspect)?;

@@ -5,6 +5,7 @@ mod jobs;
 mod lengths;
 mod outcomes;
 mod passing;
+mod sets;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use self::following::Watch;
 use self::lengths::Extension;
 pub(crate) use self::passing::Detached;
 use self::passing::Passing;
+use self::sets::HeldSet;
 use crate::deployment::Handover;
 use crate::disturbance::Subject;
 use crate::history::{Access, CallerId, Holding, Waiting};
@@ -52,6 +54,8 @@ pub(crate) struct Caller {
     /// How often the task's acquire was resumed.
     resumes: u32,
     leases: Vec<Lease>,
+    /// Set if the caller treats its several locks as one.
+    set: Option<HeldSet>,
     /// The lease whose release is in progress, unless its loss was reported.
     released: Option<Holding>,
     /// The task's extension, once it has begun.
@@ -92,6 +96,13 @@ struct Lease {
     is_lost: bool,
 }
 
+impl Lease {
+    /// The lease's id; `None` for a lock with a fixed expiry.
+    fn id(&self) -> Option<u32> {
+        if let Handle::Lease(id) = self.handle { Some(id) } else { None }
+    }
+}
+
 #[derive(Debug)]
 enum Handle {
     Lease(u32),
@@ -113,6 +124,7 @@ impl Caller {
             called: now,
             resumes: 0,
             leases: Vec::new(),
+            set: None,
             released: None,
             extension: None,
             given_up: None,
@@ -262,6 +274,7 @@ impl Caller {
         cx.history.waiters.remove(&self.id);
         cx.history.acquires.finish(self.id, cx.io.now);
         (self.step, self.task, self.released, self.extension) = (Step::Start, None, None, None);
+        self.set = None;
         let is_over = self.role == Role::Probe;
         self.next =
             if is_over { Duration::MAX } else { self.role.next_start(&mut self.rng, cx.io.now) };
@@ -274,6 +287,7 @@ impl Caller {
     fn handle_result(&mut self, call: Call, process: &mut Process, cx: &mut Context<'_>) {
         let Some(result) = call.result else { return };
         let (id, step, lock) = (self.id, self.step, self.lock_name());
+        self.check_set_release(&result, cx);
         if let Event::Failed { error, .. } = &result {
             cx.io.note(|| format!("{id}: {step:?} of {lock} failed: {error}"));
             self.check_campaign(error, process, cx);
@@ -292,6 +306,9 @@ impl Caller {
             (Step::Detach, result) => self.end_detach(&result, process, cx),
             (Step::Extend, result) => {
                 self.check_extension(&result, process, cx);
+                if let Event::HeldLocks { held, .. } = result {
+                    self.check_set_extension(held, process, cx);
+                }
                 if let (
                     Event::Done { found, valid, .. },
                     Some(Lease { handle: Handle::Token(_), .. }),
@@ -366,6 +383,7 @@ impl Caller {
             };
             self.leases.push(Lease { lock, handle, is_lost: false });
         }
+        self.form_set(process, now);
     }
 
     fn holding(
@@ -407,6 +425,9 @@ impl Caller {
 
     fn extend(&mut self, process: &mut Process, cx: &mut Context<'_>) {
         let Some(ttl) = self.task.as_ref().map(|(task, _)| task.ttl) else { return };
+        if self.extend_set(ttl, process, cx) {
+            return;
+        }
         let (now, moment) = (cx.io.now, process.moment(cx.io.now));
         let call = self.begin_call(process, now, RESPONSE_TIMEOUT * 2);
         let action = self.rng.pick(&[
@@ -440,7 +461,7 @@ impl Caller {
             }
             return process.client.mark_done(lease, call, moment);
         }
-        if self.detach(process, cx) {
+        if self.detach(process, cx) || self.release_set(process, cx) {
             return;
         }
         if self.abandon(process, cx) {

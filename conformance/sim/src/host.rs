@@ -107,7 +107,7 @@ pub(crate) struct Process {
     /// When the process crashes.
     pub(crate) crash_at: Duration,
     /// The leases that are being released, by call. A binding frees them when the call ends.
-    releases: BTreeMap<u32, u32>,
+    releases: BTreeMap<u32, Vec<u32>>,
     /// The index of each forced release among the disturbances, by call.
     forced: BTreeMap<u32, usize>,
     /// The results of the credentials function that the client has yet to get.
@@ -152,7 +152,7 @@ impl Process {
     }
 
     pub(crate) fn discard_after(&mut self, call: u32, lease: u32) {
-        self.releases.insert(call, lease);
+        self.releases.entry(call).or_default().push(lease);
     }
 
     fn flush(&mut self, cx: &mut Context<'_>) {
@@ -239,6 +239,10 @@ impl Host {
         };
         if plan.has(Feature::SmallWindow) {
             process.client.set_window(1);
+        }
+        // Sets have up to five locks, so the second client needs up to three parts for one.
+        if plan.has(Feature::Sets) && self.number % 2 == 1 {
+            process.client.limit_set_size(2);
         }
         if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
             process.client.open_lanes_eagerly();
@@ -519,7 +523,11 @@ impl Host {
                         .iter_mut()
                         .for_each(|caller| caller.handle_loss((lease, reason), process, cx));
                 }
-                Event::MemberLost { .. } => {}
+                Event::MemberLost { set, index, .. } => {
+                    self.callers
+                        .iter_mut()
+                        .for_each(|caller| caller.handle_set_loss(set, index, cx));
+                }
                 Event::Acquired { call, .. }
                 | Event::Done { call, .. }
                 | Event::HeldLocks { call, .. }
@@ -540,7 +548,7 @@ impl Host {
         if let Event::Failed { error, .. } = &result {
             cx.io.check_error_text(error);
         }
-        if let Some(lease) = process.releases.remove(&id).filter(|_| has_failed) {
+        for lease in process.releases.remove(&id).filter(|_| has_failed).unwrap_or_default() {
             process.client.discard(lease, moment);
         }
         if let Some(at) = process.forced.remove(&id).filter(|_| !has_failed) {

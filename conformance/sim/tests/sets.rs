@@ -1,4 +1,4 @@
-//! Acquires that request several locks at once.
+//! Requests that acquire, extend or release several locks at once.
 
 use fencelock_sim::{Feature, Rule, Tally, run, shrink};
 use fencelock_testserver::report::BROKEN_PROMISE;
@@ -19,7 +19,9 @@ fn run_sets(backend: &str, restart: &'static str) -> Tally {
         }
         tally.add(&outcome.tally);
     }
-    for case in ["got all of three", "a try got none", "a waiter got none", "a waiter got the"] {
+    for case in
+        ["got all of three", "a try got none", "a waiter got none", "a waiter got the", "extended"]
+    {
         assert!(tally.of(&format!("set: {case}")) > 0, "{backend} lacks {case:?}:\n{tally}");
     }
     tally
@@ -32,6 +34,8 @@ fn sets_on_redis_survive_lost_responses_cancels_and_restarts() {
         tally.add(&run_sets(backend, "restart"));
     }
     assert!(tally.of("set: claimed") > 0 && tally.of("set: repeated") > 0, "{tally}");
+    assert!(tally.of("set: a part was released") > 0, "{tally}");
+    assert!(tally.of("set: an extension was refused") > 0, "{tally}");
 }
 
 #[test]

@@ -80,6 +80,11 @@ impl Client {
         self.flow.sizes = Sizes { uncounted: 0, min: size, initial: size, max: size };
     }
 
+    /// Makes the parts of a set smaller, so that a few locks need several.
+    pub(crate) fn limit_set_size(&mut self, size: usize) {
+        self.machine.set_max_set_size(self.settings.backend.max_set_size.min(size));
+    }
+
     pub(crate) fn has_backlog(&self) -> bool {
         self.flow.has_backlog()
     }

@@ -92,16 +92,18 @@ pub struct Script {
 }
 
 /// Returns the scripts that the model checker runs.
-pub fn scripts() -> [Script; 18] {
+pub fn scripts() -> [Script; 20] {
     [
         ("acquire", scripts::acquire()),
         ("acquire_shared", scripts::acquire_shared()),
         ("acquire_fixed", scripts::acquire_fixed()),
         ("acquire_set", scripts::acquire_set()),
         ("expire", scripts::expire()),
+        ("expire_set", scripts::expire_set()),
         ("admit", scripts::admit()),
         ("poll", scripts::poll()),
         ("release", scripts::release()),
+        ("release_set", scripts::release_set()),
         ("release_shared", scripts::release_shared()),
         ("force_release", scripts::force_release()),
         ("cancel", scripts::cancel()),

@@ -83,6 +83,11 @@ impl Client {
         self.inner.set_window(size);
     }
 
+    /// Limits how many locks one request may acquire, release or extend. Call it before the first request.
+    pub fn limit_set_size(&mut self, size: usize) {
+        self.inner.limit_set_size(size);
+    }
+
     /// Whether a request waits for room in a window.
     pub fn has_backlog(&self) -> bool {
         self.inner.has_backlog()

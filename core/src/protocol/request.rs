@@ -182,6 +182,15 @@ impl Request {
         }
     }
 
+    /// As [`expiries`](Self::expiries), for a change.
+    pub(crate) fn expiries_mut(&mut self) -> &mut [Arc<ExpiryRequest>] {
+        match self {
+            Self::Expire(request) => std::slice::from_mut(request),
+            Self::ExpireAll { requests } => requests,
+            _ => &mut [],
+        }
+    }
+
     /// Whether the request frees its locks for their holder.
     pub(crate) fn is_release(&self) -> bool {
         matches!(self, Self::Release { .. } | Self::RetryRelease { .. } | Self::ReleaseAll { .. })

@@ -458,9 +458,10 @@ impl Host {
             Event::Close(connection) | Event::Reset(connection) => {
                 drop(self.sockets.remove(&connection));
             }
-            Event::Lost { .. } => {}
+            Event::Lost { .. } | Event::MemberLost { .. } => {}
             Event::Acquired { call, .. }
             | Event::Done { call, .. }
+            | Event::HeldLocks { call, .. }
             | Event::Busy { call }
             | Event::Failed { call, .. }
             | Event::Listed { call, .. }

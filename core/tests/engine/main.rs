@@ -24,6 +24,7 @@ mod fenced_file;
 mod fenced_sets;
 mod fixed;
 mod full_server;
+mod held_sets;
 mod holders;
 mod idioms;
 mod kvrocks;

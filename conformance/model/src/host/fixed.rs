@@ -10,6 +10,7 @@ use super::{CallerState, ClientHost};
 use crate::context::{Rule, RunContext, Seen};
 use crate::event::CallerId;
 use crate::server::L;
+use crate::sets::COMPANIONS;
 use crate::setting::Fault;
 use crate::tokens::LOCK;
 use crate::user::Held;
@@ -72,9 +73,17 @@ impl World {
             host.client.resume(lease, call, now);
             CallerState::Wants { call, waits }
         } else if is_fixed {
-            host.release_companions(lease, now);
+            let mut companions = Vec::new();
+            for companion in host.take_companions(lease) {
+                companions.extend(host.client.lease(companion));
+                host.client.discard(companion, now);
+            }
             let value = Token::parse(host.client.owner_token(lease).as_bytes());
             host.client.discard(lease, now);
+            // The rules follow only the model's lock once the server alone keeps a set.
+            companions.iter().for_each(|companion| self.ledger.excuse(companion.token));
+            let until =
+                companions.iter().map(|companion| companion.until).fold(seen.until, Moment::min);
             if self.server.holder() == Some(seen.token)
                 && !self.server.is_fixed()
                 && !self.ledger.outside_guarantee
@@ -84,14 +93,8 @@ impl World {
                     format!("{} is only an offer", token_name(&seen.token)),
                 );
             }
-            CallerState::Keeps(FixedLock {
-                attempt: seen.token,
-                value,
-                until: seen.until,
-                is_unsure: false,
-            })
+            CallerState::Keeps(FixedLock { attempt: seen.token, value, until, is_unsure: false })
         } else {
-            host.release_companions(lease, now);
             CallerState::Holds { lease }
         };
         if now >= seen.until && !matches!(state, CallerState::Wants { .. }) {
@@ -108,10 +111,16 @@ impl World {
     /// longer than `until`.
     fn act(&mut self, who: CallerId, action: TokenAction, until: Moment) -> bool {
         let CallerState::Keeps(mut kept) = *self.state(who) else { return false };
+        let takes_sets = self.setting.configs[who.client].takes_sets;
         let (now, host) = (self.now, self.client(who.client));
         let (call, token) = (host.next_call(), kept.value);
         let token = token.as_ref().map_or(CHOSEN.as_bytes(), Token::as_bytes);
-        host.client.token_action(call, (LOCK, token), Ok(action), None, now);
+        if takes_sets {
+            let locks = [LOCK, COMPANIONS[0], COMPANIONS[1]].map(|name| (name, token));
+            host.client.token_set_action(call, &locks, Ok(action), None, now);
+        } else {
+            host.client.token_action(call, (LOCK, token), Ok(action), None, now);
+        }
         kept.until = kept.until.min(until);
         let releases = action == TokenAction::Release;
         *self.state(who) = CallerState::Acts { call, kept, since: now, releases };

@@ -100,11 +100,21 @@ impl ClientHost {
         self.calls
     }
 
-    /// Releases the leases that were acquired together with this one.
-    fn release_companions(&mut self, lease: u32, now: Moment) {
-        while let Some(companion) = self.client.next(lease) {
-            let call = self.next_call();
-            self.client.release(companion, call, None, now);
+    /// Takes the leases that were acquired together with this one.
+    fn take_companions(&mut self, lease: u32) -> Vec<u32> {
+        std::iter::from_fn(|| self.client.next(lease)).collect()
+    }
+
+    /// Releases a lease, as one set with its companions if it has any.
+    fn release_with_companions(&mut self, lease: u32, call: u32, now: Moment) {
+        let companions = self.take_companions(lease);
+        if companions.is_empty() {
+            return self.client.release(lease, call, None, now);
+        }
+        let set = self.client.form_set(companions.iter().copied().chain([lease]), now);
+        self.client.release_set(set, call, fencelock::SetEnd::Release, None, now);
+        self.client.forget_set(set);
+        for companion in companions {
             self.client.discard(companion, now);
         }
     }
@@ -231,6 +241,9 @@ impl World {
                     self.end_call(c, call);
                 }
             }
+            Event::HeldLocks { call, held } => {
+                self.end_action(c, call, Some((held.count > 0, held.valid)), ctx);
+            }
             Event::Failed { call, .. } if self.end_action(c, call, None, ctx) => {}
             Event::Failed { call, error } => {
                 ctx.note(|| format!("    {} hears: {error}", name(c)));
@@ -242,17 +255,16 @@ impl World {
                 let state = host.caller_of(call).map(|caller| caller.state);
                 if let Some(CallerState::Leaves { lease, held, .. }) = state {
                     host.client.discard(lease, now);
-                    if let Some((token, until)) = held.filter(|_| error.loss().is_some()) {
+                    if let Some((token, until)) =
+                        held.filter(|_| error.loss().is_some() && error.lock() == Some(LOCK))
+                    {
                         self.check_reported_loss(&token, until, ctx);
                     }
                 }
                 self.end_call(c, call);
             }
             Event::Lost { .. } => ctx.observe(Seen::Expiry),
-            Event::Told { .. }
-            | Event::Listed { .. }
-            | Event::HeldLocks { .. }
-            | Event::MemberLost { .. } => {}
+            Event::Told { .. } | Event::Listed { .. } | Event::MemberLost { .. } => {}
         }
         true
     }

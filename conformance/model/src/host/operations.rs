@@ -166,7 +166,7 @@ impl World {
         let held = seen.filter(|_| host.client.clone().is_held(lease, now));
         let call = host.next_call();
         host.callers[caller].state = CallerState::Leaves { call, lease, held };
-        host.client.release(lease, call, None, now);
+        host.release_with_companions(lease, call, now);
         self.settle(who.client, ctx);
     }
 

@@ -1,7 +1,7 @@
-//! The acquire of several locks in one step.
+//! The acquire, the release and the extension of several locks in one step.
 
 use super::Oracle;
-use crate::locks::{AcquireParams, Notification, Response};
+use crate::locks::{AcquireParams, Change, LockBackend, Notification, Op, Response};
 use crate::sets::SetParams;
 
 impl Oracle {
@@ -41,5 +41,34 @@ impl Oracle {
             (response, std::mem::take(&mut lock.notifications))
         };
         set.claims.iter().enumerate().map(serve).collect()
+    }
+
+    /// Releases each lock that its token holds. The result is as for `acquire_set`.
+    pub(crate) fn release_set(
+        locks: &mut [&mut Self],
+        set: &SetParams,
+    ) -> Vec<(Response, Vec<Notification>)> {
+        set.claims
+            .iter()
+            .map(|(lock, claim)| locks[*lock].step(&Op::Release(claim.token)))
+            .collect()
+    }
+
+    /// Applies a change to each lock that has its value. A new expiry needs all of them.
+    pub(crate) fn expire_set(
+        locks: &mut [&mut Self],
+        set: &SetParams,
+        change: Change,
+    ) -> Vec<(Response, Vec<Notification>)> {
+        let is_held = |(lock, claim): &(usize, AcquireParams)| {
+            locks[*lock].owner() == Some(set.value_of(claim))
+        };
+        if matches!(change, Change::Set(..)) && !set.claims.iter().all(is_held) {
+            return vec![(Response::Remaining(-2), Vec::new()); set.claims.len()];
+        }
+        let expire = |(lock, claim): &(usize, AcquireParams)| {
+            locks[*lock].step(&Op::Expire(set.value_of(claim), change))
+        };
+        set.claims.iter().map(expire).collect()
     }
 }

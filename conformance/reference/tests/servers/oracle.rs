@@ -100,8 +100,13 @@ fn sets_match_the_oracle_on_a_real_server() {
     });
 }
 
-/// Planted bugs in `acquire_set`: a text in it, and its replacement.
-const SET_BUGS: [(&str, &str); 6] = [
+/// Planted bugs in the scripts for sets: a text in one of them, and its replacement.
+const SET_BUGS: [(&str, &str); 11] = [
+    ("unpack(KEYS, 1, 2 * total)", "unpack(KEYS, 1, total)"),
+    ("last:byte(17) == 32 and last < fence)", "last:byte(17) == 32)"),
+    ("if nobody_waits and redis.pcall('GET', keys[i]) == tokens[i]", "if nobody_waits"),
+    ("if nobody_waits and redis.pcall(", "if redis.pcall("),
+    ("args[4] == 'all' and count or 0", "0"),
     ("if not client then", "if not client and i == 1 then"),
     ("call('EXISTS', L, Q) > 0", "call('EXISTS', L) > 0"),
     ("elseif holder or call('EXISTS', Q) == 1", "elseif holder"),
@@ -114,7 +119,7 @@ const SET_BUGS: [(&str, &str); 6] = [
 fn a_planted_bug_in_the_script_for_sets_is_found() {
     for (text, bug) in SET_BUGS {
         let scripts = Scripts::with(|script, source| {
-            if script == "acquire_set" { source.replace(text, bug) } else { source.to_owned() }
+            if script.ends_with("_set") { source.replace(text, bug) } else { source.to_owned() }
         });
         let mut locks = Scripted::new(FakeServer::new(scripts));
         let mut runner = TestRunner::deterministic();

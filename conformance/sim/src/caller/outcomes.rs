@@ -217,7 +217,7 @@ impl Caller {
             }
             (Event::Done { found: false, .. }, Some(held), _)
             | (Event::Done { found: false, .. }, _, Some(held))
-                if is_token && !held.may_have_ended(cx.io) && !may_be_undone(held, cx) =>
+                if is_token && !Self::may_be_gone(held, cx) =>
             {
                 (Rule::ErrorHasCause, "was told that its token holds no lock")
             }
@@ -236,6 +236,11 @@ impl Caller {
         cx.io.fail(rule, Some(&lock), format!("{} {problem}", self.id));
     }
 
+    /// Whether a call by token may find this lock gone.
+    pub(super) fn may_be_gone(held: &Holding, cx: &Context<'_>) -> bool {
+        held.may_have_ended(cx.io) || may_be_undone(held, cx)
+    }
+
     /// Whether the servers lacked a lease before its release, whose response was not lost.
     fn is_release_of_taken_lease(&self, held: &Holding, cx: &Context<'_>) -> bool {
         let mut faults = cx.io.disturbances.affecting(held.subject(), held.began, cx.io.now);
@@ -248,6 +253,7 @@ impl Caller {
 
     /// Asks for each lease whether it is held, as a holder does before a write.
     pub(crate) fn check_leases(&self, process: &mut Process, cx: &mut Context<'_>) {
+        self.check_set_is_held(process, cx);
         self.leases.iter().for_each(|lease| self.check_is_held(lease, process, cx));
     }
 

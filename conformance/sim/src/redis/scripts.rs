@@ -77,9 +77,9 @@ impl Redis {
     fn read_set(&self, keys: &[&[u8]], arguments: &[&[u8]], io: &Io) -> Vec<Member> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let read = |index: usize| {
-            let name = text(keys[4 * index]);
-            let token = arguments[4 * index];
-            let value = arguments[4 * index + 3];
+            let name = text(keys[index]);
+            let token = arguments[index];
+            let value = arguments[keys.len() / 4 + 1];
             Member {
                 before: self.state_of(&name, io.now),
                 after: LockState::default(),
@@ -135,12 +135,21 @@ impl Redis {
             for member in &mut members {
                 member.after = self.state_of(&member.name, now);
             }
-            sets::check(&members, arguments[4 * members.len()].contains(&b' '), io);
+            sets::check(&members, arguments[members.len()].contains(&b' '), io);
         }
         // The scripts for a fixed expiry know nothing of a recovery pause.
-        let ends_fixed_expiry = &*name == "expire" || &*name == "cancel" && arguments.len() > 2;
+        let ends_fixed_expiry =
+            name.starts_with("expire") || &*name == "cancel" && arguments.len() > 2;
         if ends_fixed_expiry && !published.is_empty() {
-            self.note_hand_over(io, &String::from_utf8_lossy(keys[0]));
+            let count = if &*name == "expire_set" { (keys.len() / 4).max(1) } else { 1 };
+            for lock in &keys[..count] {
+                self.note_hand_over(io, &String::from_utf8_lossy(lock));
+            }
+        }
+        match &*name {
+            "release_set" => io.tally.count("set: a part was released"),
+            "expire_set" => io.tally.count("set: a part was changed by its tokens"),
+            _ => {}
         }
         self.publish(io, node, published);
         let reply = Reply::from(reply);

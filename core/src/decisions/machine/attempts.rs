@@ -6,7 +6,7 @@ use super::sets::SetAttempt;
 use super::unconfirmed::{Undo, Undos};
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::{CallId, LingerId, ListenerId};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
@@ -209,6 +209,10 @@ impl Machine {
         };
         if let Some(set) = &mut attempt.set {
             set.is_in_doubt |= response.as_ref().is_err_and(Error::is_ambiguous);
+            // An unknown error is retryable, but a proxy may give it for every request about a set.
+            if response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Backend) {
+                self.stop_taking_sets(caller);
+            }
         }
         let decision = attempt.wait_limit.decide(response, attempt.is_retry);
         if let Some(mut set) = attempt.set.take_if(|_| !matches!(decision, Decision::Retry(_))) {

@@ -56,7 +56,10 @@ pub(super) struct ExpiryUndo {
     /// The old expiry. It counts from the response, so it is never earlier than the server's.
     pub(super) expires_at: Moment,
     /// The limit of the change, which spares a later holder with the same value.
-    pub(super) limit: Limit,
+    limit: Limit,
+    /// The number of the change. The undoing gets the next one, which no call has. With a new number,
+    /// the server would ignore a later call that has waited for its turn meanwhile.
+    number: u64,
 }
 
 /// The work of a call by token on one lock, until it has ended.
@@ -141,12 +144,18 @@ impl TokenCall {
         matches!(self.request, Request::ExpireAll { .. })
     }
 
-    /// Sets the limit of the request about the lock's expiry.
-    pub(super) fn set_limit(&mut self, limit: Limit) {
-        match &mut self.request {
-            Request::Expire(request) => Arc::make_mut(request).limit = limit,
-            Request::ExpireAll { requests } => Arc::make_mut(&mut requests[0]).limit = limit,
-            _ => {}
+    /// The request about the lock's expiry, if the call has one.
+    fn expiry_mut(&mut self) -> Option<&mut ExpiryRequest> {
+        self.request.expiries_mut().first_mut().map(Arc::make_mut)
+    }
+
+    /// Makes a call that sets an expiry the undoing of an earlier change.
+    pub(super) fn make_undo(&mut self, undo: ExpiryUndo) {
+        if let Some(ExpiryRequest { limit, change: Change::Set { number, .. }, .. }) =
+            self.expiry_mut()
+        {
+            *limit = undo.limit;
+            *number = undo.number + 1;
         }
     }
 
@@ -213,7 +222,10 @@ impl TokenCall {
             (Response::Changed { until, before }, Some(request), _) => {
                 let expires_at =
                     if let Expiry::After(left) = before { now + left } else { Moment::NEVER };
-                self.undo.get_or_insert(ExpiryUndo { expires_at, limit: request.limit });
+                if let Change::Set { number, .. } | Change::Replace { number, .. } = request.change
+                {
+                    self.undo = Some(ExpiryUndo { expires_at, limit: request.limit, number });
+                }
                 self.handle_response(Response::Expiry(Some(until)), expiries, now)
             }
             (Response::Released(released), ..) => {
@@ -232,7 +244,9 @@ impl TokenCall {
                 let Some(limit) = limit else { return Ok(Next::End(None)) };
                 // No request so far can have changed the lock.
                 self.backoff = Backoff::default();
-                self.set_limit(Limit::Fence(limit));
+                if let Some(request) = self.expiry_mut() {
+                    request.limit = Limit::Fence(limit);
+                }
                 Ok(Next::Request(self.request.clone()))
             }
             (Response::Expiry(None), ..) if self.action == TokenAction::Release => {
@@ -407,14 +421,9 @@ impl Machine {
         let Some(pending) = self.token_calls.get(&id).filter(|call| call.is_in_background) else {
             return;
         };
-        let requests = match request {
-            Request::Expire(request) => std::slice::from_mut(request),
-            Request::ExpireAll { requests } => requests,
-            _ => return,
-        };
         // The caller has moved on, and may have acquired the lock again with the same token.
         let age_ms = whole_ms(self.now.since(pending.since));
-        for request in requests.iter_mut().filter(|request| request.reads_limit()) {
+        for request in request.expiries_mut().iter_mut().filter(|request| request.reads_limit()) {
             Arc::make_mut(request).limit = Limit::Read { age_ms };
         }
     }

@@ -231,7 +231,7 @@ impl Machine {
             };
             let request = set.request(index, TokenAction::Set(expiry), self.now);
             let mut member = self.new_token_call(request, true).ok()??;
-            member.set_limit(undo.limit);
+            member.make_undo(undo);
             Some((index, member))
         };
         changed.into_iter().filter_map(undo).collect()

@@ -122,6 +122,11 @@ fn expiry_ms(fixed: &Fixed) -> u64 {
     }
 }
 
+/// The time for which a claim asks, as the scripts take it: its TTL or its fixed expiry.
+pub(super) fn requested_ms(claim: &Claim) -> u64 {
+    claim.fixed.as_deref().map_or(claim.ttl_ms, expiry_ms)
+}
+
 /// The arguments `action`, `ms` and `number` of `expire.lua`.
 fn expire_action(request: &ExpiryRequest) -> (&'static str, i64, u64) {
     let bound = match request.limit {

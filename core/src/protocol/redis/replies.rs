@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use super::errors;
-use super::protocol::PushMode;
+use super::protocol::{PushMode, requested_ms};
 use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
 use crate::base::expiry::Expiry;
 use crate::base::log::log;
-use crate::base::options::{MIN_TTL, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
@@ -173,14 +172,9 @@ pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> 
             let index = index.int().and_then(|index| usize::try_from(index).ok());
             index.filter(|&index| index < count).map(SetAnswer::Taken)
         }
-        Some([word, fence]) if word.text() == Some("quick") => fence.unsigned().map(|fence| {
-            let time =
-                claim.fixed.as_ref().map_or(Expiry::After(claim.ttl()), |fixed| fixed.expiry);
-            // The script takes this path only for locks that expire, and all at the same time.
-            let time = if let Expiry::After(time) = time { time } else { Duration::ZERO };
-            let until = exchange.valid_until(Duration::from_millis(whole_ms(time.max(MIN_TTL))));
-            SetAnswer::Granted(vec![(Granted::alone(fence), until); count])
-        }),
+        Some([word, first, step]) if word.text() == Some("quick") => {
+            read_quick_grants(claim, exchange, first, step).map(SetAnswer::Granted)
+        }
         Some([word, grants @ ..]) if word.text() == Some("set") => {
             let grants: Option<Vec<_>> = grants.chunks(2).map(read_grant).collect();
             grants.filter(|grants| (1..=count).contains(&grants.len())).map(SetAnswer::Granted)
@@ -188,6 +182,20 @@ pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> 
         _ => return read_acquire(claim, exchange, reply).map(Response::Attempt),
     };
     answer.map(Response::Set).ok_or_else(|| unparsable_reply("acquire").maybe_done())
+}
+
+/// Reads the grants of a set whose locks all have the TTL or the fixed expiry of the first claim.
+fn read_quick_grants(
+    claim: &Claim,
+    exchange: Exchange,
+    first_fence: &Reply,
+    step: &Reply,
+) -> Option<Vec<(Granted, Moment)>> {
+    let first_fence = first_fence.unsigned()?;
+    let step = step.unsigned()?.min(1);
+    let until = exchange.valid_until(Duration::from_millis(requested_ms(claim)));
+    let grant = |index: u64| (Granted::alone(first_fence + index * step), until);
+    Some((0..=claim.followers().len() as u64).map(grant).collect())
 }
 
 /// Reads the reply to an acquire.

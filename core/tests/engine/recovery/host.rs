@@ -80,11 +80,12 @@ impl Host {
                 }
                 Event::Acquired { call, .. }
                 | Event::Done { call, .. }
+                | Event::HeldLocks { call, .. }
                 | Event::Busy { call }
                 | Event::Failed { call, .. }
                 | Event::Listed { call, .. }
                 | Event::Told { call, .. } => drop(calls.remove(&call).unwrap().send(event)),
-                Event::Lost { .. } => {}
+                Event::Lost { .. } | Event::MemberLost { .. } => {}
                 Event::StartTls { .. } => panic!("this host has no TLS"),
             }
         }

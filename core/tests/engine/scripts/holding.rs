@@ -374,6 +374,8 @@ fn the_scripts_are_named_by_their_hash() {
         lua::release_shared(),
         lua::extend_shared(),
         lua::admit(),
+        lua::release_set(),
+        lua::expire_set(),
     ] {
         let loaded =
             stage.call(redis::cmd("SCRIPT").arg("LOAD").arg(&script.plain.source)).unwrap();

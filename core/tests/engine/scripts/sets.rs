@@ -8,19 +8,32 @@ use super::stage::{Stage, TTL, non_waiting, polling, request};
 fn attempt(stage: &Stage) -> RedisResult<Vec<String>> {
     let mut command = redis::cmd("EVAL");
     command.arg(&lua::acquire_set().plain.source).arg(8);
-    command.arg(&["first", "{first}:fl:f", "{first}:fl:q", "{first}:fl:w"]).arg(&stage.keys()[..4]);
-    for name in ["one", "two"] {
-        command.arg(request(name).token).arg(TTL).arg("").arg("");
+    let first = ["first", "{first}:fl:f", "{first}:fl:q", "{first}:fl:w"];
+    for kind in [0, 2, 1, 3] {
+        command.arg(first[kind]).arg(&stage.keys()[kind]);
     }
-    stage.call(command.arg("")).map(|reply: Value| redis::from_redis_value(reply).unwrap())
+    command.arg(request("one").token).arg(request("two").token).arg("").arg("");
+    stage
+        .call(command.arg(1).arg(TTL).arg(""))
+        .map(|reply: Value| redis::from_redis_value(reply).unwrap())
 }
 
 #[test]
 fn a_repeated_request_gets_the_same_grants() {
     let stage = Stage::new();
     let granted = attempt(&stage).unwrap();
-    assert_eq!((&*granted[0], granted.len()), ("set", 5));
-    assert_eq!(attempt(&stage).unwrap(), granted);
+    assert_eq!((&*granted[0], &*granted[2]), ("quick", "0"));
+    let repeated = attempt(&stage).unwrap();
+    assert_eq!((&*repeated[0], &repeated[1], &repeated[3]), ("set", &granted[1], &granted[1]));
+}
+
+#[test]
+fn a_record_ahead_of_the_clock_ends_the_fast_path_of_a_set() {
+    let stage = Stage::new();
+    stage.set_record("8000000000000000 1000 old");
+    let granted = attempt(&stage).unwrap();
+    assert_eq!((&*granted[0], &*granted[3]), ("set", "8000000000000001"));
+    assert_eq!(stage.send::<i64>("EXISTS first L"), 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use super::{Operation, Pending, RedisProtocol, Reply, ReplyTo};
 use crate::base::clock::Moment;
-use crate::base::error::Result;
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::ServerId;
 use crate::protocol::redis::connection::Times;
 use crate::protocol::redis::replies::read_release;
@@ -20,6 +20,13 @@ fn member_of(request: &Request, index: usize) -> Option<Request> {
         Request::ReleaseAll { claims } => Request::Release { claim: claims.get(index)?.clone() },
         _ => Request::ExpireAll { requests: vec![request.expiries().get(index)?.clone()] },
     })
+}
+
+/// Whether a request that has failed with this error is sent again for each lock alone. An outage would
+/// fail those requests, too. A release by value must not be repeated if it may have been carried out.
+fn may_send_apart(request: &Request, error: &Error) -> bool {
+    !matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed)
+        && (!error.is_ambiguous() || request.expiries().iter().all(|one| one.is_idempotent()))
 }
 
 impl Pending {
@@ -73,7 +80,7 @@ impl RedisProtocol {
         let Some(request) = pending.divisible() else { return Some(reply) };
         let results = match (request, reply) {
             // The server may refuse only the script, or one of its locks, which the error must name.
-            (_, Err(error)) if !error.is_retryable() && !error.is_ambiguous() => {
+            (_, Err(error)) if may_send_apart(request, &error) => {
                 vec![None; 1 + request.further_locks().count()]
             }
             (Request::ReleaseAll { claims }, Ok(Reply::List(each)))

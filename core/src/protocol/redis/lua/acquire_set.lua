@@ -1,6 +1,6 @@
--- acquire_set | KEYS L×n q×n f×n w×n of n different locks [m] | ARGV token×n place value k (ttl label)×k [retention] | {set (fence remaining)×k} · {quick fence} · {taken index} · {queued rank remaining foreign ticket} · {full}
+-- acquire_set | KEYS L×n q×n f×n w×n of n different locks [m] | ARGV token×n place value k (ttl label)×k [retention] | {set (fence remaining)×k} · {quick fence step} · {taken index} · {queued rank remaining foreign ticket} · {full}
 -- Takes exclusive locks. A caller that does not wait gets all or none. One that waits gets those before the first taken
--- lock, or joins the queue if that is the first of all. `quick` grants all locks with one fence, each for its whole ttl.
+-- lock, or joins the queue if that is the first of all. `quick` grants all locks for their whole ttl, with fences `step` apart.
 -- place: as for acquire, or 'fixed' if each ttl is a fixed expiry (0: none). Only such locks store `value`.
 -- k: n, or 1 if all locks have the same ttl and label.
 local call, KEYS, ARGV = redis.call, KEYS, ARGV
@@ -56,21 +56,21 @@ end
 local old_watermark = read_watermark()
 cached_watermark = WATERMARK and old_watermark
 
--- Fast path for free locks with one ttl: two commands for each, and the clock as their fence. It ends before a lock whose
--- record is ahead of the clock, or unusual. That lock and the rest get their grants below.
-local quick_fence, quick_count = format_integer(now_us), 0
+-- Fast path for free locks with one ttl: two commands for each, and the fences that next_fence() would give. It ends before
+-- a lock whose record is ahead of the clock, or unusual. That lock and the rest get their grants below.
+local step, quick_count = WATERMARK and 1 or 0, 0
 local _, quick_ttl, quick_label = select_lock(1)
-if are_free and terms == 1 and old_watermark < now_us and now_us <= FENCE_LIMIT
+if are_free and terms == 1 and old_watermark < now_us and now_us + total <= FENCE_LIMIT
     and (place ~= 'fixed' or quick_ttl ~= '0' and not is_chosen_value(value)) then
-  local head, tail = quick_fence .. ' ' .. quick_ttl .. ' ', ' ' .. quick_label
+  local head, tail = ' ' .. quick_ttl .. ' ', ' ' .. quick_label
   -- The record is as record_fixed() writes it.
   if place == 'fixed' then head, tail = head .. '~' .. redis.sha1hex(value) .. '~', '~' .. tail end
   local stored, life, try = place == 'fixed' and value, format_integer(quick_ttl + retention), redis.pcall
   for i = 1, total do
-    local record = KEYS[2 * total + i]
-    local last = try('SET', record, head .. ARGV[i] .. tail, 'PX', life, 'GET')
+    local record, fence = KEYS[2 * total + i], format_integer(now_us + step * (i - 1))
+    local last = try('SET', record, fence .. head .. ARGV[i] .. tail, 'PX', life, 'GET')
     -- Fences of 16 digits can be compared as strings. An error is a table of length 0.
-    if last and not (#last > 16 and last:byte(17) == 32 and last < quick_fence) then
+    if last and not (#last > 16 and last:byte(17) == 32 and last < fence) then
       if type(last) == 'string' then
         -- Restore the old record, whose expiry is lost, for as long as any fence is kept.
         local lead = lead_over_clock(string.match(last, '^%d+'), time)
@@ -79,15 +79,15 @@ if are_free and terms == 1 and old_watermark < now_us and now_us <= FENCE_LIMIT
       break
     end
     call('SET', KEYS[i], stored or ARGV[i], 'PX', quick_ttl)
-    quick_count = i
+    fences[i], quick_count = fence, i
   end
-  if quick_count > 0 then cached_watermark = WATERMARK and now_us end
+  if quick_count > 0 then cached_watermark = WATERMARK and now_us + quick_count - 1 end
 end
 
-local reply = quick_count == total and {'quick', quick_fence} or {'set'}
+local reply = quick_count == total and {'quick', fences[1], step} or {'set'}
 for i = 1, quick_count == total and 0 or count do
   local token, ttl, label = select_lock(i)
-  local fence, refusal = i <= quick_count and quick_fence or fences[i], nil
+  local fence, refusal = fences[i], nil
   if not fence and place == 'fixed' then
     fence, refusal = grant_fixed(token, ttl, value, label, holders[i])
   elseif not fence then

@@ -5,19 +5,14 @@ use std::sync::Arc;
 
 use super::{
     COMMAND_CAPACITY, Call, Claim, Command, CommandBuilder, ExpiryRequest, PushMode, Script,
-    WatermarkKey, WatermarkScope, add_side_keys, expire_action, expire_limit, expiry_ms, scripts,
-    with_expire_flags,
+    WatermarkKey, WatermarkScope, add_side_keys, expire_action, expire_limit, requested_ms,
+    scripts, with_expire_flags,
 };
 use crate::protocol::redis::correlation::CorrelationId;
 use crate::protocol::redis::slots::slot_of;
 
 /// About how many bytes each lock adds to a command.
 const BYTES_PER_LOCK: usize = 192;
-
-/// The time for which a claim asks: its TTL or its fixed expiry, in ms.
-fn time_of(claim: &Claim) -> u64 {
-    claim.fixed.as_deref().map_or(claim.ttl_ms, expiry_ms)
-}
 
 /// The value that a lock with a fixed expiry stores; empty for a lease.
 fn value_of(claim: &Claim) -> &[u8] {
@@ -78,13 +73,14 @@ impl CommandBuilder {
             call.command.arg(if first.fixed.is_some() { "fixed" } else { "" });
         }
         // Each argument costs the server time, and ElastiCache Serverless allows only 3,999.
-        let is_alike =
-            |other: &Claim| time_of(other) == time_of(first) && other.label == first.label;
+        let is_alike = |other: &Claim| {
+            requested_ms(other) == requested_ms(first) && other.label == first.label
+        };
         let count = 1 + first.followers().len();
         let terms = if first.with_followers().all(is_alike) { 1 } else { count };
         call.command.arg(value_of(first)).number(terms as u64);
         for claim in first.with_followers().take(terms) {
-            call.command.number(time_of(claim)).arg(&*claim.label);
+            call.command.number(requested_ms(claim)).arg(&*claim.label);
         }
         self.with_retention(call, count + 3 + 2 * terms)
     }
