@@ -8,11 +8,12 @@ import { PassThrough } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import { connect, FencedFile, FencelockError, fenced, measurements, setLog } from "../../node/dist/index.mjs";
 
-const CAN = "block,cancel,discard,exact_cancel,release_twice";
+const CAN = "block,cancel,discard,ends_at_loss,exact_cancel,release_twice";
 const CANCELLED = Symbol("cancelled");
 
 const clients = new Map();
 const leases = new Map();
+const sets = new Map();
 const waits = new Map();
 const watches = new Map();
 const files = new Map();
@@ -65,6 +66,31 @@ function err(error) {
     const loss = reason === undefined ? "" : ` loss=${reason}`;
     const marks = `retryable=${Number(retryable)} ambiguous=${Number(ambiguous)}`;
     return `err ${kind} code=${number} message=${quote(message)}${loss}${held} ${marks}`;
+}
+
+/** Like `err`, with the lock that the error names. */
+function errOfSet(error) {
+    if (!(error instanceof FencelockError)) {
+        throw error;
+    }
+    return `${err(error)} lock=${quote(error.lock ?? "")}`;
+}
+
+async function callOnSet(call) {
+    try {
+        await call();
+        return ok();
+    } catch (error) {
+        return errOfSet(error);
+    }
+}
+
+/** Reports that a job or a body runs, and waits for its `finish`. Returns whether it has to fail. */
+function work(number, fence) {
+    return new Promise((end) => {
+        jobs.set(number, end);
+        writeLine(`! working lease=${number} fence=${fence}`);
+    });
 }
 
 const buildLock = ({ client, name, ttl, renew, max_hold: maxHold, label, min_replicas: replicas, ...kind }) =>
@@ -177,13 +203,34 @@ const OPERATIONS = {
         const all = clients.get(args.client).lockAll(locks);
         return await all.using(() => ok());
     },
+    async set_scope({ client, set, names, ttl }) {
+        const locks = names.split(",").map((name) => clients.get(client).lock(name, { ttl: ms(ttl) }));
+        const failure = new Error("failed");
+        const body = async (held) => {
+            sets.set(set, held);
+            held.forEach((lease, at) => void leases.set(`${set}.${at}`, lease));
+            const { signal } = held;
+            const report = () =>
+                writeLine(`! set_lost set=${set} lock=${quote(signal.reason.lock)} reason=${signal.reason.reason}`);
+            signal.addEventListener("abort", report);
+            if (await work(set, held[0].fence)) {
+                throw failure;
+            }
+        };
+        try {
+            await clients.get(client).lockAll(locks).using(body);
+            return ok();
+        } catch (error) {
+            return error === failure
+                ? "err usage message=failed"
+                : `${errOfSet(error)} cause=${Number(error.cause === failure)}`;
+        }
+    },
+    check_set: async ({ set }) => await callOnSet(() => sets.get(set).check()),
+    release_set: async ({ set }) => await callOnSet(() => sets.get(set).release()),
     async once({ client, name, tick, every, ttl, timeout, lease: number }) {
         const job = async ({ fence }) => {
-            const failed = await new Promise((end) => {
-                jobs.set(number, end);
-                writeLine(`! working lease=${number} fence=${fence}`);
-            });
-            if (failed) {
+            if (await work(number, fence)) {
                 throw new Error("the job has failed");
             }
         };
@@ -252,12 +299,12 @@ const OPERATIONS = {
             pendingChanges -= 1;
         }
     },
-    async fenced({ url, commands, lease, name, fence, mark }) {
+    async fenced({ url, commands, lease, set, name, fence, mark }) {
         const redis = redisFor(url);
         const data =
-            lease === undefined
-                ? fenced(redis, { name, fence: Number(fence), mark })
-                : fenced(redis, leases.get(lease), { mark });
+            name === undefined
+                ? fenced(redis, sets.get(set) ?? leases.get(lease), { mark })
+                : fenced(redis, { name, fence: Number(fence), mark });
         const replies = await data.run(...commands.split(";").map((command) => command.split(",")));
         return ok({ replies: replies.map((reply) => reply ?? "nil").join(",") });
     },

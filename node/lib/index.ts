@@ -24,6 +24,7 @@ export { DistributedLock, type DistributedLockOptions } from "./api/distributed.
 export { Fenced, type FencedCommand, fenced } from "./api/fenced.js";
 export { FencedFile } from "./api/fenced-file.js";
 export { Lease } from "./api/lease.js";
+export type { Leases } from "./api/leases.js";
 export { Lock } from "./api/lock.js";
 export type {
     AcquireOptions,

@@ -30,6 +30,11 @@ export declare class Client {
    */
   beginTokenAction(name: string, token: Uint8Array, action: number, time: number, outage?: number | undefined | null): number
   /**
+   * As `beginTokenAction` for several locks, each with the token at its index. All of them get a
+   * new expiry, or none. The outcome is a `HeldParts`.
+   */
+  beginTokenSetAction(names: Array<string>, tokens: Array<string>, action: number, time: number, outage?: number | undefined | null): number
+  /**
    * Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
    * release their leases first.
    */
@@ -68,7 +73,8 @@ export declare class Lock {
   checkName(name: string): Failure | null
   /**
    * Joins this lock with others. An acquire returns the lease of this one, which has the others.
-   * Each of those has the options of its entry in `others`, and the name at that index.
+   * Each of those has one of the `names`, and the options of the entry at that index in `others`.
+   * Without an entry, it has the options of this lock.
    */
   withOthers(others: Array<Lock>, names: Array<string>): Lock | Failure
   /**
@@ -115,6 +121,13 @@ export declare class Port {
   static lossReasons(): Array<string>
   /** Checks the lease for a fenced call, and returns the name for `fencedCall`. */
   fencedName(lease: number, hasMark: boolean): string | Failure
+  /** Checks a set, and builds the call that runs `commands` only while all of its leases hold. */
+  fencedSetCall(set: number, mark: string | Uint8Array | undefined | null, commands: Array<Array<string | Uint8Array>>): ScriptCallParts | Failure
+  /**
+   * As `fencedStatus`, for a set. After the status 0, `failure` is the element at the index 1, and
+   * the server is asked to confirm the refused lease.
+   */
+  fencedSetStatus(set: number, status: number, failure: string): Failure | null
   /** Has the server confirm the lease soon, because the script has refused its fencing token. */
   confirm(lease: number): void
   /**
@@ -137,11 +150,6 @@ export declare class Port {
   slot(lease: number): number
   /** The owner token, which is a secret. */
   ownerToken(lease: number): string
-  /**
-   * Returns the next lease that was acquired with this one: its number, its fencing token, and
-   * the ms that it waited.
-   */
-  takeOther(lease: number): [number, number, number] | null
   /** Whether the job of this lease was done before. */
   isDone(lease: number): boolean
   /** Records that the job is done. */
@@ -181,6 +189,39 @@ export declare class Port {
   watch(lease: number): void
   /** Drops a lease without a release, so that it expires. That is logged if it was being renewed. */
   discard(lease: number): void
+  /**
+   * Returns the leases that were acquired with this one. Each has three numbers: its own, its
+   * fencing token, and the ms that it waited.
+   */
+  takeOthers(lease: number): Float64Array
+  /** Makes a set of these leases, and returns its number. The leases keep theirs. */
+  formSet(leases: Uint32Array): number
+  /** Frees a set's number. Its leases stay as they are. */
+  forgetSet(set: number): void
+  /** Returns the set's first loss, or the error of a set whose leases were all released. */
+  checkSet(set: number): Failure | null
+  /** How many ms all leases of a set last without renewal. */
+  setRemaining(set: number): number
+  /**
+   * The number of each lost lease of a set, with the reason. That includes the losses that a
+   * release has found.
+   */
+  setLosses(set: number): Array<[number, string]>
+  /** The owner tokens of a set's leases, which are secrets. */
+  ownerTokens(set: number): Array<string>
+  /**
+   * Sends the reason of each loss under the set's own number, until its release begins. The
+   * watch does not keep the loop alive.
+   */
+  watchSet(set: number): void
+  /**
+   * Releases the leases that a set has left. At the end of a scope, it waits only for the locks
+   * that have `confirmRelease`. The outcome arrives within `limit` ms, or without limit. An
+   * outcome without error frees the numbers of the set and of its leases.
+   */
+  beginReleaseSet(set: number, endsScope: boolean, limit?: number | undefined | null): number
+  /** As `discard` for each lease of a set. It also frees the set's number. */
+  discardSet(set: number): void
   /** Sets the lowest severity of forwarded records: 0 for none, 1 for errors, to 5 for all. */
   static forwardLog(rank: number): void
   /**
@@ -262,6 +303,14 @@ export declare function fencedStatus(name: string, status: number, failure: stri
 
 /** Writes the requests of the port's clients to their sockets, without waiting for a response. */
 export declare function flushRequests(port: Port): void
+
+/** The result of a call on several locks by their tokens. */
+export interface HeldParts {
+  /** How many of the locks their tokens held. For a new expiry, that is all of them or 0. */
+  count: number
+  /** For how many ms from the start of the call all of those are held. */
+  valid: number
+}
 
 /** A client that holds a lock. */
 export interface HolderParts {

@@ -1,12 +1,13 @@
 //! The client.
 
-use fencelock::{ExpirySupport, Holder, Inspection, TokenAction, blocking};
+use fencelock::{ExpirySupport, HeldLocks, Holder, Inspection, TokenAction, blocking};
+use fencelock_bridge::Outcome;
 use napi::Either;
 use napi_derive::napi;
 
 use crate::error::Failure;
 use crate::options::{ConnectParts, client_options, millis, number, to_millis};
-use crate::port::Port;
+use crate::port::{NodeOutcome, Port};
 
 /// The connection to one server.
 #[napi]
@@ -47,6 +48,16 @@ pub struct InspectionParts {
     pub holders: Vec<HolderParts>,
     /// The number of waiters.
     pub waiters: f64,
+}
+
+/// The result of a call on several locks by their tokens.
+#[napi(object)]
+#[derive(Debug)]
+pub struct HeldParts {
+    /// How many of the locks their tokens held. For a new expiry, that is all of them or 0.
+    pub count: u32,
+    /// For how many ms from the start of the call all of those are held.
+    pub valid: f64,
 }
 
 #[napi]
@@ -148,6 +159,27 @@ impl Client {
         })
     }
 
+    /// As `beginTokenAction` for several locks, each with the token at its index. All of them get a
+    /// new expiry, or none. The outcome is a `HeldParts`.
+    #[napi(catch_unwind)]
+    pub fn begin_token_set_action(
+        &self,
+        names: Vec<String>,
+        tokens: Vec<String>,
+        action: u32,
+        time: f64,
+        outage: Option<f64>,
+    ) -> u32 {
+        let tokens = tokens.iter().map(String::as_bytes);
+        let locks: Vec<_> = names.iter().map(String::as_str).zip(tokens).collect();
+        self.port.begin(|number, event_loop| {
+            let action = TokenAction::from_number(action, time)?;
+            let to_outcome = |held| Outcome::Custom(NodeOutcome::HeldLocks(held));
+            let done = self.port.outcomes().callback(number, to_outcome);
+            self.inner.begin_token_set_action(event_loop, &locks, action, outage.map(millis), done)
+        })
+    }
+
     /// Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
     /// release their leases first.
     #[napi(catch_unwind)]
@@ -176,6 +208,12 @@ impl From<Inspection> for InspectionParts {
     fn from(seen: Inspection) -> Self {
         let holders = seen.holders.into_iter().map(HolderParts::from).collect();
         Self { name: seen.name, holders, waiters: number(seen.waiters) }
+    }
+}
+
+impl From<HeldLocks> for HeldParts {
+    fn from(held: HeldLocks) -> Self {
+        Self { count: held.count, valid: to_millis(held.valid) }
     }
 }
 

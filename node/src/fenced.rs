@@ -10,8 +10,9 @@ use crate::options::{as_bytes, to_fence};
 use crate::port::Port;
 
 /// The keys and the arguments of one call of the script.
+#[expect(missing_debug_implementations, reason = "the words may be secret")]
 #[napi(object, object_from_js = false)]
-pub(crate) struct ScriptCallParts {
+pub struct ScriptCallParts {
     /// The script's `KEYS`; at least one.
     pub keys: Vec<Either<String, Buffer>>,
     /// The script's `ARGV`.
@@ -32,12 +33,19 @@ pub(crate) fn fenced_call(
     mark: Option<Either<String, Uint8Array>>,
     commands: Vec<Vec<Either<String, Uint8Array>>>,
 ) -> Either<ScriptCallParts, Failure> {
-    let commands: Vec<Vec<_>> =
-        commands.iter().map(|words| words.iter().map(as_bytes).collect()).collect();
-    let call = fenced::script_call(&name, to_fence(fence), mark.as_ref().map(as_bytes), &commands);
-    or_failure(
-        call.map(|call| ScriptCallParts { keys: to_words(call.keys), args: to_words(call.args) }),
-    )
+    let mark = mark.as_ref().map(as_bytes);
+    let call = fenced::script_call(&name, to_fence(fence), mark, &as_commands(&commands));
+    or_failure(call.map(ScriptCallParts::from))
+}
+
+fn as_commands(commands: &[Vec<Either<String, Uint8Array>>]) -> Vec<Vec<&[u8]>> {
+    commands.iter().map(|words| words.iter().map(as_bytes).collect()).collect()
+}
+
+impl From<fenced::ScriptCall> for ScriptCallParts {
+    fn from(call: fenced::ScriptCall) -> Self {
+        Self { keys: to_words(call.keys), args: to_words(call.args) }
+    }
 }
 
 /// Returns the error for the first element of the script's reply. `failure` is the element at the
@@ -63,6 +71,27 @@ impl Port {
     pub fn fenced_name(&self, lease: u32, has_mark: bool) -> Either<String, Failure> {
         let name = self.lease(lease, |lease| lease.fenced_name(has_mark));
         or_failure(name.unwrap_or_else(|| Err(completion::released(""))))
+    }
+
+    /// Checks a set, and builds the call that runs `commands` only while all of its leases hold.
+    #[napi(catch_unwind)]
+    pub fn fenced_set_call(
+        &self,
+        set: u32,
+        mark: Option<Either<String, Uint8Array>>,
+        commands: Vec<Vec<Either<String, Uint8Array>>>,
+    ) -> Either<ScriptCallParts, Failure> {
+        let mark = mark.as_ref().map(as_bytes);
+        let call = self.set(set, |held| held.set.fenced_call(mark, &as_commands(&commands)));
+        or_failure(call.unwrap_or_else(|| Err(completion::released(""))).map(Into::into))
+    }
+
+    /// As `fencedStatus`, for a set. After the status 0, `failure` is the element at the index 1, and
+    /// the server is asked to confirm the refused lease.
+    #[napi(catch_unwind)]
+    pub fn fenced_set_status(&self, set: u32, status: i32, failure: String) -> Option<Failure> {
+        let checked = self.set(set, |held| held.set.fenced_status(status.into(), &failure));
+        checked.unwrap_or_else(|| Err(completion::released(""))).err().map(Failure::from)
     }
 
     /// Has the server confirm the lease soon, because the script has refused its fencing token.

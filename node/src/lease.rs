@@ -7,7 +7,7 @@ use napi::Either;
 use napi_derive::napi;
 
 use crate::error::{Failure, or_failure};
-use crate::options::{millis, number, to_millis};
+use crate::options::{millis, to_millis};
 use crate::port::{NodeOutcome, Port};
 
 #[napi]
@@ -58,15 +58,6 @@ impl Port {
     #[napi(catch_unwind)]
     pub fn owner_token(&self, lease: u32) -> String {
         self.lease(lease, blocking::Lease::owner_token).unwrap_or_default()
-    }
-
-    /// Returns the next lease that was acquired with this one: its number, its fencing token, and
-    /// the ms that it waited.
-    #[napi(catch_unwind)]
-    pub fn take_other(&self, lease: u32) -> Option<(u32, f64, f64)> {
-        let other = self.lease(lease, blocking::Lease::take_other)??;
-        let (fence, waited) = (number(other.fence()), to_millis(other.waited()));
-        Some((self.add(other), fence, waited))
     }
 
     /// Whether the job of this lease was done before.

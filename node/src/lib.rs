@@ -10,6 +10,7 @@ mod error;
 mod fenced;
 mod fenced_file;
 mod lease;
+mod lease_set;
 mod lock;
 mod log;
 mod measurements;

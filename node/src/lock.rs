@@ -67,14 +67,16 @@ impl Lock {
     }
 
     /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
-    /// Each of those has the options of its entry in `others`, and the name at that index.
+    /// Each of those has one of the `names`, and the options of the entry at that index in `others`.
+    /// Without an entry, it has the options of this lock.
     #[napi(catch_unwind)]
     pub fn with_others(
         &self,
         others: Vec<ClassInstance<'_, Lock>>,
         names: Vec<String>,
     ) -> Either<Lock, Failure> {
-        let others = others.iter().zip(&names).map(|(other, name)| other.inner.with_name(name));
+        let options = others.iter().map(|other| &other.inner).chain(std::iter::repeat(&self.inner));
+        let others = options.zip(&names).map(|(other, name)| other.with_name(name));
         Self::checked(self.inner.clone().and(others), &self.port)
     }
 

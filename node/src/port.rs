@@ -7,16 +7,17 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use fencelock::completion::{self, Operation};
-use fencelock::{Error, EventLoop, LossReason, blocking};
+use fencelock::{Error, EventLoop, HeldLocks, LossReason, blocking};
 use fencelock_bridge::{Completions, Outcome, Record, Sender};
-use napi::bindgen_prelude::{Either9, Float64Array, FnArgs, Function, FunctionRef};
+use napi::bindgen_prelude::{Either10, Float64Array, FnArgs, Function, FunctionRef};
 use napi::{Env, JsValue, Result};
 use napi_derive::napi;
 use rustc_hash::FxHashMap;
 
-use crate::client::InspectionParts;
+use crate::client::{HeldParts, InspectionParts};
 use crate::credentials::CredentialsRequest;
 use crate::error::Failure;
+use crate::lease_set::PortSet;
 use crate::log::{self, RecordParts};
 use crate::options::{number, to_millis};
 use crate::uv::{self, LoopCallbacks, Watch};
@@ -29,6 +30,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(1200);
 pub(crate) enum NodeOutcome {
     /// The lease with this number was released.
     Released(u32),
+    /// The set with this number was released.
+    SetReleased(u32),
+    /// A call by several tokens has ended.
+    HeldLocks(HeldLocks),
     /// A lease was detached as this text.
     Detached(String),
     CredentialsWanted(CredentialsRequest),
@@ -47,7 +52,7 @@ const NUMBERS_PER_OUTCOME: usize = 5;
 /// The form of other outcomes for JavaScript: the number, whether it failed, and the value.
 type Delivery = (u32, bool, DeliveredValue);
 
-type DeliveredValue = Either9<
+type DeliveredValue = Either10<
     Failure,
     InspectionParts,
     Option<&'static str>,
@@ -57,6 +62,7 @@ type DeliveredValue = Either9<
     String,
     CredentialsRequest,
     Vec<InspectionParts>,
+    HeldParts,
 >;
 
 /// The JavaScript callback that receives the count of [`Numbers`], and the other outcomes.
@@ -78,6 +84,7 @@ struct Inner {
     /// The array for [`Numbers`].
     numbers: RefCell<Float64Array>,
     leases: RefCell<FxHashMap<u32, blocking::Lease>>,
+    sets: RefCell<FxHashMap<u32, PortSet>>,
     /// The operations that JavaScript waits for. They keep the loop alive. Dropping one cancels it.
     operations: RefCell<FxHashMap<u32, Option<Operation>>>,
     last: Cell<u32>,
@@ -115,6 +122,7 @@ impl Port {
             deliver: deliver.create_ref()?,
             numbers: RefCell::new(numbers),
             leases: RefCell::default(),
+            sets: RefCell::default(),
             operations: RefCell::default(),
             last: Cell::new(0),
             clients: RefCell::default(),
@@ -193,6 +201,33 @@ impl Port {
         look: impl FnOnce(&blocking::Lease) -> T,
     ) -> Option<T> {
         self.0.leases.borrow().get(&lease).map(look)
+    }
+
+    /// Calls a function with these leases, except those whose numbers have been freed.
+    pub(crate) fn leases<T>(
+        &self,
+        numbers: &[u32],
+        look: impl FnOnce(&mut dyn Iterator<Item = &blocking::Lease>) -> T,
+    ) -> T {
+        let leases = self.0.leases.borrow();
+        look(&mut numbers.iter().filter_map(|lease| leases.get(lease)))
+    }
+
+    /// Calls a function with a set; `None` if the set's number has been freed.
+    pub(crate) fn set<T>(&self, set: u32, look: impl FnOnce(&mut PortSet) -> T) -> Option<T> {
+        self.0.sets.borrow_mut().get_mut(&set).map(look)
+    }
+
+    /// Stores a set, and returns its number.
+    pub(crate) fn add_set(&self, set: PortSet) -> u32 {
+        let number = self.0.next();
+        self.0.sets.borrow_mut().insert(number, set);
+        number
+    }
+
+    /// Removes a set, and returns it.
+    pub(crate) fn take_set(&self, set: u32) -> Option<PortSet> {
+        self.0.sets.borrow_mut().remove(&set)
     }
 
     /// Calls a function with the loop; `None` if the environment has ended.
@@ -288,7 +323,10 @@ impl Inner {
     /// Whether JavaScript still waits for this outcome, log record or loss. This also removes the
     /// operation.
     fn is_wanted(&self, id: u32) -> bool {
-        id == 0 || self.remove_operation(id) || self.leases.borrow().contains_key(&id)
+        id == 0
+            || self.remove_operation(id)
+            || self.leases.borrow().contains_key(&id)
+            || self.sets.borrow().contains_key(&id)
     }
 
     fn keep_alive(&self, keep: bool) {
@@ -318,6 +356,7 @@ impl Inner {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while closed.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_ok() {}
         // Closing the clients has ended these leases.
+        self.sets.take();
         self.leases.take();
     }
 
@@ -337,28 +376,37 @@ impl Inner {
                     fetched.numbers.push(nothing);
                     fetched.released.push(lease);
                 }
+                Ok(Outcome::Custom(NodeOutcome::SetReleased(set))) => {
+                    fetched.numbers.push(nothing);
+                    fetched.released_sets.push(set);
+                }
                 Ok(Outcome::Granted(lease)) => {
                     let (fence, waited) = (number(lease.fence()), to_millis(lease.waited()));
                     fetched.numbers.push([id.into(), 1.0, self.add(lease).into(), fence, waited]);
                 }
-                Ok(Outcome::Inspected(seen)) => others(false, Either9::B(seen.into())),
+                Ok(Outcome::Inspected(seen)) => others(false, Either10::B(seen.into())),
                 Ok(Outcome::Listed(locks)) => {
-                    others(false, Either9::I(locks.into_iter().map(Into::into).collect()));
+                    others(false, Either10::I(locks.into_iter().map(Into::into).collect()));
                 }
-                Ok(Outcome::WasHeld(was_held)) => others(false, Either9::E(was_held)),
-                Ok(Outcome::HeldFor(None)) => others(false, Either9::E(false)),
-                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either9::F(to_millis(valid))),
+                Ok(Outcome::WasHeld(was_held)) => others(false, Either10::E(was_held)),
+                Ok(Outcome::HeldFor(None)) => others(false, Either10::E(false)),
+                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either10::F(to_millis(valid))),
+                Ok(Outcome::Custom(NodeOutcome::HeldLocks(held))) => {
+                    others(false, Either10::J(held.into()));
+                }
                 Ok(Outcome::Ended(reason)) => {
-                    others(false, Either9::C(reason.map(LossReason::name)));
+                    others(false, Either10::C(reason.map(LossReason::name)));
                 }
                 Ok(Outcome::Custom(NodeOutcome::Log(record))) => {
-                    others(false, Either9::D(record.into()));
+                    others(false, Either10::D(record.into()));
                 }
-                Ok(Outcome::Custom(NodeOutcome::Detached(text))) => others(false, Either9::G(text)),
+                Ok(Outcome::Custom(NodeOutcome::Detached(text))) => {
+                    others(false, Either10::G(text))
+                }
                 Ok(Outcome::Custom(NodeOutcome::CredentialsWanted(request))) => {
-                    others(false, Either9::H(request));
+                    others(false, Either10::H(request));
                 }
-                Err(error) => others(true, Either9::A(error.into())),
+                Err(error) => others(true, Either10::A(error.into())),
             }
         }
         fetched
@@ -383,11 +431,13 @@ struct Fetched {
     others: Vec<Delivery>,
     /// Leases to drop after JavaScript has their outcome.
     released: Vec<u32>,
+    /// Sets to drop then, with their leases.
+    released_sets: Vec<u32>,
 }
 
 impl LoopCallbacks for Rc<Inner> {
     fn handle_readable(&self, env: Env) {
-        let Fetched { numbers, others, released } = self.fetch();
+        let Fetched { numbers, others, mut released, released_sets } = self.fetch();
         let mut others = Some(others).filter(|others| !others.is_empty());
         let capacity = self.numbers.borrow().len() / NUMBERS_PER_OUTCOME;
         let mut rest = &numbers[..];
@@ -398,6 +448,10 @@ impl LoopCallbacks for Rc<Inner> {
             if let Ok(deliver) = self.deliver.borrow_back(&env) {
                 uv::call(env, deliver.raw(), arguments);
             }
+        }
+        for set in released_sets {
+            let set = self.sets.borrow_mut().remove(&set);
+            released.extend(set.into_iter().flat_map(|set| set.leases));
         }
         if !released.is_empty() {
             let mut leases = self.leases.borrow_mut();

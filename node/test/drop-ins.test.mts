@@ -215,6 +215,9 @@ const RELEASED_AT_EXIT = {
         await lock.acquire(); const release = () => lock.release();`,
     "a semaphore without renewal": `const lock = new MultiSemaphore(redis, "NAME", 3, 2, { lockTimeout: ttl, refreshInterval: 0 });
         await lock.acquire(); const release = () => lock.release();`,
+    "a set of leases without renewal": `const locks = await connect(redis);
+        const leases = await locks.lockAll(["1:NAME", "2:NAME"].map((name) => locks.lock(name, { ttl, renew: false }))).acquire();
+        const release = () => { leases.release(); };`,
     "a lease without renewal": `const lease = await (await connect(redis)).lock("NAME", { ttl, renew: false }).acquire();
         const release = () => { lease.check(); lease.release(); };`,
 };

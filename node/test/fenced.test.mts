@@ -11,7 +11,18 @@ import { BackendError, type Client, connect, FencedFile, fenced, type RedisClien
 import { Cluster, Redis } from "ioredis";
 import { Valkey, Cluster as ValkeyCluster } from "iovalkey";
 import { createClient, createClientPool, createCluster, createSentinel, RESP_TYPES } from "redis";
-import { aborted, client, HANG_LIMIT, LONG, LONG_TTL, sendCommand, serve, server, withServers } from "./server.mjs";
+import {
+    aborted,
+    client,
+    HANG_LIMIT,
+    LONG,
+    LONG_TTL,
+    PATIENT,
+    sendCommand,
+    serve,
+    server,
+    withServers,
+} from "./server.mjs";
 
 serve();
 
@@ -68,6 +79,27 @@ for (const [name, create] of Object.entries(CLIENTS)) {
         await assertFences(closing(t, await create()), client, name);
     });
 }
+
+test("a set of two clients fences a write, until Redis refuses one of its leases", async (t) => {
+    const redis = closing(t, new Redis(server.url));
+    await using second = await connect(server.url, PATIENT);
+    const options = { ttl: LONG_TTL };
+    const locks = [client.lock("seat-1", options), second.lock("seat-2", options), client.lock("seat-3", options)];
+    // The end of the scope must not throw the loss a second time.
+    await using leases = await client.lockAll(locks).acquire();
+    const data = fenced(redis, leases);
+    await leases[2]?.release();
+    assert.deepEqual(await data.run(["INCR", "sold"]), [1]);
+    await assert.rejects(data.run(["LPUSH", "sold", "a"]), BackendError);
+    await assert.rejects(fenced(redis, leases, { mark: "mark" }).run(["INCR", "sold"]), { name: "UnsupportedError" });
+    assert.throws(() => fenced(redis, [...leases] as never), /plain array/);
+
+    await redis.del("seat-2");
+    await assert.rejects(data.run(["INCR", "sold"]), { ...REFUSED, lock: "seat-2" });
+    await aborted(leases.signal);
+    await assert.rejects(data.run(["INCR", "sold"]), { ...REFUSED, lock: "seat-2" });
+    assert.equal(await redis.get("sold"), "1");
+});
 
 test("fenced commands run by cluster clients, which follow a redirect", (t) =>
     withServers("cluster", async (ports) => {

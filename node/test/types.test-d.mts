@@ -8,6 +8,7 @@ import {
     FencelockError,
     type Inspection,
     Lease,
+    type Leases,
     Lock,
     LockLostError,
     type LossReason,
@@ -35,6 +36,12 @@ export async function types(): Promise<void> {
     same<number>()(await lock.using({ timeout: 5 }, async ({ fence }) => fence));
     same<Inspection>()(await client.inspect("a"));
     same<true>()(await new DistributedLock("a", { url: "redis://b", ttl: 5, timeout: 5 }).acquire());
+    const locks = client.lockAll(["a", lock]);
+    same<Leases | null>()(await locks.tryAcquire());
+    same<boolean>()(await locks.using((leases) => leases.isHeld()));
+    same<number>()(await locks.using((leases: Lease[]) => leases.length));
+    await using set = await locks.acquire();
+    same<Lease[]>()(set.slice());
     await using scoped = await lock.acquire();
     await using own: Client = await connect();
     void [scoped, own];

@@ -9,7 +9,7 @@ import type { CredentialsFunction } from "../engine/credentials.js";
 import { flushIfEnding } from "../engine/last-releases.js";
 import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
-import type { InspectionParts, Client as Native } from "../native.js";
+import type { HeldParts, InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
@@ -52,7 +52,7 @@ export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slot
 }
 
 /** What `Client.tokenAction` does to a lock. The numbers are defined by the engine. @internal */
-export const TokenAction = { CHECK: 0, RELEASE: 1, SET: 2, AT_LEAST: 4 } as const;
+export const TokenAction = { RELEASE: 1, SET: 2, AT_LEAST: 4 } as const;
 /** @internal */
 export type TokenAction = (typeof TokenAction)[keyof typeof TokenAction];
 
@@ -192,7 +192,7 @@ export class Client implements AsyncDisposable {
         return this.dropInLocks([name], options)[0] as Lock;
     }
 
-    /** Like `dropInLock` for several names, whose options are converted only once. @internal */
+    /** Like `dropInLock` for the names of one `lockAll`, whose options are converted only once. @internal */
     dropInLocks(names: readonly string[], options: DropInOptions): Lock[] {
         // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
         const { ttl, label, slots, confirmRelease, expiry, token, outage = 0 } = options;
@@ -205,10 +205,9 @@ export class Client implements AsyncDisposable {
         if (token !== undefined) {
             named.push(["token", Buffer.from(token)]);
         }
-        return names.map((name) => {
-            checkText(name, "the name");
-            return this.#createLock(name, named, common);
-        });
+        checkNames(names);
+        const handles = this.#handles.getAll(names, named);
+        return handles.map((handle, at) => Lock.of(handle, names[at] as string, this, common));
     }
 
     #createLock(name: string, named: NamedOption[], options: LockOptions): Lock {
@@ -249,13 +248,21 @@ export class Client implements AsyncDisposable {
      * Combines locks that are acquired together: all of them, or none. Callers can't deadlock, in whatever order they list the
      * locks. Nothing is sent to the server until they are acquired.
      *
-     * @param locks 1 to 10,000 different locks, also of other clients.
+     * @param locks 1 to 10,000 different locks, also of other clients. A name stands for this client's lock with the default options.
+     *   `new Set(names)` removes duplicates.
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
      */
-    lockAll(locks: Iterable<Lock>): Locks;
-    lockAll(locks: Iterable<Lock>, options?: unknown, work?: unknown): Locks {
+    lockAll(locks: Iterable<Lock | string>): Locks;
+    lockAll(locks: Iterable<Lock | string>, options?: unknown, work?: unknown): Locks {
         refuseWork(work ?? options, "lockAll()");
-        return new Locks(locks);
+        return new Locks(locks, (name) => {
+            if (typeof options === "object" && options !== null) {
+                throw new InvalidArgumentError(
+                    "lockAll() takes no options; give those of a lock to client.lock(name, options), and a timeout to acquire() or using()",
+                );
+            }
+            return this.lock(name);
+        });
     }
 
     /**
@@ -440,6 +447,24 @@ export class Client implements AsyncDisposable {
     }
 
     /**
+     * Like `tokenAction` for several locks, each with the token at its index. All of them get a new expiry, or none.
+     *
+     * @internal
+     */
+    tokenSetAction(
+        names: string[],
+        tokens: string[],
+        action: TokenAction,
+        time: number,
+        outage: number,
+    ): Promise<HeldParts> {
+        checkNames(names);
+        const number = this.#native.beginTokenSetAction(names, tokens, action, time, outage);
+        flushIfEnding();
+        return outcome(number);
+    }
+
+    /**
      * Ends every wait, releases every lease and closes the connections. Waits end with `ClosedError`, and leases are lost with the
      * reason `closed`. After the grace period, the call gives up once the server has confirmed no release for about 1 s.
      *
@@ -470,6 +495,12 @@ export class Client implements AsyncDisposable {
     /** Formats the client for `console.log`: the server's URL, without the password. */
     [Symbol.for("nodejs.util.inspect.custom")](): string {
         return `Client { ${this.server} }`;
+    }
+}
+
+function checkNames(names: readonly string[]): void {
+    for (const name of names) {
+        checkText(name, "the name");
     }
 }
 

@@ -3,9 +3,11 @@
 import { native } from "#binary";
 import { BackendError, InvalidArgumentError, toError, unwrap } from "../base/error.js";
 import { isBytes } from "../base/globals.js";
+import type { Failure, ScriptCallParts } from "../native.js";
 import type { RedisClient } from "../redis/clients.js";
 import { type ScriptArguments, type SendScript, scriptSender } from "../redis/scripts.js";
 import { Lease } from "./lease.js";
+import { LeaseSet, type Leases } from "./leases.js";
 import { checkFenced, checkFencedTarget, type FencedOptions, type FencedTarget } from "./options.js";
 
 /** A Redis command as a list of words, beginning with its name: `["SET", "total", 5]`. */
@@ -19,6 +21,9 @@ let script: [sha1: string, source: string] | undefined;
  *
  * By default, the data must be on the lock's server and database, and in a cluster in the lock's slot. With a `mark`, it may be in
  * any Redis.
+ *
+ * With the {@link Leases} of several locks, the commands run only while all are held that the program has not released. One script
+ * checks up to 500 locks, which must be in the data's database and slot. A set takes no `mark`.
  *
  * @example
  * ```ts
@@ -37,29 +42,40 @@ let script: [sha1: string, source: string] | undefined;
  * @param redis A client of ioredis, iovalkey or node-redis, also one for Sentinels or a cluster.
  * @throws {InvalidArgumentError} An option can't be used, or the client is a pipeline or a transaction, or has a key prefix.
  */
-export function fenced(redis: RedisClient, lease: Lease, options?: FencedOptions): Fenced;
+export function fenced(redis: RedisClient, lease: Lease | Leases, options?: FencedOptions): Fenced;
 /** Makes Redis run commands only under a fencing token, in a process that was only told the lock's name and that token. */
 export function fenced(redis: RedisClient, target: FencedTarget): Fenced;
-export function fenced(redis: RedisClient, holder: Lease | FencedTarget, options?: FencedOptions): Fenced {
+export function fenced(redis: RedisClient, holder: Lease | Leases | FencedTarget, options?: FencedOptions): Fenced {
     if (holder instanceof Lease) {
         checkFenced(options ?? {});
         return new Fenced(redis, { name: holder.name, fence: holder.fence, mark: options?.mark }, holder);
+    }
+    if (Array.isArray(holder)) {
+        const set = LeaseSet.of(holder);
+        if (set === undefined) {
+            throw new InvalidArgumentError(
+                "fenced() got a plain array; give the leases as lockAll() has returned them, or one lease",
+            );
+        }
+        checkFenced(options ?? {});
+        return new Fenced(redis, { name: set.name, fence: 0, mark: options?.mark }, set);
     }
     checkFencedTarget(holder, options);
     return new Fenced(redis, holder);
 }
 
-/** Runs Redis commands under one fencing token. {@link fenced} creates it. */
+/** Runs Redis commands under the fencing token of one lease, or those of a set. {@link fenced} creates it. */
 export class Fenced {
     readonly #send: SendScript;
+    /** For a set, this has only the name of its first lock and the mark. */
     readonly #target: FencedTarget;
-    readonly #lease: Lease | undefined;
+    readonly #held: Lease | LeaseSet | undefined;
 
     /** @internal */
-    constructor(redis: RedisClient, { name, fence, mark }: FencedTarget, lease?: Lease) {
+    constructor(redis: RedisClient, { name, fence, mark }: FencedTarget, held?: Lease | LeaseSet) {
         this.#send = scriptSender(redis, name);
         this.#target = { name, fence, mark };
-        this.#lease = lease;
+        this.#held = held;
     }
 
     /**
@@ -70,7 +86,8 @@ export class Fenced {
      * @throws {NotHeldError} The lease was released.
      * @throws {BackendError} A command has failed. The others have run, as in `MULTI`, and `replies` has all replies.
      * @throws {InvalidArgumentError} A command is empty, has more than 7,000 words, or can't run in a script, such as `BLPOP`.
-     * @throws {UnsupportedError} There is no mark, and the lock has `linger` or is not on Redis.
+     * @throws {UnsupportedError} There is no mark, and the lock has `linger` or is not on Redis. A set has a mark, more than 500
+     *   locks, or locks in several slots or databases.
      * @throws {UnavailableError} A connection of ioredis or iovalkey broke before the reply. The commands may have run.
      * @throws The errors of the Redis client.
      */
@@ -84,10 +101,7 @@ export class Fenced {
     }
 
     async #run(commands: FencedCommand[], asBuffers: boolean): Promise<unknown[]> {
-        const { name, fence, mark } = this.#target;
-        const words = commands.map((command) => toWords(command, name));
-        const fullName = this.#lease?.fencedName(mark !== undefined) ?? name;
-        const { keys, args } = unwrap(native.fencedCall(fullName, fence, mark, words));
+        const { keys, args } = this.#buildCall(commands.map((command) => toWords(command, this.#target.name)));
         script ??= native.fencedScript();
         const [sha1, source] = script;
         const call: ScriptArguments = [sha1, String(keys.length), ...keys, ...args];
@@ -103,6 +117,27 @@ export class Fenced {
         return this.#readReply(reply);
     }
 
+    #buildCall(commands: (string | Uint8Array)[][]): ScriptCallParts {
+        const { name, fence, mark } = this.#target;
+        if (this.#held instanceof LeaseSet) {
+            return this.#held.fencedCall(mark, commands);
+        }
+        const fullName = this.#held?.fencedName(mark !== undefined) ?? name;
+        return unwrap(native.fencedCall(fullName, fence, mark, commands));
+    }
+
+    /** Returns the error for a reply whose status is 0 or negative. */
+    #failureOf(status: number, reply: unknown[]): Failure | null {
+        if (this.#held instanceof LeaseSet) {
+            // After a refusal, the script names the lock.
+            return this.#held.fencedStatus(status, String(reply[Math.max(-status, 1)]));
+        }
+        if (status === 0) {
+            this.#held?.confirm();
+        }
+        return native.fencedStatus(this.#target.name, status, status < 0 ? String(reply[-status]) : "");
+    }
+
     /** Returns the commands' replies, or throws the error for the script's status. */
     #readReply(reply: unknown): unknown[] {
         const lock = this.#target.name;
@@ -113,13 +148,10 @@ export class Fenced {
         // A client may be set to return numbers as strings.
         const status = Number(reply[0]);
         const replies = reply.slice(1);
-        if (status === 0) {
-            this.#lease?.confirm();
-        }
-        const failure = status > 0 ? null : native.fencedStatus(lock, status, status < 0 ? String(reply[-status]) : "");
+        const failure = status > 0 ? null : this.#failureOf(status, reply);
         if (failure) {
             const error = Object.assign(toError(failure), status < 0 && { replies });
-            throw this.#lease?.noteThrown(error) ?? error;
+            throw this.#held?.noteThrown(error) ?? error;
         }
         return replies;
     }

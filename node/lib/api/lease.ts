@@ -9,8 +9,11 @@ import { type LossMessage, lossChannel } from "./diagnostics.js";
 import type { Lock } from "./lock.js";
 import { checkDetach, type DetachOptions } from "./options.js";
 
-/** How many ms the end of a scope waits for the server to confirm the release. */
-const RELEASE_TIMEOUT_MS = 1000;
+/** How many ms the end of a scope waits for the server to confirm the release. @internal */
+export const RELEASE_TIMEOUT_MS = 1000;
+
+/** How many numbers `takeOthers` returns for each lease. */
+const NUMBERS_PER_LEASE = 3;
 
 /** Keeps a lease from being garbage-collected while its signal is reachable, as the program still relies on the lease. */
 const leasesBySignal = new WeakMap<AbortSignal, Lease>();
@@ -117,10 +120,20 @@ export class Lease implements AsyncDisposable {
         return this.#isReleased ? 0 : port.slot(this.#number);
     }
 
-    /** Returns the lease of the next lock that was acquired together with this one. @internal */
-    takeOther(lock: Lock): Lease {
-        const [number, fence, waited] = port.takeOther(this.#number) as [number, number, number];
-        return new Lease(number, fence, waited, lock);
+    /** Returns this lease and those that were acquired with it. `locks` has the lock of each. @internal */
+    withOthers(locks: readonly Lock[]): Lease[] {
+        const numbers = port.takeOthers(this.#number);
+        const leases: Lease[] = [this];
+        for (let at = 0; at < numbers.length; at += NUMBERS_PER_LEASE) {
+            const lock = locks[leases.length] as Lock;
+            leases.push(new Lease(numbers[at] as number, numbers[at + 1] as number, numbers[at + 2] as number, lock));
+        }
+        return leases;
+    }
+
+    /** The lease's number in the engine. @internal */
+    get number(): number {
+        return this.#number;
     }
 
     /** The secret that identifies the lease to the server; empty after a release. @internal */
@@ -131,7 +144,7 @@ export class Lease implements AsyncDisposable {
     /** Ends the lease without a release. The lock stays taken until it expires, also after the process has ended. @internal */
     abandon(): void {
         if (!this.#isReleased) {
-            this.#markReleased();
+            this.markReleased();
             port.discard(this.#number);
         }
     }
@@ -196,6 +209,11 @@ export class Lease implements AsyncDisposable {
     noteThrown<E>(error: E): E {
         this.#hasThrownLoss ||= error instanceof LockLostError;
         return error;
+    }
+
+    /** @internal */
+    get hasThrownLoss(): boolean {
+        return this.#hasThrownLoss;
     }
 
     /**
@@ -294,7 +312,7 @@ export class Lease implements AsyncDisposable {
         checkDetach(options);
         this.check();
         const number = unwrap(port.beginDetach(this.#number, options.keep));
-        this.#markReleased();
+        this.markReleased();
         return await outcome<string>(number);
     }
 
@@ -314,11 +332,11 @@ export class Lease implements AsyncDisposable {
             return Promise.reject(this.#errorIfNotHeld());
         }
         if (this.lock.lingers && port.handOn(this.#number)) {
-            this.#markReleased();
+            this.markReleased();
             return Promise.resolve();
         }
         const lost = this.lostReason() === null ? null : this.#errorIfNotHeld();
-        const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.#markReleased());
+        const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.markReleased());
         flushIfEnding();
         if (lost === null) {
             return this.#mustPublishLoss ? this.#publishLossOfRelease(released) : released;
@@ -339,8 +357,19 @@ export class Lease implements AsyncDisposable {
         }
     }
 
-    /** Marks the lease as released. The engine may then reuse the lease's number. */
-    #markReleased(): void {
+    /** Publishes a loss that the release of the lease's set has reported. The lease itself may only know that it was released. @internal */
+    publishLossInSet(reason: LossReason): void {
+        if (this.#mustPublishLoss) {
+            const known = this.#errorIfNotHeld();
+            const message = `lock ${quoted(this.name)}: the lease was lost before its release (${reason})`;
+            this.#publishLoss(
+                known instanceof LockLostError ? known : new LockLostError(message, { lock: this.name, reason }),
+            );
+        }
+    }
+
+    /** Marks the lease as released. The engine may then reuse the lease's number. @internal */
+    markReleased(): void {
         this.#isReleased = true;
         collected.unregister(this);
         unwatch(this.#number);
@@ -363,7 +392,7 @@ export class Lease implements AsyncDisposable {
     /** Releases the lease at the end of a scope, and returns the error of a loss. Returns no promise if there is no wait. @internal */
     end(): Promise<LockLostError | undefined> | undefined {
         if (this.lock.mayLeaveAtOnce && !this.#isReleased && port.leave(this.#number)) {
-            this.#markReleased();
+            this.markReleased();
             return undefined;
         }
         return this.#releaseInScope();

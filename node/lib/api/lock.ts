@@ -114,9 +114,11 @@ export class Lock {
         return this.#native.name === this.name ? this.#native : unwrap(this.#native.withName(this.name));
     }
 
-    /** Returns a lock that acquires this one and the others together. `Lease.takeOther` returns the others' leases. @internal */
+    /** Returns a lock that acquires this one and the others together. `Lease.withOthers` returns the others' leases. @internal */
     withOthers(others: readonly Lock[]): Lock {
-        const handles = others.map((other) => other.#native);
+        // Passing a handle to the engine costs more than passing a name, and most sets have the same options throughout.
+        const areAlike = others.every((other) => other.#native === this.#native);
+        const handles = areAlike ? [] : others.map((other) => other.#native);
         const names = others.map((other) => other.name);
         const handle = unwrap(this.#ownHandle().withOthers(handles, names));
         const all = new Lock(handle, this.name, this.client, this.#options);

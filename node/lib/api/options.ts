@@ -315,9 +315,7 @@ export function unrunWorkError(where: string): InvalidArgumentError {
 /** Like `checkText`, with advice for a list of names, as redlock takes. @internal */
 export function checkName(value: unknown): asserts value is string {
     if (Array.isArray(value) && !value.some(isRedisClient)) {
-        throwInvalid(
-            "the name is an array; give a string. For several locks, write client.lockAll(names.map((name) => client.lock(name)))",
-        );
+        throwInvalid("the name is an array; give a string. For several locks, write client.lockAll(names)");
     }
     checkText(value, "the name");
 }

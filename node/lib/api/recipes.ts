@@ -4,6 +4,7 @@ import { InvalidArgumentError } from "../base/error.js";
 import type { Holder } from "../base/holder.js";
 import { type Body, runBodyWithAll } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
+import { LeaseSet, type Leases } from "./leases.js";
 import { Lock } from "./lock.js";
 import {
     type AcquireOptions,
@@ -24,11 +25,12 @@ export class Locks {
     readonly #combinedLock: Lock;
 
     /** @internal */
-    constructor(locks: Iterable<Lock>) {
+    constructor(locks: Iterable<Lock | string>, toLock: (name: string) => Lock) {
         const given: Lock[] = [];
-        for (const lock of Symbol.iterator in Object(locks) ? locks : []) {
+        // A string is iterable, too, and would give a lock for each of its characters.
+        for (const lock of typeof locks !== "string" && Symbol.iterator in Object(locks) ? locks : []) {
             // The iterable may be endless. The engine refuses too many locks.
-            if (given.push(lock) > MAX_LOCKS_READ) {
+            if (given.push(typeof lock === "string" ? toLock(lock) : lock) > MAX_LOCKS_READ) {
                 break;
             }
         }
@@ -36,7 +38,7 @@ export class Locks {
         const [first, ...others] = this.#locks;
         if (first === undefined || !this.#locks.every((lock) => lock instanceof Lock)) {
             throw new InvalidArgumentError(
-                'lockAll() takes a list of locks, at least one: client.lockAll([client.lock("a"), client.lock("b")])',
+                'lockAll() takes a list of locks or names, at least one: client.lockAll(["a", client.lock("b", { ttl })])',
             );
         }
         this.#combinedLock = first.withOthers(others);
@@ -46,11 +48,11 @@ export class Locks {
      * Acquires all locks, and waits in the queue of each that is taken.
      *
      * @param options The timeout for all locks together (ms; default no limit), and a signal that cancels the wait.
-     * @returns The leases, in the order of the locks. Release each; with `Promise.allSettled`, the requests are sent together.
+     * @returns The leases, in the order of the locks. Release them together, or declare them with `await using`.
      * @throws The errors of {@link Lock.acquire}. The error names the lock that was taken, and no lock is held.
      */
-    acquire(options?: AcquireOptions): Promise<Lease[]>;
-    async acquire(options: AcquireOptions = {}, work?: unknown): Promise<Lease[]> {
+    acquire(options?: AcquireOptions): Promise<Leases>;
+    async acquire(options: AcquireOptions = {}, work?: unknown): Promise<Leases> {
         refuseWork(work ?? options, "acquire()");
         checkAcquire(options);
         return this.#collectLeases(await this.#combinedLock.acquire(options));
@@ -62,28 +64,29 @@ export class Locks {
      * @returns The leases, or `null` if another client holds one of the locks or waits for it.
      * @throws The errors of {@link Lock.tryAcquire}.
      */
-    tryAcquire(options?: TryAcquireOptions): Promise<Lease[] | null>;
-    async tryAcquire(options: TryAcquireOptions = {}, work?: unknown): Promise<Lease[] | null> {
+    tryAcquire(options?: TryAcquireOptions): Promise<Leases | null>;
+    async tryAcquire(options: TryAcquireOptions = {}, work?: unknown): Promise<Leases | null> {
         refuseWork(work ?? options, "tryAcquire()");
         const first = await this.#combinedLock.tryAcquire(options);
         return first && this.#collectLeases(first);
     }
 
-    #collectLeases(first: Lease): Lease[] {
-        return [first, ...this.#locks.slice(1).map((lock) => first.takeOther(lock))];
+    #collectLeases(first: Lease): Leases {
+        return new LeaseSet(first.withOthers(this.#locks)).toLeases();
     }
 
     /**
      * Acquires all locks, runs a function with their leases, and releases them together.
      *
-     * If a lease is lost, the call rejects with a `LockLostError` at once, as {@link Lock.using} does.
+     * At the first loss, the call rejects with a `LockLostError` at once, as {@link Lock.using} does. The function may still be
+     * running, and should check `leases.signal`. It keeps the other locks until it ends.
      *
      * @example
      * ```ts
      * import { connect } from "fencelock";
      *
      * await using client = await connect();
-     * const accounts = client.lockAll([client.lock("account-1"), client.lock("account-2")]);
+     * const accounts = client.lockAll(["account-1", "account-2"]);
      * await accounts.using(async (leases) => {
      *     console.log(leases.map(({ name }) => name).join(" ")); // prints: account-1 account-2
      * });
@@ -94,17 +97,20 @@ export class Locks {
      * @returns The function's result.
      * @throws The errors of {@link Lock.using}.
      */
-    using<T>(options: AcquireOptions, body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T>;
+    using<T>(options: AcquireOptions, body: (leases: Leases) => T | PromiseLike<T>): Promise<T>;
     /** Acquires all locks without a timeout, runs a function with their leases, and releases them. */
-    using<T>(body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T>;
+    using<T>(body: (leases: Leases) => T | PromiseLike<T>): Promise<T>;
     async using<T>(
-        ...given: [AcquireOptions, (leases: Lease[]) => T | PromiseLike<T>] | [(leases: Lease[]) => T | PromiseLike<T>]
+        ...given: [AcquireOptions, (leases: Leases) => T | PromiseLike<T>] | [(leases: Leases) => T | PromiseLike<T>]
     ): Promise<T> {
         const [options, body] = given.length === 1 ? [{}, given[0]] : given;
         if (typeof body !== "function") {
             throw new InvalidArgumentError("using() has no function to run; give it last: using(async ([a, b]) => …)");
         }
-        return await runBodyWithAll(await this.acquire(options), body);
+        const leases = await this.acquire(options);
+        // A test may have replaced `acquire` by a function that returns a plain array.
+        const set = LeaseSet.of(leases) ?? new LeaseSet([...leases]);
+        return await runBodyWithAll(set, () => body(leases));
     }
 }
 

@@ -5,8 +5,9 @@
 
 import type { Client, DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
+import { LeaseSet } from "../api/leases.js";
 import { InvalidArgumentError, LockLostError, UnsupportedError } from "../base/error.js";
-import { inReleaseOrder } from "../base/release-order.js";
+import type { HeldParts } from "../native.js";
 
 /** The type of a value that the replaced libraries declare in different ways, or by a package that fencelock can't import. */
 // biome-ignore lint/suspicious/noExplicitAny: no other type fits the code that was written for each of those declarations.
@@ -56,55 +57,65 @@ export function expiringOptions(client: Client, expiry: number, outage: number, 
     return { expiry, token, outage };
 }
 
+/** Returns what acts on all leases of one acquire: their set, or the only lease. redlock also allows no resource at all. @internal */
+export function handleOf(leases: readonly Lease[]): LeaseSet | Lease | undefined {
+    return leases.length > 1 ? LeaseSet.of(leases) : leases[0];
+}
+
 /** Returns for how many ms all leases are certainly held. @internal */
 export function remainingOf(leases: readonly Lease[]): number {
-    return Math.min(...leases.map((lease) => lease.remaining()));
+    return handleOf(leases)?.remaining() ?? Number.POSITIVE_INFINITY;
 }
 
 /** Returns the token that the leases share, or their different tokens joined by commas. @internal */
 export function tokensOf(leases: readonly Lease[]): string {
-    const tokens = leases.map((lease) => lease.ownerToken);
-    return tokens.length === 1 ? (tokens[0] as string) : [...new Set(tokens)].join(",");
-}
-
-/** Pairs each name with its token, in the order in which to release them. `tokens` is as for {@link actByTokens}. @internal */
-export function withTokens(names: readonly string[], tokens: string): readonly { name: string; token: string }[] {
-    const value = String(tokens);
-    const each = value.startsWith(TOKEN_PREFIX) ? value.split(",") : [];
-    return inReleaseOrder(names.map((name, at) => ({ name, token: each[at] ?? value })));
+    const held = handleOf(leases);
+    if (!(held instanceof LeaseSet)) {
+        return held?.ownerToken ?? "";
+    }
+    const tokens = held.ownerTokens();
+    return tokens[0] === tokens[1] ? (tokens[0] ?? "") : tokens.join(",");
 }
 
 /**
- * Acts on locks by their tokens, as `Client.tokenAction` does.
+ * Acts on locks by their tokens, in one call of the engine. That call begins before this function returns.
  *
  * @param tokens The result of {@link tokensOf}, or the value of another library's lock, which may contain commas.
- * @returns For each lock that was held: for how many more ms it is certainly held.
+ * @returns How many of the locks were held, and for how many ms from the start of the call all of those are certainly held.
  * @internal
  */
 export async function actByTokens(
     client: Client,
-    names: readonly string[],
+    names: string[],
     tokens: string,
     action: TokenAction,
     outage: number,
     time = 0,
-): Promise<number[]> {
+): Promise<HeldParts> {
     const expiry = Math.max(time, MIN_TTL);
-    const calls = withTokens(names, tokens).map(({ name, token }) =>
-        client.tokenAction(name, token, action, expiry, outage),
-    );
-    return (await Promise.all(calls)).filter((safe) => safe !== false);
-}
-
-/** Releases leases, and returns how many were still held. @internal */
-export async function releaseAll(leases: readonly Lease[]): Promise<number> {
-    const releases = inReleaseOrder(leases).map((lease) => lease.release().then(() => true, falseIfLost));
-    return (await Promise.all(releases)).filter(Boolean).length;
-}
-
-function falseIfLost(error: unknown): false {
-    if (error instanceof LockLostError) {
-        return false;
+    const value = String(tokens);
+    const each = value.startsWith(TOKEN_PREFIX) ? value.split(",") : [];
+    if (names.length > 1) {
+        const all = names.map((_, at) => each[at] ?? value);
+        return await client.tokenSetAction(names, all, action, expiry, outage);
     }
-    throw error;
+    if (names[0] === undefined) {
+        return { count: 0, valid: Number.POSITIVE_INFINITY };
+    }
+    const valid = await client.tokenAction(names[0], each[0] ?? value, action, expiry, outage);
+    return { count: Number(valid !== false), valid: valid || 0 };
+}
+
+/** Releases the leases of one acquire, and returns how many were still held. @internal */
+export async function releaseAll(leases: readonly Lease[]): Promise<number> {
+    const held = handleOf(leases);
+    try {
+        await held?.release();
+        return leases.length;
+    } catch (error) {
+        if (error instanceof LockLostError) {
+            return held instanceof LeaseSet ? leases.length - held.losses().length : 0;
+        }
+        throw error;
+    }
 }

@@ -11,6 +11,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
+import { LeaseSet } from "../api/leases.js";
 import {
     AcquireTimeoutError,
     asForeignError,
@@ -27,6 +28,7 @@ import {
     canRenew,
     checkExpiry,
     expiringOptions,
+    handleOf,
     MAX_TIMER_MS,
     releaseAll,
     remainingOf,
@@ -248,9 +250,7 @@ export class Mutex implements AsyncDisposable {
 
     /** Whether the lock is held at this moment. */
     get isAcquired(): boolean {
-        return [...this.#held].some(({ leases, until }) =>
-            leases.length > 0 ? leases.every((lease) => lease.isHeld()) : performance.now() < until,
-        );
+        return [...this.#held].some(({ leases, until }) => handleOf(leases)?.isHeld() ?? performance.now() < until);
     }
 
     /** The fencing token of the latest acquire; `undefined` before it, and for a lock that was taken over. */
@@ -360,9 +360,7 @@ export class Mutex implements AsyncDisposable {
             return;
         }
         renewing.add(holding);
-        for (const lease of leases) {
-            lease.onLost((cause) => this.#handleLoss(holding, cause));
-        }
+        handleOf(leases)?.onLost((cause) => this.#handleLoss(holding, cause));
     }
 
     async #takeOver(client: Client, tokens: string): Promise<boolean> {
@@ -399,9 +397,9 @@ export class Mutex implements AsyncDisposable {
         const { client, tokens } = holding;
         const action = this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
         const start = performance.now();
-        const held = await actByTokens(client, this.#names(), tokens, action, outage, this.#ttl);
-        const isHeld = held.length === this._permits;
-        holding.until = isHeld ? Math.max(start + Math.min(...held), holding.until) : 0;
+        const { count, valid } = await actByTokens(client, this.#names(), tokens, action, outage, this.#ttl);
+        const isHeld = count === this._permits;
+        holding.until = isHeld ? Math.max(start + valid, holding.until) : 0;
         return isHeld;
     }
 
@@ -441,13 +439,12 @@ export class Mutex implements AsyncDisposable {
     #stopRenewing(holding: Holding): void {
         clearInterval(holding.timer);
         renewing.delete(holding);
-        const leases = holding.leases.splice(0);
+        const { leases } = holding;
+        holding.leases = [];
         if (leases.length > 0) {
             holding.until = performance.now() + remainingOf(leases);
         }
-        for (const lease of leases) {
-            lease.abandon();
-        }
+        handleOf(leases)?.abandon();
     }
 
     /**
@@ -525,10 +522,10 @@ export class MultiSemaphore extends Semaphore {
             : { ttl: Math.min(ttl, MAX_COLLECTOR_TTL) };
         const collectorLock = client.dropInLock(`${this._key}:permits`, { ...time, outage, confirmRelease: false });
         const permits = new Array(this._permits).fill(client.dropInLock(this._key, options));
-        const leases = await client.lockAll([collectorLock, ...permits]).acquire({ timeout, signal });
+        const [collector, ...leases] = await client.lockAll([collectorLock, ...permits]).acquire({ timeout, signal });
         // This release is not awaited, as the permits could expire meanwhile.
-        void leases.shift()?.end();
-        return leases;
+        void collector?.end();
+        return new LeaseSet(leases).toLeases();
     }
 }
 

@@ -24,6 +24,7 @@ import {
     actByTokens,
     canRenew,
     expiringOptions,
+    handleOf,
     releaseAll,
     remainingOf,
     renewedOptions,
@@ -230,10 +231,10 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
  *   `extend`, `using` aborts the routine's signal at once.
  * - `using` accepts any value for `automaticExtensionThreshold`.
  * - If your routine throws and the release also fails, `using` throws the routine's error.
- * - A call can lock at most 10,000 resources. While a call waits for one resource, its other resources can stay locked for 10 s.
- *   If the wait fails, those resources are freed a few ms after its promise rejects.
- * - `extend` is not atomic: if one resource is lost, a second round trip restores the expiries of the others, unless they have
- *   expired by then. The other resources of a `using` keep the longer expiry until their release.
+ * - A call can lock at most 10,000 resources. While a call waits for one resource, some of its others can stay locked; if its
+ *   process freezes, for 10 s at most. If the wait fails, those resources are freed a few ms after its promise rejects.
+ * - `extend` changes all resources or none. If they need several requests and one resource is lost, a second round trip restores
+ *   the expiries that were changed. The other resources of a `using` keep the longer expiry until their release.
  */
 export class Redlock5 extends EventEmitter {
     /** The client that was passed to the constructor. */
@@ -307,9 +308,7 @@ export class Redlock5 extends EventEmitter {
             keeper.keep(lock.value, leases);
             return lock;
         }
-        for (const lease of leases) {
-            lease.abandon();
-        }
+        handleOf(leases)?.abandon();
         return lock;
     }
 
@@ -361,7 +360,7 @@ export class Redlock5 extends EventEmitter {
         renewing.delete(lock.value);
         const request = leases
             ? releaseAll(leases)
-            : actByTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then((held) => held.length);
+            : actByTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then(({ count }) => count);
         const applied = await this.#send(request);
         if (applied < names.length) {
             throw this.#failure(partlyAppliedError(applied, names.length));

@@ -10,7 +10,7 @@ import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../
 import { nextTick } from "../base/globals.js";
 import { type AnyClient, asClientError, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
-import { actByTokens, expiringOptions, remainingOf, tokensOf, type Untyped } from "./common.js";
+import { actByTokens, expiringOptions, handleOf, remainingOf, tokensOf, type Untyped } from "./common.js";
 import {
     acquireAll,
     attemptsOf,
@@ -201,9 +201,7 @@ class Redlock extends EventEmitter {
         const attempts = attemptsOf(timing, leases);
         const lock = new Lock(this, resource, tokensOf(leases), expiration, attempts, timing.retryCount - attempts);
         lock.fence = leases[0]?.fence;
-        for (const lease of leases) {
-            lease.abandon();
-        }
+        handleOf(leases)?.abandon();
         return lock;
     }
 
@@ -236,7 +234,7 @@ class Redlock extends EventEmitter {
     async #unlock({ resource, value }: Lock): Promise<void> {
         const [names, message] = [namesOf(resource), `Unable to fully release the lock on resource "${resource}".`];
         const request = actByTokens(this.#client, names, value, TokenAction.RELEASE, outageOf(this.#givenClient));
-        if ((await this.#send(request, message)).length < names.length) {
+        if ((await this.#send(request, message)).count < names.length) {
             throw new LockError(message, 1);
         }
     }

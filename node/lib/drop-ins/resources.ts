@@ -6,7 +6,7 @@ import type { Lease } from "../api/lease.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import type { AnyClient } from "./clients.js";
 import { closeSignalOf } from "./closing.js";
-import { actByTokens, checkExpiry, storesTokens, UNLIMITED_WAIT_MS, withTokens } from "./common.js";
+import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
 import { type Caller, checkWrappers } from "./wrappers.js";
 
 /** @internal */
@@ -120,48 +120,8 @@ export async function extendAll(
 ): Promise<number | false> {
     checkExpiry(duration);
     closed?.throwIfAborted();
-    // Only the leases of a `using` are extended by `AT_LEAST`. They need no undoing, as its end releases them.
-    if (names.length > 1 && action === TokenAction.SET) {
-        // Only Redis can shorten an expiry again.
-        if (storesTokens(client)) {
-            return await extendOrUndo(client, names, value, duration, outage);
-        }
-        if ((await actByTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length) {
-            return false;
-        }
-    }
-    const held = await actByTokens(client, names, value, action, outage, duration);
-    return held.length === names.length && Math.min(...held);
-}
-
-/** Reads and sets each expiry in one round trip. If a resource is lost, a second one restores the expiries of the others. */
-async function extendOrUndo(
-    client: Client,
-    names: string[],
-    value: string,
-    duration: number,
-    outage: number,
-): Promise<number | false> {
-    const changes = await Promise.all(
-        withTokens(names, value).map(async ({ name, token }) => {
-            const act = (action: TokenAction, time: number) => client.tokenAction(name, token, action, time, outage);
-            const [before, after] = await Promise.all([
-                act(TokenAction.CHECK, duration),
-                act(TokenAction.SET, duration),
-            ]);
-            return { act, before, after };
-        }),
-    );
-    const held = changes.map(({ after }) => after).filter((safe) => safe !== false);
-    if (held.length === names.length) {
-        return Math.min(...held);
-    }
-    // The engine has deducted the drift from each time that it has read.
-    const expiryOf = (safe: number) => Math.max(safe / (1 - DEFAULTS.driftFactor), 1);
-    await Promise.allSettled(
-        changes.map(({ act, before }) => before !== false && act(TokenAction.SET, expiryOf(before))),
-    );
-    return false;
+    const { count, valid } = await actByTokens(client, names, value, action, outage, duration);
+    return count === names.length && valid;
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */

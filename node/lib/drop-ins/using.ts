@@ -5,7 +5,7 @@
 
 import type { Lease } from "../api/lease.js";
 import { clearTimeout, setTimeout } from "../base/globals.js";
-import { MAX_TIMER_MS } from "./common.js";
+import { handleOf, MAX_TIMER_MS } from "./common.js";
 
 /** The members of a lock that the timer needs. A test double may lack both. */
 interface Extensible {
@@ -51,9 +51,7 @@ export class LockKeeper {
     keep(value: string, leases: Lease[]): void {
         this.#values.push(value);
         renewing.set(value, leases);
-        for (const lease of leases) {
-            lease.onLost(this.#onLost);
-        }
+        handleOf(leases)?.onLost(this.#onLost);
     }
 
     /** Extends a lock `lead` ms before each expiration, as redlock does. */
@@ -90,9 +88,7 @@ export class LockKeeper {
     /** Abandons the leases that an overridden `release` did not release, so that they expire. */
     end(): void {
         for (const value of this.#values) {
-            for (const lease of renewing.get(value) ?? []) {
-                lease.abandon();
-            }
+            handleOf(renewing.get(value) ?? [])?.abandon();
             renewing.delete(value);
         }
     }

@@ -59,6 +59,18 @@ export class LockHandles {
         return handle;
     }
 
+    /** Like `get`, for locks that are only acquired together. The names after the first are validated when the locks are joined. */
+    getAll(names: readonly string[], options: NamedOption[]): NativeLock[] {
+        let first: NativeLock | undefined;
+        return names.map((name) => {
+            if (module !== "native") {
+                return this.#create(name, options);
+            }
+            first ??= this.get(name, options);
+            return first;
+        });
+    }
+
     #create(name: string, options: NamedOption[]): NativeLock {
         return unwrap(native.Lock.describe(port, this.#client, name, options));
     }

@@ -149,7 +149,13 @@ export function watch(lease: number, lost: () => void): void {
     port.watch(lease);
 }
 
-/** Ends the watch of a lease that is released or collected. @internal */
-export function unwatch(lease: number): void {
-    receivers.delete(lease);
+/** Like `watch`, for the first loss in a set of leases. @internal */
+export function watchSet(set: number, lost: () => void): void {
+    receivers.set(set, { resolve: lost });
+    port.watchSet(set);
+}
+
+/** Ends the watch of a lease or a set that is released or collected. @internal */
+export function unwatch(number: number): void {
+    receivers.delete(number);
 }

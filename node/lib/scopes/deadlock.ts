@@ -36,7 +36,7 @@ export function findNesting({ locks }: Wait): Nesting | undefined {
         known.push(lock);
         locksByKey.set(lock.key, known);
     }
-    const nestings = locksOfAwaitingBodies().flatMap((held) =>
+    const nestings = locksOfAwaitingBodies([...locksByKey.keys()]).flatMap((held) =>
         (locksByKey.get(held.key) ?? [])
             .filter((lock) => held.lastsUntilRelease && held.excludes(lock))
             .map((lock) => ({ lock, mayHaveRoom: held.allowsSeveralHolders && lock.allowsSeveralHolders })),

@@ -2,9 +2,10 @@
 
 import { inspect } from "node:util";
 import type { Lease } from "../api/lease.js";
+import type { LeaseSet } from "../api/leases.js";
 import type { Lock } from "../api/lock.js";
 import { LockLostError, lossWithCause } from "../base/error.js";
-import { inReleaseOrder } from "../base/release-order.js";
+import { setImmediate } from "../base/globals.js";
 import { warn } from "../engine/log.js";
 import { awaitingFunctions } from "./async-stack.js";
 
@@ -17,8 +18,8 @@ interface Scope {
     readonly run: <T>(body: Body<T>, lease: Lease) => Promise<T>;
     /** The running body's lease. A body that only waits for the loss would otherwise be garbage-collected with its lease. */
     lease: Lease | undefined;
-    /** The further leases of a body that holds several locks. */
-    others: readonly Lease[] | undefined;
+    /** For a body that holds several locks: all its leases, by the keys of their locks. Leases of different servers can share a key. */
+    leasesByKey: Map<string, Lease[]> | undefined;
 }
 
 /** How many scopes are kept for reuse, as V8 is slow to make a function with a computed name. */
@@ -37,12 +38,12 @@ function createScope(): Scope {
     const name = `fencelock-using-${shared[LAST_SCOPE]}`;
     // The `await` puts the function on the async stack.
     const { [name]: run } = { [name]: async <T>(body: Body<T>, lease: Lease) => await body(lease) };
-    const scope = { name, run: run as Scope["run"], lease: undefined, others: undefined };
+    const scope = { name, run: run as Scope["run"], lease: undefined, leasesByKey: undefined };
     scopesByName.set(name, scope);
     return scope;
 }
 
-function countBodies({ key }: Lock, change: 1 | -1): void {
+function countBodies(key: string, change: 1 | -1): void {
     const count = (bodiesByKey.get(key) ?? 0) + change;
     if (count === 0) {
         bodiesByKey.delete(key);
@@ -54,13 +55,13 @@ function countBodies({ key }: Lock, change: 1 | -1): void {
 function enterScope(lease: Lease): Scope {
     const scope = idleScopes.pop() ?? createScope();
     scope.lease = lease;
-    countBodies(lease.lock, 1);
+    countBodies(lease.lock.key, 1);
     return scope;
 }
 
 function leaveScope(scope: Scope, lease: Lease, isLost = lease.loss !== undefined): void {
     scope.lease = undefined;
-    countBodies(lease.lock, -1);
+    countBodies(lease.lock.key, -1);
     // After a loss the body may still run under the scope's name, and would pass for the scope's next body.
     if (!isLost && idleScopes.length < MAX_IDLE_SCOPES) {
         idleScopes.push(scope);
@@ -99,95 +100,96 @@ export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
     return outcome;
 }
 
-/** Like `runBody` for one or more leases, whose releases are sent together. @internal */
-export async function runBodyWithAll<T>(given: Lease[], body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T> {
-    // The body may change its array.
-    const leases = [...given];
-    const first = leases[0] as Lease;
-    const scope = enterScopeOfAll(leases);
+/** Like `runBody` for a set. The body keeps the intact leases until it ends, even if a loss has rejected the call before. @internal */
+export async function runBodyWithAll<T>(set: LeaseSet, body: () => T | PromiseLike<T>): Promise<T> {
+    const scope = enterScopeOfAll(set);
     let work: Promise<T> | undefined;
     let outcome: T;
     try {
         outcome = await new Promise<T>((resolve, reject) => {
-            for (const lease of leases) {
-                lease.check();
-                lease.onLost(reject);
-            }
-            work = scope.run(() => body(given), first);
+            set.check();
+            set.onLost(reject);
+            work = scope.run(body, scope.lease as Lease);
             work.then(resolve, reject);
         });
     } catch (error) {
-        leaveScopeOfAll(scope, leases);
-        // After a loss the body may still run. As in nested scopes, it keeps the locks after the lost one until it ends.
-        const lostAt = leases.findIndex(({ loss }) => loss !== undefined && loss === error);
-        if (work !== undefined && lostAt >= 0) {
-            const kept = leases.splice(lostAt + 1);
-            work.finally(() => endAll(kept)).catch(() => undefined);
-        }
-        const lost = await endAll(leases);
-        throw lost === undefined ? error : errorAfterLoss(lost.lease, lost.loss, error, work);
+        leaveScopeOfAll(scope, set);
+        const loss = await (work !== undefined && set.loss !== undefined ? endAfterWork(set, work) : set.end());
+        throw loss === undefined ? error : errorAfterLoss(set, loss, error, work);
     }
-    leaveScopeOfAll(scope, leases);
-    const lost = await endAll(leases);
-    if (lost !== undefined) {
-        throw lost.loss;
+    leaveScopeOfAll(scope, set);
+    const loss = await set.end();
+    if (loss !== undefined) {
+        throw loss;
     }
     return outcome;
 }
 
-function enterScopeOfAll(leases: readonly Lease[]): Scope {
-    const scope = enterScope(leases[0] as Lease);
-    scope.others = leases.slice(1);
-    for (const { lock } of scope.others) {
-        countBodies(lock, 1);
+/**
+ * Releases a set that has a loss when its body ends, and returns the loss without waiting for a body that goes on. A body that the
+ * signal stops ends within this turn of the event loop. Its caller then finds the locks free, and can try them again.
+ */
+async function endAfterWork(set: LeaseSet, work: Promise<unknown>): Promise<LockLostError | undefined> {
+    let release: Promise<unknown> | undefined;
+    const end = () => {
+        release = set.end();
+    };
+    work.then(end, end);
+    await new Promise((resolve) => setImmediate(resolve));
+    await release;
+    return set.findLoss();
+}
+
+function enterScopeOfAll({ members }: LeaseSet): Scope {
+    const scope = enterScope(members[0] as Lease);
+    scope.leasesByKey = new Map();
+    for (const lease of members) {
+        const { key } = lease.lock;
+        const known = scope.leasesByKey.get(key);
+        if (known === undefined) {
+            scope.leasesByKey.set(key, [lease]);
+            countBodies(key, 1);
+        } else {
+            known.push(lease);
+        }
     }
     return scope;
 }
 
-function leaveScopeOfAll(scope: Scope, leases: readonly Lease[]): void {
-    for (const { lock } of scope.others ?? []) {
-        countBodies(lock, -1);
+function leaveScopeOfAll(scope: Scope, set: LeaseSet): void {
+    for (const key of scope.leasesByKey?.keys() ?? []) {
+        countBodies(key, -1);
     }
-    scope.others = undefined;
-    const isLost = leases.some(({ loss }) => loss !== undefined);
-    leaveScope(scope, leases[0] as Lease, isLost);
-}
-
-/** Ends the leases together. Returns the first that was lost, with its error. */
-async function endAll(leases: readonly Lease[]): Promise<{ lease: Lease; loss: LockLostError } | undefined> {
-    const ordered = inReleaseOrder(leases);
-    const losses = await Promise.all(ordered.map((lease) => lease.end()));
-    const lost = new Set(ordered.filter((_, at) => losses[at] !== undefined));
-    const lease = leases.find((one) => lost.has(one));
-    return lease && { lease, loss: losses[ordered.indexOf(lease)] as LockLostError };
+    scope.leasesByKey = undefined;
+    leaveScope(scope, scope.lease as Lease, set.loss !== undefined);
 }
 
 /** Returns what a `using` throws if it has ended with `error`, and its release has found `loss`. */
 function errorAfterLoss(
-    lease: Lease,
+    held: Lease | LeaseSet,
     loss: LockLostError,
     error: unknown,
     work: Promise<unknown> | undefined,
 ): unknown {
-    work?.catch((late) => late !== error && logLateError(lease, late));
-    if (error === lease.loss) {
-        // `loss` was created in the `using`, so its stack shows the caller. The stack of `lease.loss` does not.
+    work?.catch((late) => late !== error && logLateError("members" in held ? held.members : [held], loss, late));
+    if (error === held.loss) {
+        // `loss` was created in the `using`, so its stack shows the caller. The stack of `held.loss` does not.
         return loss;
     }
-    return isLossOf(error, lease) ? error : lossWithCause(loss, error);
+    return isLossOf(error, loss.lock ?? held.name) ? error : lossWithCause(loss, error);
 }
 
-function isLossOf(error: unknown, { name }: Lease): boolean {
+function isLossOf(error: unknown, name: string): boolean {
     return error instanceof LockLostError && error.lock === name;
 }
 
-/** Logs an error that a body throws after its lease was lost. The caller of `using` has already been given the loss. */
-function logLateError(lease: Lease, error: unknown): void {
-    // Work that the lease's signal stopped throws the loss, an error caused by it, or an AbortError. Those are expected.
+/** Logs an error that a body throws after one of its leases was lost. The caller of `using` has already been given the loss. */
+function logLateError(leases: readonly Lease[], loss: LockLostError, error: unknown): void {
+    // Work that a lease's signal stopped throws the loss, an error caused by it, or an AbortError. Those are expected.
     const { cause, name } = (error ?? {}) as Partial<Error>;
-    if (!isLossOf(error, lease) && !isLossOf(cause, lease) && name !== "AbortError") {
+    if (name !== "AbortError" && !leases.some((lease) => isLossOf(error, lease.name) || isLossOf(cause, lease.name))) {
         const text = `the body of a using() threw after its lease was lost: ${inspect(error)}`;
-        warn(text, { lock: lease.name });
+        warn(text, { lock: loss.lock ?? (leases[0] as Lease).name });
     }
 }
 
@@ -196,10 +198,11 @@ export function isHeldByAnyBody(locks: readonly Lock[]): boolean {
     return bodiesByKey.size > 0 && locks.some(({ key }) => bodiesByKey.has(key));
 }
 
-/** Returns the locks that are held by the bodies that await the running function. @internal */
-export function locksOfAwaitingBodies(): Lock[] {
+/** Returns the locks that are held by the bodies that await the running function. Of a set, only those with these keys. @internal */
+export function locksOfAwaitingBodies(keys: readonly string[]): Lock[] {
     return awaitingFunctions().flatMap((name) => {
-        const { lease, others = [] } = scopesByName.get(name) ?? {};
-        return [lease, ...others].flatMap((one) => (one?.isHeld() ? [one.lock] : []));
+        const { lease, leasesByKey } = scopesByName.get(name) ?? {};
+        const leases = leasesByKey ? keys.flatMap((key) => leasesByKey.get(key) ?? []) : [lease];
+        return leases.flatMap((one) => (one?.isHeld() ? [one.lock] : []));
     });
 }

@@ -5,6 +5,7 @@ import { NOTHING_KNOWN } from "./exports.js";
 import { concatBytes } from "./instance.js";
 import { platform } from "./platform.js";
 import type { Port } from "./port.js";
+import type { ModuleEvent } from "./runner.js";
 import { Session } from "./session.js";
 
 /** Closes the session of a client that was garbage-collected. */
@@ -100,6 +101,21 @@ export class Client implements Native.Client {
         return port.begin({ session, result: ({ detail, number }) => detail === 1 && number }, (wasm, number, now) => {
             session.runner.instance.put(concatBytes([key, token]));
             wasm.token_action(number, key.length, token.length, action, time, outage ?? Number.NaN, now);
+        });
+    }
+
+    beginTokenSetAction(
+        names: string[],
+        tokens: string[],
+        action: number,
+        time: number,
+        outage?: number | null,
+    ): number {
+        const { session, port } = this;
+        const result = ({ detail, number }: ModuleEvent): Native.HeldParts => ({ count: detail, valid: number });
+        return port.begin({ session, result }, (wasm, number, now) => {
+            const length = session.runner.instance.putDescription(names.flatMap((name, at) => [name, tokens[at]]));
+            wasm.token_set_action(number, names.length, length, action, time, outage ?? Number.NaN, now);
         });
     }
 

@@ -19,6 +19,7 @@ export const Kind = {
     WAKE: 12,
     CREDENTIALS: 13,
     HOLDER: 14,
+    MEMBER_LOST: 15,
 } as const;
 
 /** The `detail` of a `CLOSE` record whose connection must discard its unsent bytes. */
@@ -89,6 +90,15 @@ export interface Exports {
         outage: number,
         now: number,
     ): void;
+    token_set_action(
+        call: number,
+        count: number,
+        length: number,
+        action: number,
+        time: number,
+        outage: number,
+        now: number,
+    ): void;
     close(call: number, grace: number, now: number): void;
     log(rank: number): void;
     catch_up(now: number): void;
@@ -111,10 +121,20 @@ export interface Exports {
     next(lease: number): number;
     released(length: number): number;
 
+    form_set(count: number, now: number): number;
+    check_set(set: number, now: number): number;
+    set_remaining(set: number, now: number): number;
+    set_losses(set: number, now: number): number;
+    release_set(set: number, call: number, end: number, within: number, now: number): void;
+    forget_set(set: number): void;
+
     fenced_source(): number;
     fenced_name(lease: number, hasMark: number, now: number): number;
     fenced_call(count: number, length: number): number;
     fenced_status(status: number, name: number, failure: number): number;
+    fenced_locks(set: number, now: number): number;
+    fenced_set_call(count: number, length: number): number;
+    fenced_set_status(set: number, status: number, length: number, now: number): number;
 
     connected(connection: number, now: number): void;
     tls_started(connection: number, certificate: number, alpn: number, sent: number, now: number): void;

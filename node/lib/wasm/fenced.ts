@@ -5,7 +5,7 @@ import type * as Native from "../native.js";
 import { Field } from "./exports.js";
 import { withoutClient } from "./module.js";
 
-type Word = string | Uint8Array;
+export type Word = string | Uint8Array;
 
 const SHA1_LENGTH = 40;
 const UNSUPPORTED = 10;
@@ -21,13 +21,32 @@ export function fencedCall(
     mark: Word | undefined | null,
     commands: Word[][],
 ): Native.ScriptCallParts | Native.Failure {
+    return buildCall("fenced_call", name, fence, mark, commands);
+}
+
+/** Builds the call for a set. `locks` has the joined results of `fenced_locks`. */
+export function fencedSetCall(
+    locks: string,
+    mark: Word | undefined | null,
+    commands: Word[][],
+): Native.ScriptCallParts | Native.Failure {
+    return buildCall("fenced_set_call", locks, 0, mark, commands);
+}
+
+function buildCall(
+    method: "fenced_call" | "fenced_set_call",
+    name: string,
+    fence: number,
+    mark: Word | undefined | null,
+    commands: Word[][],
+): Native.ScriptCallParts | Native.Failure {
     const fields: (Word | number | undefined)[] = [fence, name, mark ?? undefined];
     for (const words of commands) {
         fields.push(words.length);
         words.forEach((word) => void fields.push(word));
     }
     return withoutClient((instance) => {
-        const at = instance.wasm.fenced_call(fields.length, instance.putDescription(fields));
+        const at = instance.wasm[method](fields.length, instance.putDescription(fields));
         if (instance.isFailure(at)) {
             return instance.readFailure(at);
         }

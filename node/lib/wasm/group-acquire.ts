@@ -2,8 +2,9 @@
 
 import type { Failure } from "../native.js";
 import { type Exports, Field, Kind } from "./exports.js";
+import { internalFailure } from "./failures.js";
 import type { Lock, StartAcquire } from "./lock.js";
-import { internalFailure, type Port } from "./port.js";
+import type { Port } from "./port.js";
 import type { ModuleEvent, Runner } from "./runner.js";
 
 /** The steps that `group_step` returns. */

@@ -56,7 +56,8 @@ export class Lock implements Omit<Native.Lock, "withName" | "checkName" | "withO
         return new Lock(port, client, { name, options }).#validate();
     }
 
-    withOthers(others: Lock[]): Lock | Native.Failure {
+    withOthers(given: Lock[], names: string[]): Lock | Native.Failure {
+        const others = names.map((_, at) => given[at] ?? this);
         if (others.every(({ client }) => client === this.client)) {
             return new Lock(this.port, this.client, this.parts, others).#validate();
         }

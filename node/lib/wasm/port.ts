@@ -4,7 +4,10 @@ import { setInterval } from "../base/globals.js";
 import type * as Native from "../native.js";
 import { CredentialsRequest } from "./credentials.js";
 import { type Exports, Kind } from "./exports.js";
+import { EXPIRED, INTERNAL, internalFailure, LOST_BY_TRAP } from "./failures.js";
+import { fencedSetCall, type Word } from "./fenced.js";
 import { lossName } from "./instance.js";
+import { LeaseSet } from "./lease-sets.js";
 import { Outcomes } from "./outcomes.js";
 import { platform } from "./platform.js";
 import type { ModuleEvent } from "./runner.js";
@@ -24,9 +27,6 @@ const ERROR_KINDS = [
     "backend",
     "internal",
 ];
-const LOST = 4;
-const INTERNAL = 12;
-const EXPIRED = 1;
 const FOREVER = Number.POSITIVE_INFINITY;
 const MAX_TIMER_MS = 2 ** 31 - 1;
 /** The highest number of an operation or a lease, after which the numbers restart at 1. */
@@ -62,7 +62,7 @@ interface LeaseEntry {
     readonly session: Session;
     /** The lease's number in the module, which differs from its number in the port. */
     readonly lease: number;
-    /** The leases of other clients that were acquired with this one, and that `takeOther` has not returned yet. */
+    /** The leases of other clients that were acquired with this one, and that `takeOthers` has not returned yet. */
     others?: number[];
     /** The acquire that got the lease. It is resumed if its caller can't accept the lease. */
     acquire?: Operation | undefined;
@@ -71,28 +71,11 @@ interface LeaseEntry {
     isWatched: boolean;
 }
 
-function bugFailure(number: number, text: string): Native.Failure {
-    return {
-        number,
-        message: `${text}; this is a bug in fencelock, please report it`,
-        retryable: false,
-        ambiguous: false,
-    };
-}
-
-/** Creates an internal error, which reports a bug in fencelock. */
-export const internalFailure = (text: string): Native.Failure => bugFailure(INTERNAL, text);
-
-/** The error of a lease whose module has trapped. */
-const LOST_BY_TRAP: Native.Failure = {
-    ...bugFailure(LOST, "the lease was lost, since its client came to an end"),
-    reason: "expired",
-};
-
 export class Port implements Native.Port, SessionListener {
     readonly #outcomes: Outcomes;
     readonly #pending = new Map<number, Operation>();
     readonly #leases = new Map<number, LeaseEntry>();
+    readonly #sets = new Map<number, LeaseSet>();
     readonly #sessions = new Set<Session>();
     #lastNumber = 0;
     /** An idle timer that keeps the process alive while an operation is pending. */
@@ -118,7 +101,7 @@ export class Port implements Native.Port, SessionListener {
     static released(lock: string): Native.Failure {
         const { runner } = latestSession();
         const { instance } = runner;
-        const trapped = bugFailure(INTERNAL, `lock ${JSON.stringify(lock)}: its client came to an end`);
+        const trapped = internalFailure(`lock ${JSON.stringify(lock)}: its client came to an end`);
         return runner.query((wasm) => instance.readFailure(wasm.released(instance.putText(lock))), trapped);
     }
 
@@ -134,7 +117,7 @@ export class Port implements Native.Port, SessionListener {
     begin(operation: SessionOperation, call: (wasm: Exports, number: number, now: number) => void): number {
         const { session } = operation;
         if (session.hasTrapped) {
-            return this.reject(bugFailure(INTERNAL, "the client came to an end"));
+            return this.reject(internalFailure("the client came to an end"));
         }
         const number = this.#addPending(operation);
         session.begin((wasm, now) => call(wasm, number, now), this.#pending.size === 1);
@@ -218,6 +201,14 @@ export class Port implements Native.Port, SessionListener {
             const lease = session.leases.get(of);
             if (lease !== undefined && this.#leases.get(lease)?.isWatched) {
                 this.#outcomes.add(lease, false, lossName(detail));
+            }
+            return;
+        }
+        if (kind === Kind.MEMBER_LOST) {
+            const set = session.sets.get(of);
+            set?.noteLoss(session);
+            if (set?.isWatched) {
+                this.#outcomes.add(set.number, false, lossName(detail));
             }
             return;
         }
@@ -356,18 +347,14 @@ export class Port implements Native.Port, SessionListener {
         held?.session.begin((wasm, now) => wasm.confirm(held.lease, now), false);
     }
 
-    takeOther(lease: number): [number, number, number] | null {
+    takeOthers(lease: number): Float64Array {
         const held = this.#leases.get(lease);
-        const other = held?.others?.shift();
-        if (other !== undefined) {
-            return [other, ...this.#readGrant(other)];
+        const others = held?.others?.splice(0) ?? [];
+        const takeNext = () => this.#queryLease(lease, (wasm, first) => wasm.next(first), 0);
+        for (let next = takeNext(); held !== undefined && next !== 0; next = takeNext()) {
+            others.push(this.addLease(held.session, next));
         }
-        const next = this.#queryLease(lease, (wasm, first) => wasm.next(first), 0);
-        if (held === undefined || next === 0) {
-            return null;
-        }
-        const number = this.addLease(held.session, next);
-        return [number, ...this.#readGrant(number)];
+        return Float64Array.from(others.flatMap((other) => [other, ...this.#readGrant(other)]));
     }
 
     watch(lease: number): void {
@@ -453,6 +440,91 @@ export class Port implements Native.Port, SessionListener {
         held?.session.begin((wasm, now) => wasm.discard(held.lease, now), false);
     }
 
+    // Sets of leases.
+
+    formSet(leases: Uint32Array): number {
+        const bySession = new Map<Session, number[]>();
+        for (const number of leases) {
+            const held = this.#leases.get(number);
+            if (held !== undefined) {
+                const own = bySession.get(held.session) ?? [];
+                own.push(held.lease);
+                bySession.set(held.session, own);
+            }
+        }
+        const number = this.#nextNumber();
+        this.#sets.set(number, new LeaseSet(number, leases, bySession));
+        return number;
+    }
+
+    forgetSet(set: number): void {
+        this.#sets.get(set)?.forget();
+        this.#sets.delete(set);
+    }
+
+    checkSet(set: number): Native.Failure | null {
+        return this.#sets.get(set)?.check() ?? null;
+    }
+
+    setRemaining(set: number): number {
+        return this.#sets.get(set)?.remaining() ?? 0;
+    }
+
+    setLosses(set: number): [number, string][] {
+        return this.#sets.get(set)?.losses() ?? [];
+    }
+
+    ownerTokens(set: number): string[] {
+        return Array.from(this.#sets.get(set)?.leases ?? [], (lease) => this.ownerToken(lease));
+    }
+
+    fencedSetCall(
+        set: number,
+        mark: Word | undefined | null,
+        commands: Word[][],
+    ): Native.ScriptCallParts | Native.Failure {
+        const locks = this.#sets.get(set)?.fencedLocks() ?? Port.released("");
+        return typeof locks === "string" ? fencedSetCall(locks, mark, commands) : locks;
+    }
+
+    fencedSetStatus(set: number, status: number, failure: string): Native.Failure | null {
+        const held = this.#sets.get(set);
+        return held === undefined ? Port.released("") : held.fencedStatus(status, failure);
+    }
+
+    watchSet(set: number): void {
+        const held = this.#sets.get(set);
+        if (held !== undefined) {
+            held.isWatched = true;
+            const reason = held.check()?.reason;
+            if (reason !== undefined) {
+                this.#outcomes.add(set, false, reason);
+            }
+        }
+    }
+
+    beginReleaseSet(set: number, endsScope: boolean, limit?: number | null): number {
+        const held = this.#sets.get(set);
+        if (held === undefined) {
+            return this.reject(Port.released(""));
+        }
+        const number = this.#nextNumber();
+        held.release(this, endsScope, limit ?? FOREVER, (failure) => {
+            if (failure === null) {
+                this.forgetSet(set);
+                held.leases.forEach((lease) => void this.#forgetLease(lease));
+            }
+            this.finishGroup(number, failure ?? undefined);
+        });
+        return number;
+    }
+
+    discardSet(set: number): void {
+        const leases = this.#sets.get(set)?.leases;
+        this.forgetSet(set);
+        leases?.forEach((lease) => void this.discard(lease));
+    }
+
     // Closing.
 
     /** Registers a session to be closed at the exit of the process, unless it ends earlier. */
@@ -479,19 +551,15 @@ export class Port implements Native.Port, SessionListener {
                 this.handleEvents(session, [{ kind: Kind.FAILED, of: number, number: 0, detail: INTERNAL, payload }]);
             }
         }
-        const losses = [...session.leases.keys()].map((of) => ({
-            kind: Kind.LOST,
-            of,
-            number: 0,
-            detail: EXPIRED,
-            payload: undefined,
-        }));
-        this.handleEvents(session, losses);
+        const losses = (kind: number, subjects: Iterable<number>) =>
+            Array.from(subjects, (of) => ({ kind, of, number: 0, detail: EXPIRED, payload: undefined }));
+        this.handleEvents(session, losses(Kind.LOST, session.leases.keys()));
+        this.handleEvents(session, losses(Kind.MEMBER_LOST, session.sets.keys()));
     }
 
     end(): void {
         // As with the native module, leases that the exit ends are not reported as lost.
-        for (const held of this.#leases.values()) {
+        for (const held of [...this.#leases.values(), ...this.#sets.values()]) {
             held.isWatched = false;
         }
         this.#closeSessions();

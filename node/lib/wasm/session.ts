@@ -4,6 +4,7 @@ import { queueMicrotask, setImmediate } from "../base/globals.js";
 import type { Client, ConnectParts, Failure } from "../native.js";
 import { type Exports, Kind } from "./exports.js";
 import { Instance, messageOf } from "./instance.js";
+import type { LeaseSet } from "./lease-sets.js";
 import { addClient, removeClient } from "./measurements.js";
 import { load } from "./module.js";
 import { platform } from "./platform.js";
@@ -92,6 +93,8 @@ export class Session implements EventSink {
     credentialsSource = 0;
     /** Maps the module's lease numbers to those of the port. */
     readonly leases = new Map<number, number>();
+    /** The sets of leases, by their numbers in the module. */
+    readonly sets = new Map<number, LeaseSet>();
     readonly #guard = platform().guard;
     readonly #stateBuffer: SharedArrayBuffer | undefined;
     /** If this client shares its WebAssembly instance with others: all clients of that instance, by number. */

@@ -1,0 +1,28 @@
+/** The errors that the host makes itself, because the module has trapped. */
+
+import type { Failure } from "../native.js";
+
+/** The numbers of some kinds of errors. */
+export const NOT_HELD = 3;
+export const LOST = 4;
+export const INTERNAL = 12;
+/** The number of the reason of each loss by a trap. */
+export const EXPIRED = 1;
+
+function bugFailure(number: number, text: string): Failure {
+    return {
+        number,
+        message: `${text}; this is a bug in fencelock, please report it`,
+        retryable: false,
+        ambiguous: false,
+    };
+}
+
+/** Creates an internal error, which reports a bug in fencelock. */
+export const internalFailure = (text: string): Failure => bugFailure(INTERNAL, text);
+
+/** The error of a lease whose module has trapped. */
+export const LOST_BY_TRAP: Failure = {
+    ...bugFailure(LOST, "the lease was lost, since its client came to an end"),
+    reason: "expired",
+};
