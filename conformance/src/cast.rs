@@ -64,7 +64,7 @@ pub const fn languages(
         Language {
             name: "node",
             program: node,
-            capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+            capabilities: JS_CAPABILITIES,
             setup_hint: "run `make build-node`, or name another Node: FENCELOCK_NODE=/path/to/node",
             is_wasm: false,
         },
@@ -96,6 +96,10 @@ pub const fn languages(
     ]
 }
 
+/// The capabilities of Node's driver, in every JavaScript runtime.
+const JS_CAPABILITIES: &[&str] =
+    &["block", "cancel", "discard", "ends_at_loss", "exact_cancel", "release_twice"];
+
 /// The languages that run the WebAssembly module.
 const fn wasm_languages() -> [Language; 4] {
     [
@@ -110,7 +114,7 @@ const fn wasm_languages() -> [Language; 4] {
                 command.arg("node-wasm");
                 command
             },
-            capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+            capabilities: JS_CAPABILITIES,
             setup_hint: "run `make build-node`",
             is_wasm: true,
         },
@@ -128,7 +132,7 @@ const fn wasm_languages() -> [Language; 4] {
         Language {
             name: "bun",
             program: || js_runtime("bun", &["--expose-gc"]),
-            capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+            capabilities: JS_CAPABILITIES,
             setup_hint: "run `make setup`, which installs it",
             is_wasm: true,
         },
@@ -139,7 +143,7 @@ const fn wasm_languages() -> [Language; 4] {
                     ["run", "--allow-all", "--unstable-detect-cjs", "--v8-flags=--expose-gc"];
                 js_runtime("deno", &options)
             },
-            capabilities: &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+            capabilities: JS_CAPABILITIES,
             setup_hint: "run `make setup`, which installs it",
             is_wasm: true,
         },
