@@ -137,12 +137,12 @@ test("if the signal stops the body, the locks are free when using rejects", asyn
 });
 
 test("the error of several losses is the first one, and has no cause", async () => {
-    const locks = memory.lockAll([memory.lock("later", { maxHold: 1500 }), memory.lock("sooner", { maxHold: 1000 })]);
+    const locks = memory.lockAll([memory.lock("second", { maxHold: 1500 }), memory.lock("first", { maxHold: 1000 })]);
     const using = locks.using(() => {
         block(1600);
         return new Promise(() => undefined);
     });
-    await assert.rejects(using, (error: Error) => lossOf("sooner")(error) && error.cause === undefined);
+    await assert.rejects(using, (error: Error) => lossOf("first")(error) && error.cause === undefined);
 });
 
 test("a scope reports a loss that only a release finds, with the body's error as the cause", async (t) => {
@@ -225,4 +225,18 @@ test("leases outlive the array of their set, and a set lives as long as its sign
         console.log(signal.reason.lock);`;
     const result = await run(server.url, code, "--expose-gc");
     assert.deepEqual([result.code, result.output], [0, "gc-d\n"], result.errors);
+});
+
+test("a body that only waits for a loss keeps its set from being garbage-collected", async () => {
+    const code = `import { connect } from "fencelock";
+        const client = await connect(undefined, ${JSON.stringify(PATIENT)});
+        const locks = client.lockAll(["idle-a", "idle-b"].map((name) => client.lock(name, { ttl: ${LONG_TTL} })));
+        const alive = setInterval(() => undefined, 1000);
+        const lose = () => (gc(), client.forceRelease("idle-b"));
+        locks.using(() => new Promise(() => setImmediate(lose))).catch(({ lock }) => {
+            clearInterval(alive);
+            console.log(lock);
+        });`;
+    const result = await run(server.url, code, "--expose-gc");
+    assert.deepEqual([result.code, result.output], [0, "idle-b\n"], result.errors);
 });

@@ -18,7 +18,9 @@ interface Scope {
     readonly run: <T>(body: Body<T>, lease: Lease) => Promise<T>;
     /** The running body's lease. A body that only waits for the loss would otherwise be garbage-collected with its lease. */
     lease: Lease | undefined;
-    /** For a body that holds several locks: all its leases, by the keys of their locks. Leases of different servers can share a key. */
+    /** The set of a body that holds several locks, which must not be garbage-collected either. */
+    set: LeaseSet | undefined;
+    /** That set's leases, by the keys of their locks. Leases of different servers can share a key. */
     leasesByKey: Map<string, Lease[]> | undefined;
 }
 
@@ -38,7 +40,7 @@ function createScope(): Scope {
     const name = `fencelock-using-${shared[LAST_SCOPE]}`;
     // The `await` puts the function on the async stack.
     const { [name]: run } = { [name]: async <T>(body: Body<T>, lease: Lease) => await body(lease) };
-    const scope = { name, run: run as Scope["run"], lease: undefined, leasesByKey: undefined };
+    const scope = { name, run: run as Scope["run"], lease: undefined, set: undefined, leasesByKey: undefined };
     scopesByName.set(name, scope);
     return scope;
 }
@@ -140,10 +142,11 @@ async function endAfterWork(set: LeaseSet, work: Promise<unknown>): Promise<Lock
     return set.findLoss();
 }
 
-function enterScopeOfAll({ members }: LeaseSet): Scope {
-    const scope = enterScope(members[0] as Lease);
+function enterScopeOfAll(set: LeaseSet): Scope {
+    const scope = enterScope(set.members[0] as Lease);
+    scope.set = set;
     scope.leasesByKey = new Map();
-    for (const lease of members) {
+    for (const lease of set.members) {
         const { key } = lease.lock;
         const known = scope.leasesByKey.get(key);
         if (known === undefined) {
@@ -160,6 +163,7 @@ function leaveScopeOfAll(scope: Scope, set: LeaseSet): void {
     for (const key of scope.leasesByKey?.keys() ?? []) {
         countBodies(key, -1);
     }
+    scope.set = undefined;
     scope.leasesByKey = undefined;
     leaveScope(scope, scope.lease as Lease, set.loss !== undefined);
 }
