@@ -45,7 +45,9 @@ def test_statement_refuses_a_frozen_holder_that_has_lost_its_second_lock(postgre
     with (
         fencelock.connect(postgres_url) as client,
         psycopg.connect(postgres_url, autocommit=True) as db,
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as seller,
+        subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as seller,
     ):
         try:
             assert seller.stdin

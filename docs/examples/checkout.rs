@@ -8,7 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect_env()?;
     let locks = BTreeSet::from(cart).into_iter().map(|item| client.lock(item));
     let leases = Leases::from(client.lock_all(locks).acquire()?);
-    leases.on_lost(|item, reason| eprintln!("{item}: {reason}"));
+    leases.on_lost(|item, reason| eprintln!("lost {item}: {reason:?}"));
     let sales = cart.map(|item| redis::Cmd::decr(format!("stock:{item}"), 1));
     leases.fenced().run(&mut data, &sales)?;
     Ok(leases.release()?)

@@ -57,6 +57,7 @@ pub(crate) use crate::decisions::machine::{
 pub use crate::decisions::machine::{HeldLocks, Lock, SetEnd};
 use crate::decisions::urgency::Urgency;
 use crate::protocol::factory::AnyProtocol;
+pub(crate) use crate::protocol::redis::fenced_set::FencedLocks;
 use crate::protocol::{ConnectionId, Event, Input, Protocol, Signal};
 
 /// A client of one backend, driven by its host.

@@ -11,9 +11,8 @@ use super::session::{Caller, Session};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::ids::SetId;
-use crate::client::{Client, Command, SetEnd, SetLoss};
+use crate::client::{Client, Command, FencedLocks, SetEnd, SetLoss};
 use crate::process::fork::{self, ProcessLocal};
-use crate::protocol::redis::fenced_set::FencedLocks;
 
 /// Called for each loss in a set, with the lease's index.
 pub(crate) type LossCallback = Arc<dyn Fn(u32, LossReason) + Send + Sync>;

@@ -59,7 +59,7 @@ impl Client {
     }
 
     /// Checks a set for a [fenced](crate::fenced) write, and returns a text that describes its leases
-    /// to [`set_script_call`](crate::fenced::set_script_call).
+    /// to `fenced::set_script_call`.
     ///
     /// # Errors
     ///

@@ -109,7 +109,7 @@ impl FencedLocks {
 }
 
 /// Builds the call that runs `commands` only while all leases of a set hold. `locks` is the joined
-/// texts of [`fenced_locks`](crate::portable::Client::fenced_locks), one for each client.
+/// texts of the portable client's `fenced_locks`, one for each client.
 ///
 /// # Errors
 ///
