@@ -24,9 +24,8 @@ impl SetScope {
         let driver = self.party.driver();
         eventually("the scope's body runs", || {
             let started = driver.await_event("working", &self.id, std::time::Duration::ZERO);
-            if started.is_none() && driver.has_response(self.request) {
-                panic!("{}: set_scope: {:?}", driver.name(), driver.response(self.request));
-            }
+            let has_failed = started.is_none() && driver.has_response(self.request);
+            assert!(!has_failed, "{}: set_scope: {:?}", driver.name(), self.outcome());
             started
         });
         self
