@@ -401,7 +401,7 @@ impl Inner {
                     others(false, Either10::D(record.into()));
                 }
                 Ok(Outcome::Custom(NodeOutcome::Detached(text))) => {
-                    others(false, Either10::G(text))
+                    others(false, Either10::G(text));
                 }
                 Ok(Outcome::Custom(NodeOutcome::CredentialsWanted(request))) => {
                     others(false, Either10::H(request));
