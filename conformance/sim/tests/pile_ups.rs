@@ -31,6 +31,13 @@ fn bursts_succeed_and_overload_gets_work_done() {
 }
 
 #[test]
+fn a_surge_costs_no_lease_after_the_server_has_refused_the_spare_connection() {
+    for backend in ["redis", "postgres"] {
+        assert_no_rule_is_broken(pile_ups(backend, Crowd::AtFullServer, seed()).take(2));
+    }
+}
+
+#[test]
 fn a_callers_timeout_ends_no_connection_to_a_cluster() {
     for seed in [13, 94] {
         assert_no_rule_is_broken(pile_ups("cluster", Crowd::Stream, seed).take(1));

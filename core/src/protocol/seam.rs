@@ -8,6 +8,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::ids::{ConnectionId, ServerId};
+use crate::base::log::log;
 use crate::base::options::LockOptions;
 use crate::base::url::Host;
 
@@ -49,7 +50,8 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
         ServerStatus::default()
     }
 
-    /// Whether renewals can pass a crowd of requests to this server, on a spare connection.
+    /// Whether renewals can pass a crowd of requests to this server, on a spare connection. False
+    /// from a failure to open that connection until one has opened.
     fn allows_spare(&self, _server: ServerId) -> bool {
         false
     }
@@ -258,4 +260,13 @@ impl Failure {
             }
         }
     }
+}
+
+/// Logs that a server which answers has not given the client its spare connection.
+pub(super) fn warn_of_missing_spare(server: &dyn std::fmt::Display, why: &Error) {
+    log!(
+        warn,
+        "could not open a second connection to {server} for renewals, so a burst of calls can \
+         delay them until short leases are lost; allow each client one more connection: {why}"
+    );
 }

@@ -92,7 +92,7 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
     run.io.network.distance = run.script.round_trip / 2;
     client.set_caller(*caller);
     window.inspect(|size| client.set_window(*size));
-    secrets::record_log(crowd == Crowd::Tries);
+    secrets::record_log(matches!(crowd, Crowd::Tries | Crowd::AtFullServer));
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run_to_end())) {
         run.io.fail_by_panic(&*panic);
     }
@@ -211,6 +211,7 @@ impl PileUp {
                     self.io.network.reset(socket, &[Direction::ToNode, Direction::ToClient], since);
                 }
             }
+            Step::RefuseConnections => self.servers.is_full = true,
             Step::StallFirstNode(time) => self.io.stall(0, since + time),
         }
     }
@@ -315,11 +316,17 @@ impl PileUp {
         }
     }
 
-    /// Checks that tries which have failed in the backlog are logged once, and so is its end.
+    /// Checks that tries which have failed in the backlog are logged once, and so is its end. A
+    /// refused spare connection is logged once, too.
     fn check_log(&mut self) {
-        let Some(log) = secrets::take_log().filter(|_| self.has_overflowed) else { return };
+        let Some(log) = secrets::take_log() else { return };
+        let refusals = log.matches("could not open a second connection").count();
+        if refusals != usize::from(self.servers.is_full) {
+            let message = format!("a refused spare connection is {refusals} times in the log");
+            self.io.fail(Rule::ErrorHasCause, None, message);
+        }
         let counts = ["is overloaded", "has caught up"].map(|line| log.matches(line).count());
-        if counts != [1, 1] {
+        if self.has_overflowed && counts != [1, 1] {
             let message = format!("an overload begins and ends {counts:?} times in the log");
             self.io.fail(Rule::ErrorHasCause, None, message);
         }

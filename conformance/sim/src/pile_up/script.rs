@@ -37,6 +37,9 @@ pub enum Crowd {
     Burst,
     /// Thousands take a free lock, and the server turns slow while the window grows.
     Surge,
+    /// As `Surge`, on a server that has refused the client's spare connection before. No seed
+    /// chooses it.
+    AtFullServer,
     /// Calls with a timeout keep coming faster than the server can serve them.
     Stream,
 }
@@ -78,6 +81,8 @@ pub(super) enum Step {
     ExpectNoWaiter(u32),
     SlowDown,
     BreakConnections,
+    /// The servers accept no further connection.
+    RefuseConnections,
     StallFirstNode(Duration),
 }
 
@@ -146,7 +151,9 @@ impl Script {
         let callers = on_shard(0, 1_000);
         let others = on_shard(usize::from(crowd == Crowd::AtSilentNode), 0);
         let others: Vec<_> = others.take(15).collect();
-        if matches!(crowd, Crowd::Burst | Crowd::Surge | Crowd::Stream) {
+        if crowd == Crowd::AtFullServer {
+            script.add_surge_at_full_server(callers, &others);
+        } else if matches!(crowd, Crowd::Burst | Crowd::Surge | Crowd::Stream) {
             script.add_traffic(plan, callers, &others, servers, &mut rng);
         } else {
             let callers: Vec<_> = callers.take((rate * CROWD_SECONDS) as usize).collect();
@@ -206,7 +213,9 @@ impl Script {
                 self.add(after(36), locks, Step::Unblock);
                 return after(5);
             }
-            Crowd::Burst | Crowd::Surge | Crowd::Stream => unreachable!("see `add_traffic`"),
+            Crowd::Burst | Crowd::Surge | Crowd::AtFullServer | Crowd::Stream => {
+                unreachable!("see `traffic.rs`")
+            }
             Crowd::Holders => {
                 let is_shared = !servers.profile().unsupported.contains(&Feature::Readers);
                 // A session may last only 10 s, and the servers can't renew all leases that often.

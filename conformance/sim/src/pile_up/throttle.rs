@@ -42,6 +42,8 @@ pub(super) struct Throttled {
     pub(super) time_per_name: Duration,
     /// When the servers spent that time, and on which lock.
     pub(super) work: Vec<(Duration, u32)>,
+    /// Whether the servers refuse new connections.
+    pub(super) is_full: bool,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -53,7 +55,7 @@ struct Node {
 
 impl Throttled {
     pub(super) fn new(inner: Box<dyn Deployment>, time_per_name: Duration) -> Self {
-        Self { inner, time_per_name, work: Vec::new(), nodes: BTreeMap::new() }
+        Self { inner, time_per_name, work: Vec::new(), is_full: false, nodes: BTreeMap::new() }
     }
 }
 
@@ -75,7 +77,7 @@ impl Deployment for Throttled {
     }
 
     fn accept(&mut self, io: &mut Io, node: NodeId, socket: SocketId) -> bool {
-        self.inner.accept(io, node, socket)
+        !self.is_full && self.inner.accept(io, node, socket)
     }
 
     fn receive(&mut self, io: &mut Io, socket: SocketId, bytes: &[u8]) {

@@ -58,6 +58,32 @@ impl Script {
         }
     }
 
+    /// Adds short leases on the `others`, and a surge that they survive only if the window grows slowly.
+    pub(super) fn add_surge_at_full_server(
+        &mut self,
+        mut locks: impl Iterator<Item = u32>,
+        others: &[u32],
+    ) {
+        self.window = None;
+        self.round_trip = ms(80);
+        self.set_rate(300);
+        // The first client of a PostgreSQL opens its spare for the cleanup, so the other one goes first.
+        self.steps.push((ms(0), Step::Block(998)));
+        self.acquire(ms(1_000), others, 3_000, Wish::Hold { is_shared: false });
+        self.acquire(ms(1_000), &[999], 30_000, Wish::Wait);
+        self.steps.push((ms(2_250), Step::RefuseConnections));
+        // Each stall keeps a crowd in flight. Together they cover all phases of the renewals, so that
+        // one of those asks for the spare connection.
+        for at in [2_250, 3_500, 4_750, 6_000].map(ms) {
+            let crowd: Vec<_> = locks.by_ref().take(200).collect();
+            self.acquire(at, &crowd, 30_000, Wish::Wait);
+            self.steps.push((at + self.round_trip, Step::StallFirstNode(ms(650))));
+        }
+        self.steps[0] = (SLOW_AT + (self.round_trip + JITTER) * 2, Step::SlowDown);
+        let surge: Vec<_> = locks.take(1_500).collect();
+        self.acquire(SLOW_AT, &surge, 30_000, Wish::Wait);
+    }
+
     fn set_rate(&mut self, rate: u32) {
         self.time_per_name = self.time_per_name * self.rate / rate;
         self.rate = rate;

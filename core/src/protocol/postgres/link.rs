@@ -15,6 +15,7 @@ use super::queue::{
     Failure, MAX_IN_FLIGHT, MAX_ON_SPARE, Pending, Queue, QueuedCall, WaitingSince,
 };
 use super::replies::{Reply, read_message};
+use super::spare::SpareStatus;
 use super::statements::Call;
 use super::wire::{Message, Row, ServerError};
 use super::{errors, replacement};
@@ -55,6 +56,7 @@ pub(super) struct LinkContext {
     pub(super) grants: Grants,
     /// The server facts for `fencelock doctor`, from the last listening connection.
     pub(super) report: Mutex<String>,
+    pub(super) spare_status: SpareStatus,
 }
 
 /// The handle of a connection's task. Sending `None` closes the link.
@@ -155,14 +157,19 @@ impl Task {
     }
 
     async fn connect_and_serve(&mut self) {
+        let begun = now();
         let (mut connection, mut info) = match self.connect().await {
             Ok(opened) => opened,
             Err(error) => {
+                if !self.listens && !self.queue.is_closed {
+                    self.context.spare_status.note_failure(begun, &error);
+                }
                 self.queue.fail_unsent(&error);
                 return self.pause(error);
             }
         };
         let opened = now();
+        self.context.spare_status.note_opened(opened);
         if self.listens {
             info.report.clone_into(&mut self.context.report.lock());
         }

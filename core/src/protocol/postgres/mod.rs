@@ -25,6 +25,7 @@ mod replacement;
 mod replies;
 pub(crate) mod schema;
 mod scram;
+mod spare;
 mod statements;
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,7 @@ pub(crate) fn protocol(database: Arc<Database>, options: &ClientOptions) -> Box<
         response_timeout: options.response_timeout,
         grants: grants::Grants::default(),
         report: crate::base::sync::Mutex::default(),
+        spare_status: spare::SpareStatus::default(),
     }))))
 }
 
@@ -77,7 +79,9 @@ impl std::fmt::Debug for PostgresService {
 }
 
 impl Service for PostgresService {
-    const ALLOWS_SPARE: bool = true;
+    fn allows_spare(&self) -> bool {
+        !self.context.spare_status.has_failed()
+    }
 
     fn capabilities(&self) -> Capabilities {
         CAPABILITIES
@@ -145,6 +149,9 @@ impl PostgresService {
             Request::ExpireAll { .. } => return Err(needs_redis("an expiry that the server owns")),
             Request::Extend { claims } => {
                 let renewed = self.extend(&claims, deadline).await;
+                if renewed.iter().any(Result::is_ok) {
+                    self.context.spare_status.warn_once(&self.context.database);
+                }
                 Response::Extended(claims.into_iter().zip(renewed).collect())
             }
             Request::LetLapse { claim } => {

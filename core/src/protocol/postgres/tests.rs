@@ -10,11 +10,13 @@ use sha2::{Digest, Sha256};
 
 use super::wire::TLS_REQUEST;
 use super::*;
+use crate::base::ids::ServerId;
 use crate::base::platform::{FileInfo, Platform};
 use crate::base::sync::Mutex;
 use crate::base::tls::policy::HostTls;
+use crate::base::token::Token;
 use crate::base::url::{self, Url};
-use crate::protocol::{Address, ConnectionId, Event, Handshake, Input};
+use crate::protocol::{Address, Claim, ConnectionId, Event, Handshake, Input};
 
 const NOW: Moment = Moment::from_nanos(1);
 const CA: &str = include_str!("../../native/net/tls/fixtures/ca.pem");
@@ -244,6 +246,29 @@ fn a_holder_opens_the_spare_link_at_once_only_if_the_main_one_is_behind() {
             is_behind,
             "{waited_ms} ms: {event:?}"
         );
+    }
+}
+
+#[test]
+fn a_refused_spare_link_fails_no_call_that_waits_for_the_main_one() {
+    let renewal = Claim::new("a".into(), Token::from_bits(1), 10_000, "".into());
+    let requests = [
+        Request::InspectOwn { name: "a".into() },
+        Request::Extend { claims: vec![renewal.into()] },
+    ];
+    for request in requests {
+        let Login { mut protocol, .. } = Login::open("postgres://db/shop?sslmode=disable");
+        let now = NOW + Duration::from_millis(300);
+        protocol.submit(2, request, Moment::NEVER, now);
+        protocol.handle(Input::Timeout, now);
+        let Some(Event::Connect(spare, _)) = protocol.poll_event(now) else { panic!("no dial") };
+        assert!(protocol.allows_spare(ServerId::ONLY));
+        let refusal = crate::protocol::Failure::Broken("it hung up".to_owned());
+        protocol.handle(Input::Broken(spare, refusal), now);
+        let mut events = std::iter::from_fn(|| protocol.poll_event(now));
+        let response = events.find(|event| matches!(event, Event::Response { .. }));
+        assert!(response.is_none(), "{response:?}");
+        assert!(!protocol.allows_spare(ServerId::ONLY));
     }
 }
 

@@ -37,10 +37,13 @@ use crate::base::ids::ServerId;
 pub(crate) trait Service: std::fmt::Debug + Send + Sync + 'static {
     /// Whether the server renews many leases by one request.
     const BATCHES_RENEWALS: bool = true;
-    /// As [`Protocol::allows_spare`].
-    const ALLOWS_SPARE: bool = false;
 
     fn capabilities(&self) -> Capabilities;
+
+    /// As [`Protocol::allows_spare`].
+    fn allows_spare(&self) -> bool {
+        false
+    }
 
     /// Divides a request into at least one part. The parts are served concurrently, and the response
     /// to each is delivered as soon as it is known.
@@ -189,7 +192,7 @@ impl<S: Service> Protocol for Tasks<S> {
     }
 
     fn allows_spare(&self, _: ServerId) -> bool {
-        S::ALLOWS_SPARE
+        self.service.allows_spare()
     }
 
     fn batches_renewal(&self, _: &Claim) -> bool {

@@ -247,6 +247,8 @@ pub(super) struct Servers {
     pub(super) replicating: Replicating,
     /// Whether server 0 is a primary that Sentinels name.
     pub(super) has_sentinels: bool,
+    /// Whether the log says that a spare connection could not be opened.
+    pub(super) has_warned_of_spare: bool,
     pub(super) events: VecDeque<ServerEvent>,
 }
 
@@ -314,6 +316,7 @@ impl Servers {
             idle_check_at: Moment::NEVER,
             replicating: Replicating::default(),
             has_sentinels: false,
+            has_warned_of_spare: false,
             events: VecDeque::new(),
         }
     }
@@ -606,7 +609,7 @@ impl Servers {
         let server = connection.server;
         self.connections.remove(&number);
         self.events.push_back(ServerEvent::Close(number));
-        self.handle_spare_break(server, number, now);
+        self.handle_spare_break(server, number, &why, now);
         self.handle_replication_break(number, &why, now);
         self.handle_opening_break(server, number, &why, now);
     }
@@ -630,8 +633,8 @@ impl Servers {
         }
         // Unlink before any reply is delivered, so that retries use another connection.
         let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
-        if unusable.is_some() {
-            self.handle_spare_break(server, number, now);
+        if let Some(why) = &unusable {
+            self.handle_spare_break(server, number, why, now);
         }
         // The next shared connection may lead to another server, so no other connection outlasts
         // this one.

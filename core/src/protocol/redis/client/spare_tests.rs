@@ -43,6 +43,16 @@ impl TestDriver {
         self.submit(id, Request::Extend { claims: vec![claim(1).into()] });
     }
 
+    /// Advances until the client dials its spare, and leaves that connection unanswered.
+    fn dial_spare(&mut self) -> ConnectionId {
+        self.now = self.now + Duration::from_millis(100);
+        self.client.handle(Input::Timeout, self.now);
+        let event = self.client.poll_event(self.now);
+        let Some(Event::Connect(spare, _)) = event else { panic!("{event:?}") };
+        self.open.push(spare);
+        spare
+    }
+
     fn work_off_crowd(&mut self) {
         let (shared, unread) = (self.stalled.take().unwrap(), std::mem::take(&mut self.unread));
         self.serve(shared, &unread);
@@ -129,6 +139,51 @@ fn a_spare_ends_with_its_shared_connection() {
     assert_eq!(driver.open.len(), 2);
     driver.hang_up(driver.open[0]);
     assert_eq!(driver.open, []);
+}
+
+#[test]
+fn a_spare_that_is_still_opening_ends_with_its_shared_connection() {
+    let mut driver = TestDriver::with_crowd(100, 1);
+    driver.dial_spare();
+    // A request that is left would reconnect, which closes the spare as well.
+    driver.work_off_crowd();
+    driver.hang_up(driver.open[0]);
+    assert_eq!(driver.open, []);
+    assert!(!driver.client.servers.has_warned_of_spare);
+}
+
+#[test]
+fn closing_does_not_count_as_a_failure_of_a_spare_that_is_still_opening() {
+    let mut driver = TestDriver::with_crowd(100, 1);
+    driver.dial_spare();
+    driver.client.handle(Input::Shutdown { until: driver.now }, driver.now);
+    driver.settle();
+    assert_eq!(driver.open, []);
+    assert!(!driver.client.servers.has_warned_of_spare);
+}
+
+#[test]
+fn a_server_that_has_refused_the_spare_allows_none_until_one_opens() {
+    let refusals = ["-ERR max number of clients reached\r\n", "-WRONGPASS invalid password\r\n"];
+    for refusal in refusals {
+        let mut driver = TestDriver::with_crowd(100, 1);
+        let connection = driver.dial_spare();
+        assert!(driver.client.allows_spare(ServerId::ONLY));
+        driver.client.handle(Input::Connected { connection, local: None }, driver.now);
+        driver.client.handle(Input::Received(connection, refusal.as_bytes()), driver.now);
+        driver.settle();
+        assert!(!driver.client.allows_spare(ServerId::ONLY), "{refusal}");
+        assert!(driver.client.servers.has_warned_of_spare, "{refusal}");
+
+        driver.work_off_crowd();
+        driver.advance(2);
+        assert!(!driver.client.allows_spare(ServerId::ONLY), "{refusal}");
+        driver.add_crowd(1000..1100, 1);
+        driver.renew(RENEWAL + 1);
+        driver.advance_ms(100);
+        assert_eq!(driver.replies_to(RENEWAL + 1), 1, "{refusal}");
+        assert!(driver.client.allows_spare(ServerId::ONLY), "{refusal}");
+    }
 }
 
 #[test]
