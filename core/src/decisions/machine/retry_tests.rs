@@ -9,8 +9,9 @@ use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
 use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
+use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
-use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus};
+use crate::protocol::{Answer, Claim, Granted, Inspection, Released, ServerStatus};
 
 const START: Moment = Moment::from_nanos(1);
 const TTL: Duration = Duration::from_secs(12);
@@ -174,6 +175,17 @@ fn a_join_that_succeeds_after_its_withdrawal_is_withdrawn_again_at_once() {
     machine.run_due(false);
     let next = machine.poll_action();
     assert!(matches!(next, Some(Action::Request { request: Request::Withdraw { .. }, .. })));
+}
+
+#[test]
+fn a_closing_client_retries_a_cancel_before_it_disconnects() {
+    let mut stage = Stage::new(|request| matches!(request, Request::Withdraw { .. }));
+    let claim = Claim::new("a".into(), Token::from_bits(1), 12_000, "".into());
+    stage.machine.withdraw(claim.into(), false, START);
+    stage.machine.close(CallId(1), Duration::ZERO, START);
+    assert!(matches!(stage.run(), Event::Done { .. }));
+    assert_eq!(stage.now.since(START), Duration::from_secs(1));
+    assert!((5..=6).contains(&stage.failures), "{} cancels", stage.failures);
 }
 
 #[test]
