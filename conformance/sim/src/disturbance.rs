@@ -28,6 +28,8 @@ pub struct Disturbance {
     pub lock: Option<String>,
     /// How long requests may go without a useful response.
     pub outage: Duration,
+    /// Whether a request may fail even if there is no `outage`, and is then retried after a pause.
+    pub fails_requests: bool,
     /// Whether new connections fail. That costs no lease, unless another fault breaks an old one.
     pub blocks_connections: bool,
     /// Whether a connection goes silent, and noticing that takes most of a lease's spare time. That
@@ -159,7 +161,7 @@ impl Disturbances {
         for one in self.affecting(subject, from, Duration::MAX) {
             let end = if one.blocks_connections || one.is_noticed_late || one.delays_calls {
                 one.until
-            } else if one.outage.is_zero() {
+            } else if one.outage.is_zero() && !one.fails_requests {
                 continue;
             } else {
                 one.until.max(one.from + one.outage).min(start.max(one.from) + one.outage)

@@ -113,7 +113,8 @@ impl Passwords {
             _ => ms(300),
         };
         // A client notices that its login has ended only at its next request.
-        Disturbance { until: end + ms(10_000), outage, ..Disturbance::outage(from, outage) }
+        let until = end + ms(10_000);
+        Disturbance { until, fails_requests: true, ..Disturbance::outage(from, outage) }
     }
 }
 

@@ -109,7 +109,7 @@ fn a_rotation_costs_no_lease() {
 fn finds_a_client_that_keeps_its_first_password() {
     for backend in ["redis", "postgres"] {
         let plans = plans(backend, LOGINS, &[(ROTATION, 1)]);
-        assert_finds(Defect::PasswordKept, plans, Rule::LeaseIsKept, "has not renewed");
+        assert_finds(Defect::PasswordKept, plans, Rule::LeaseIsKept, "without a cause");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Requests that reach their server after the client has given them up, or has repeated them.
 
-use fencelock_sim::Feature::{FixedExpiry, RecoveryPause};
+use fencelock_sim::Feature::{Cancel, FixedExpiry, LongHolds, RecoveryPause};
 use fencelock_sim::{Plan, ms};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
@@ -28,6 +28,13 @@ fn a_lease_that_a_stalled_server_restores_after_its_end_is_released() {
 fn the_claim_of_a_fixed_expiry_is_not_repeated_behind_a_locked_row() {
     let plans = plans("postgres", &[FixedExpiry], &[("locked-row", 50)]);
     assert_no_rule_is_broken(plans.take(8));
+}
+
+#[test]
+fn a_place_that_is_taken_after_its_last_cancel_is_cancelled_at_its_turn() {
+    let features = [Cancel, LongHolds];
+    let plans = plans("redis", &features, &[("stranded-requests", 50)]);
+    assert_no_rule_is_broken(plans.map(|plan| Plan { is_crowded: true, ..plan }).take(25));
 }
 
 #[test]

@@ -156,6 +156,9 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("sentinel", 2_244_665_536, "the checks missed a force_release of a try's second lock"),
     ("redis", 2_906_108_932, "the checks expected a close to release a lease that had expired"),
     ("sentinel", 35, "a call by token was limited by the fence of another lock of its set"),
+    ("cluster", 9_701_505, "the checks gave a late waiter no time for the cancel at its turn"),
+    ("cluster", 9_702_105, "the checks missed that a rotation alone can fail a renewal"),
+    ("pooler", 9_703_818, "a closing client did not retry a cancel that a rotation had failed"),
 ];
 
 #[test]

@@ -16,3 +16,10 @@ fn an_acquire_frees_a_lease_that_has_expired_in_its_wait_for_replicas() {
     let plans = plans("sentinel", &[Feature::Slots], &[("cut-replica", 5)]);
     assert_no_rule_is_broken(plans.filter(has_replicas).take(12));
 }
+
+#[test]
+fn a_cancel_that_a_rotation_fails_is_retried_in_time() {
+    let features = [Feature::Credentials, Feature::Cancel, Feature::Close];
+    let plans = plans("pooler", &features, &[("rotate-password", 1); 3]);
+    assert_no_rule_is_broken(plans.skip(35).take(20));
+}

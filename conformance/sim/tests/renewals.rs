@@ -1,6 +1,7 @@
 //! Renewals that must come in time despite a fault. On real servers, a stall could take that time.
 
 use fencelock_sim::Feature;
+use fencelock_sim::passwords::ROTATION;
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 
@@ -29,4 +30,12 @@ fn a_lease_whose_slot_has_moved_depends_on_its_new_shard() {
     let round = &[("move-slot", 0), ("flush-scripts", 1), ("restart-empty", 1)];
     let plans = plans("cluster", &[Feature::Election, Feature::LongHolds], round);
     assert_no_rule_is_broken(plans.take(8));
+}
+
+#[test]
+fn a_renewal_that_two_rotations_fail_is_retried_in_time() {
+    let features = [Feature::Credentials, Feature::LongHolds];
+    let plans = plans("cluster", &features, &[(ROTATION, 1), (ROTATION, 1)]);
+    let with_replicas = plans.skip(50).filter(|plan| plan.to_string().contains("min_"));
+    assert_no_rule_is_broken(with_replicas.take(10));
 }

@@ -139,7 +139,10 @@ fn deadline(
     let repeated_at = fail_overs.map(|one| one.from).max();
     // A fail-over can also bring back the holder's old place in the queue. The client cancels it
     // when a message reports its grant. If another fault loses that message, the grant expires.
-    let granted_at = repeated_at.and(sighting.waited_at);
+    // The same holds for a place that a delayed request takes after its cancel was repeated.
+    let is_late = may_be_late && sighting.first_seen >= owner.began + CANCEL_PAUSE * 98 / 100;
+    let granted_at =
+        sighting.waited_at.filter(|_| repeated_at.is_some() || is_late && entry.is_holder);
     let may_be_missed = |&at: &Duration| {
         faults.affecting(subject, at, cx.io.now).any(|one| !one.pauses_grants && at <= one.until)
     };
@@ -180,7 +183,10 @@ fn deadline(
             && cx.profile.unsupported.contains(&Feature::ChosenToken);
         let further = match entry.is_holder {
             _ if is_never_cancelled => owner.ttl,
-            _ if seen < owner.began + CANCEL_PAUSE * 98 / 100 => Duration::ZERO,
+            _ if !is_late => Duration::ZERO,
+            true if granted_at.is_some() && cx.profile.handover == Handover::Message => {
+                Duration::ZERO
+            }
             false if cx.profile.handover != Handover::Session => {
                 return Duration::MAX;
             }
