@@ -43,7 +43,7 @@ pub use plan::{BACKENDS, Backend, Fault, Feature, Load, Plan};
 pub use search::{Failure, Search, shrink};
 pub use tally::Tally;
 pub use violation::{Rule, Violation};
-pub use world::{Outcome, run, run_with_timeline};
+pub use world::{Outcome, check_early_ends, run, run_with_timeline};
 
 /// A duration of this many milliseconds.
 pub const fn ms(count: u64) -> std::time::Duration {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
-    BACKENDS, Backend, Failure, Feature, Load, Plan, Search, Tally, run_with_timeline, shrink,
+    BACKENDS, Backend, Failure, Feature, Load, Plan, Search, Tally, check_early_ends,
+    run_with_timeline, shrink,
 };
 
 // The system's allocator would take a large part of each run, as Lua also allocates through it.
@@ -203,5 +204,6 @@ fn search(options: &Options) -> bool {
     });
     println!("{runs} runs with {leases} leases in {:.0?}; {failures} failed", began.elapsed());
     print!("{tally}");
-    failures == 0
+    let early_ends = check_early_ends(&tally, runs).inspect_err(|problem| println!("{problem}"));
+    failures == 0 && early_ends.is_ok()
 }

@@ -19,6 +19,8 @@ use crate::violation::{Rule, Violation};
 const CLEAN_UP_TIME: Duration = ms(300_000);
 /// A run with more events than this has a client that spins.
 const MAX_EVENTS: u64 = 1_000_000;
+/// The tally's case for a run with a small window that has ended without a verdict.
+const ENDED_EARLY: &str = "small window: ended early by a rule about time";
 
 /// The result of a run.
 #[derive(Debug)]
@@ -47,6 +49,19 @@ pub fn run_with_timeline(plan: &Plan) -> Outcome {
     carry_out(plan, true)
 }
 
+/// Checks that few of these `runs` have ended without a verdict, as runs with a small window may.
+/// About one in 300 does so. If many do, requests starve in a backlog.
+///
+/// # Errors
+///
+/// A message, if there are more than three and one in 50.
+pub fn check_early_ends(tally: &Tally, runs: u64) -> Result<(), String> {
+    match tally.of(ENDED_EARLY) {
+        count if count <= 3 + runs / 50 => Ok(()),
+        count => Err(format!("{count} of {runs} runs broke a rule about time: requests starve")),
+    }
+}
+
 fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
     if let Some(crowd) = plan.crowd {
         return crate::pile_up::run(plan, crowd, has_timeline);
@@ -55,7 +70,7 @@ fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
     // What is left at the very end is no matter of timing.
     let is_late = |found: &mut Violation| !found.rule.is_about_safety() && found.at < CLEAN_UP_TIME;
     if plan.has(Feature::SmallWindow) && outcome.violation.take_if(is_late).is_some() {
-        outcome.tally.count("small window: ended early by a rule about time");
+        outcome.tally.count(ENDED_EARLY);
     }
     outcome
 }

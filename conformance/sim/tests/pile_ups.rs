@@ -1,8 +1,10 @@
 //! A pile-up costs no lease, and the simulator notices if a rule of flow control is removed.
 
 use fencelock::model::PlantedBug;
-use fencelock_sim::{BACKENDS, Backend, Crowd, Defect, Load, Plan, Rule, run, shrink};
-use fencelock_testserver::report::seed;
+use fencelock_sim::{
+    BACKENDS, Backend, Crowd, Defect, Load, Plan, Rule, Search, check_early_ends, run, shrink,
+};
+use fencelock_testserver::report::{BROKEN_PROMISE, seed};
 
 use crate::directed::assert_no_rule_is_broken;
 use crate::planted::{Bug, assert_finds};
@@ -67,8 +69,11 @@ fn a_panic_in_a_pile_up_names_its_seed() {
 
 #[test]
 fn faults_break_no_rule_of_safety_if_most_requests_wait_in_a_backlog() {
-    let plans = (seed()..).map(|seed| Plan::new(seed, None).under(Load::SmallWindow));
-    assert_no_rule_is_broken(plans.take(30));
+    let mut search = Search { load: Load::SmallWindow, ..Search::new(seed(), None) };
+    if let Some((plan, violation)) = search.next_failure(|search| search.runs < 30) {
+        panic!("{BROKEN_PROMISE} {}", shrink(plan, violation));
+    }
+    check_early_ends(&search.tally, search.runs).unwrap();
 }
 
 macro_rules! finds {
