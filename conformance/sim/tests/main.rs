@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a test names the seed that has found its bug")]
 
 mod directed;
+mod invariants;
 mod kubernetes;
 mod late_requests;
 mod pause;
