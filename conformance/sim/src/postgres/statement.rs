@@ -21,10 +21,12 @@ pub(super) enum Statement {
 }
 
 /// How each statement begins, apart from the calls of functions.
-const BEGINNINGS: [(&str, Statement); 14] = [
+const BEGINNINGS: [(&str, Statement); 16] = [
     ("SET transaction_isolation = 'read committed'", Statement::Ignored("SET")),
     ("SET LOCAL statement_timeout = 0", Statement::Ignored("SET")),
     ("SELECT WHERE set_config('statement_timeout', '0', true)", Statement::Ignored("SELECT 0")),
+    ("SET LOCAL jit = off", Statement::Ignored("SET")),
+    ("SELECT WHERE set_config('jit', 'off', $1)", Statement::Ignored("SELECT 0")),
     ("BEGIN", Statement::Ignored("BEGIN")),
     ("COMMIT", Statement::Ignored("COMMIT")),
     ("SELECT version(), current_setting('server_version_num')", Statement::ServerInfo),

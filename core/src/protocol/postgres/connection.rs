@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::errors;
+use super::transaction::QUERY_PRELUDE;
 use super::wire::{Garbled, Message, Output, Row, ServerError, decode};
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::protocol::tasks::{self, Stream};
@@ -102,8 +103,7 @@ impl Connection {
         &mut self,
         sql: &str,
     ) -> Result<std::result::Result<Row, ServerError>> {
-        // The role's `statement_timeout` is meant for the application's statements.
-        self.output.query(&format!("SET LOCAL statement_timeout = 0; {sql}"));
+        self.output.query(&format!("{QUERY_PRELUDE} {sql}"));
         Ok(self.next_reply().await?.map(|mut rows| rows.pop().unwrap_or_default()))
     }
 

@@ -118,9 +118,9 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
         let output = &mut connection.output;
         transaction::begin(output, false);
         output.run(NAME_SESSION, &[]);
+        transaction::prepare_session(output);
         // A call can be prepared only if the schema is there.
-        let calls = Statement::ALL.into_iter().filter(|_| schema > 0);
-        for statement in transaction::PRELUDE.into_iter().chain(calls) {
+        for statement in Statement::ALL.into_iter().filter(|_| schema > 0) {
             output.parse(statement.name, statement.sql);
         }
         if push {

@@ -1,5 +1,5 @@
-//! The statements around each call. They set the isolation level and the time limits for the call's
-//! transaction only, so the session stays as it was.
+//! The statements around each call. They override the settings that a role or a database has for
+//! the application. Behind a pooler they last for one transaction, so the session stays as it was.
 
 use super::statements::Statement;
 use super::wire::Output;
@@ -17,11 +17,36 @@ const LIMITS: Statement = Statement {
         set_config('lock_timeout', '500ms', true) IS NULL",
 };
 
+/// Configures the planner: for the transaction if `$1` is true, and otherwise for the session.
+///
+/// Each call looks a few rows up by an index or by their place, in tables whose dead rows mislead
+/// the planner. A plan that needs a disabled method counts as very expensive, so the server would
+/// compile it at each execution. Compiling or starting a worker takes a hundred times as long as a
+/// call.
+const PLANNER: &str = "SELECT WHERE set_config('jit', 'off', $1) || \
+    set_config('max_parallel_workers_per_gather', '0', $1) || \
+    set_config('plan_cache_mode', 'force_generic_plan', $1) || \
+    set_config('enable_seqscan', 'off', $1) || set_config('enable_bitmapscan', 'off', $1) || \
+    set_config('enable_indexscan', 'on', $1) || set_config('enable_tidscan', 'on', $1) || \
+    set_config('enable_nestloop', 'on', $1) || set_config('enable_sort', 'on', $1) IS NULL";
+
+/// Begins a query of several statements without parameters, as [`LIMITS`] and [`PLANNER`] begin a
+/// call.
+pub(super) const QUERY_PRELUDE: &str = "SET LOCAL statement_timeout = 0; SET LOCAL jit = off;";
+
 /// The statements that [`begin`] runs, in this order.
-pub(super) const PRELUDE: [Statement; 2] = [ISOLATION, LIMITS];
+const PRELUDE: [Statement; 2] = [ISOLATION, LIMITS];
+
+/// Prepares a private session for calls, in a transaction that has begun.
+pub(super) fn prepare_session(output: &mut Output) {
+    output.run(PLANNER, &["f"]);
+    for statement in PRELUDE {
+        output.parse(statement.name, statement.sql);
+    }
+}
 
 /// Begins a transaction, which the next sync commits. `is_prepared` says whether the session has
-/// prepared the [`PRELUDE`].
+/// run [`prepare_session`].
 ///
 /// There is no `BEGIN`: a failed call would leave the transaction open, which keeps a pooler's
 /// session taken, and is an error in statement mode.
@@ -32,6 +57,9 @@ pub(super) fn begin(output: &mut Output, is_prepared: bool) {
         } else {
             output.run(statement.sql, &[]);
         }
+    }
+    if !is_prepared {
+        output.run(PLANNER, &["t"]);
     }
 }
 

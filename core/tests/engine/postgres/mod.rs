@@ -18,6 +18,7 @@ mod poolers;
 mod repair;
 mod schema;
 mod sets;
+mod settings;
 mod unfit;
 
 use std::ops::Range;

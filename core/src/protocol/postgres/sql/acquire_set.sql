@@ -15,16 +15,16 @@ WITH RECURSIVE walk (n, was_held, answer, is_durable) AS (
             -- A late copy of a request must not undo the grants of its retry. Both lock the first row, and so take turns.
             SELECT CASE WHEN $6::text IS NULL
                 THEN (fencelock.row(($1::text[])[n + 1], n = 0)).token = ($2::text[])[n + 1] END AS was_held
-            WHERE n < cardinality($1::text[]) AND walk.answer ~ '^\d' OFFSET 0
+            WHERE n < cardinality($1::text[]) AND walk.answer ~ '^[0-9]' OFFSET 0
         ) before OFFSET 0
     ) step
 ), outcome AS (
     SELECT string_agg(answer, ',' ORDER BY n) AS answers, bool_or(is_durable) AS is_durable,
-        $6::text IS NULL AND bool_or(answer !~ '^\d') AS has_failed
+        $6::text IS NULL AND bool_or(answer !~ '^[0-9]') AS has_failed
     FROM walk WHERE n > 0
 ), undone AS (
     SELECT count(fencelock.release(($1::text[])[n], ($2::text[])[n], split_part(answer, ' ', 1)::bigint)) AS count
-    FROM walk WHERE (SELECT has_failed FROM outcome) AND answer ~ '^\d' AND was_held IS NOT TRUE
+    FROM walk WHERE (SELECT has_failed FROM outcome) AND answer ~ '^[0-9]' AND was_held IS NOT TRUE
 )
 SELECT answers, (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one),
     -- Each call resets this setting, but one long lease must make the commit wait for the disk.
