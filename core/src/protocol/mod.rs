@@ -19,6 +19,7 @@ pub(crate) mod redis;
 pub(crate) mod release;
 mod request;
 mod restorable;
+mod restore_log;
 mod seam;
 #[cfg(any(
     feature = "kubernetes",

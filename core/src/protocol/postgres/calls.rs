@@ -14,6 +14,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::MAX_TTL;
 use crate::base::sync::Mutex;
 use crate::protocol::release::Tries;
+use crate::protocol::restore_log::RestoreLog;
 use crate::protocol::tasks::{InFlight, InFlightGuard, now, sleep, spawn, withdraw};
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Answer, Claim, Released, Response, SetAnswer};
@@ -37,6 +38,7 @@ pub(super) struct PostgresService {
     pub(super) spare: Link,
     /// The background work that closing the client waits for.
     pub(super) background: InFlight,
+    pub(super) restore_log: Mutex<RestoreLog>,
     is_tidying: AtomicBool,
     /// Whether an acquire was sent. The first one asks whether the cleanup is due: `use()` says so
     /// to only one client in a minute, and short-lived clients make just one `tidy()` call each.
@@ -54,6 +56,7 @@ impl PostgresService {
             spare: Link::new(context.clone(), false),
             context,
             background: InFlight::default(),
+            restore_log: Mutex::default(),
             is_tidying: AtomicBool::new(false),
             has_attempted: AtomicBool::new(false),
             readiness: Mutex::new((Moment::PAST, 0)),
@@ -258,8 +261,8 @@ impl PostgresService {
         }
         // A copy on the spare link could return the lease while this renewal still waits. It would
         // then arrive late, and change an expiry that the holder already counts on.
-        let renewed = self.extend_on(&self.main, &claimed, deadline).await;
-        match renewed.and_then(|each| each.into_iter().collect::<Result<Option<Vec<_>>>>()) {
+        let renewed = self.extend(self.main_only(), &claimed, deadline).await;
+        match renewed.into_iter().collect::<Result<Option<Vec<_>>>>() {
             Ok(Some(_)) => Ok(response),
             Ok(None) if granted == 1 => Ok(Response::Attempt(Answer::Gone)),
             // The set's other locks are held, so the caller has to retry or withdraw it.

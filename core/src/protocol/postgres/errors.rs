@@ -74,6 +74,11 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
     }
 }
 
+/// The error for a lease that a call has skipped.
+pub(super) fn locked_row() -> Error {
+    Error::unavailable("another transaction has locked the lease's row")
+}
+
 /// Converts an error during the login.
 pub(super) fn read_at_login(server: &str, error: &ServerError) -> Error {
     use ErrorKind::{Denied, InvalidArgument};

@@ -5,7 +5,8 @@
 //! - `login` and `opening` prepare a connection for locks.
 //! - `link` keeps a connection open for the calls in its `queue`, with a `replacement` if it dies.
 //! - `statements` builds the calls, `transaction` frames them, and `replies` parses the results.
-//! - `calls` and `renewals` retry calls, and this file maps requests to them.
+//! - `calls`, `renewals` and `reclaims` retry calls, and this file maps requests to them.
+//! - `hedging` repeats a slow call on the spare link.
 //!
 //! All of it runs on [`tasks`](super::tasks), without a socket, a thread or a clock.
 
@@ -15,11 +16,13 @@ mod connection;
 mod database;
 mod errors;
 mod grants;
+mod hedging;
 mod link;
 mod login;
 mod opening;
 mod passfile;
 mod queue;
+mod reclaims;
 mod renewals;
 mod replacement;
 mod replies;
@@ -148,7 +151,7 @@ impl PostgresService {
             }
             Request::ExpireAll { .. } => return Err(needs_redis("an expiry that the server owns")),
             Request::Extend { claims } => {
-                let renewed = self.extend(&claims, deadline).await;
+                let renewed = self.extend(self.both_links(), &claims, deadline).await;
                 if renewed.iter().any(Result::is_ok) {
                     self.context.spare_status.warn_once(&self.context.database);
                 }

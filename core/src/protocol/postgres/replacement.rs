@@ -17,11 +17,13 @@ use crate::protocol::tasks::sleep;
 const MIN_SILENCE: Duration = Duration::from_millis(700);
 
 /// Returns a row if the server is working on a slow call. `$1` is the session of the silent
-/// connection. Behind a pooler it is empty, and a slow call of any client counts.
+/// connection. Behind a pooler it is empty, and a slow call of any client counts. A statement from a
+/// file begins with a comment, and must name the schema in the 1,023 bytes that the server shows.
 const SLOW_CALL: &str = "SELECT 1 FROM pg_catalog.pg_stat_activity \
     WHERE $1 IN ('', concat(pid, ' ', date_part('epoch', backend_start))) \
     AND datname = current_database() AND usename = session_user AND state = 'active' \
-    AND wait_event_type IS DISTINCT FROM 'Client' AND query ~ '^(SELECT .*fencelock[.]|COMMIT$)' \
+    AND wait_event_type IS DISTINCT FROM 'Client' \
+    AND query ~ '^((SELECT|--) .*fencelock[.]|COMMIT$)' \
     AND query_start < clock_timestamp() - interval '500 ms' AND pid <> pg_backend_pid() LIMIT 1";
 
 /// Returns how long a silence may last before a replacement is opened, for a call with this

@@ -226,9 +226,16 @@ impl CommandBuilder {
         Call::unprepared(sql, [name, text(&claim.token), ttl, skip.to_string()])
     }
 
-    pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
-        let sql = "SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)";
-        Call::unprepared(sql, self.lease_values(claim, grant)).urgent()
+    /// Reclaims leases, which must be in the order of their names.
+    pub(super) fn reclaim(&self, leases: &[(&Claim, Granted)]) -> Call {
+        if let [(claim, grant)] = *leases {
+            let sql = "SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)";
+            return Call::unprepared(sql, self.lease_values(claim, grant)).urgent();
+        }
+        let rows: Vec<_> =
+            leases.iter().map(|(claim, grant)| self.lease_values(claim, *grant)).collect();
+        let columns: [_; 6] = std::array::from_fn(|at| array(rows.iter().map(|row| &row[at])));
+        Call::unprepared(include_str!("sql/reclaim_set.sql"), columns).urgent()
     }
 
     /// Releases a lease whose reclaim may arrive later. The server records the release only of a

@@ -9,7 +9,6 @@ use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
 use crate::base::expiry::Expiry;
-use crate::base::log::log;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
@@ -313,17 +312,14 @@ pub fn read_extend(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<O
     match reply.int() {
         Some(0) => Ok(None),
         Some(1) => Ok(Some(exchange.valid_until(claim.ttl()))),
-        Some(2) if claim.grant.is_some() => {
-            log!(
-                warn,
-                target: "fencelock::recovery",
-                "lock {:?}: the server had lost this lease, and has it back",
-                claim.name
-            );
-            Ok(Some(exchange.valid_until(claim.ttl())))
-        }
+        _ if is_restored(claim, reply) => Ok(Some(exchange.valid_until(claim.ttl()))),
         _ => Err(unparsable_reply("extend")),
     }
+}
+
+/// Whether the reply to a renewal says that the server had lost the lease, and has it back.
+pub(super) fn is_restored(claim: &Claim, reply: &Reply) -> bool {
+    claim.grant.is_some() && reply.int() == Some(2)
 }
 
 /// Reads the reply to a request about a lock's expiry: until when the lock is held, `None` if its

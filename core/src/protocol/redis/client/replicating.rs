@@ -24,7 +24,7 @@ use crate::protocol::redis::renewal::{MAX_BATCH, batches, is_unreliable, renewal
 use crate::protocol::redis::replication::{
     self, FIRST_WAIT, IDLE_TIME, MAX_CONNECTIONS, WAIT_GRACE,
 };
-use crate::protocol::redis::replies::{Exchange, read_extend, split_renewals};
+use crate::protocol::redis::replies::{Exchange, is_restored, read_extend, split_renewals};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{Claim, Replicated, unparsable_reply};
 
@@ -324,6 +324,9 @@ impl Servers {
                     Exchange { sent: job.times.sent, now, mode, jitter: 0.0, connection: 0 };
                 for (at, result) in (at..).zip(split_renewals(result, count)) {
                     let claim = &job.claims[at];
+                    if result.as_ref().is_ok_and(|reply| is_restored(claim, reply)) {
+                        self.restore_log.note(&claim.name, now);
+                    }
                     let result = result.and_then(|reply| read_extend(claim, exchange, &reply));
                     if count > 1 && is_unreliable(&result) {
                         job.unreliable.push(at);

@@ -29,6 +29,7 @@ use crate::base::error::{Error, Result};
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::unhashed::Unhashed;
 use crate::base::url::Host;
 use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
 use crate::protocol::redis::call::Call;
@@ -41,6 +42,7 @@ use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::slot_channel;
 use crate::protocol::redis::watermark::WatermarkScope;
+use crate::protocol::restore_log::RestoreLog;
 use crate::protocol::{Address, Dial, Failure, Replicated};
 
 /// An event about a server, or about a request to it.
@@ -249,6 +251,7 @@ pub(super) struct Servers {
     pub(super) has_sentinels: bool,
     /// Whether the log says that a spare connection could not be opened.
     pub(super) has_warned_of_spare: bool,
+    pub(super) restore_log: Unhashed<RestoreLog>,
     pub(super) events: VecDeque<ServerEvent>,
 }
 
@@ -317,6 +320,7 @@ impl Servers {
             replicating: Replicating::default(),
             has_sentinels: false,
             has_warned_of_spare: false,
+            restore_log: Unhashed::default(),
             events: VecDeque::new(),
         }
     }

@@ -1,0 +1,76 @@
+//! Hedged requests: a call that a lease depends on is repeated on the other link if it takes long.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use super::calls::PostgresService;
+use super::link::Link;
+use crate::base::clock::Moment;
+use crate::base::error::Result;
+use crate::protocol::tasks::{now, sleep};
+
+/// If a call has no reply after this time, or after a quarter of its timeout, it is also sent on
+/// the other link. The first link may be dead, or busy with other calls.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
+
+/// The links that the calls of one request may use.
+pub(super) struct Links<'a> {
+    first: &'a Link,
+    second: Option<&'a Link>,
+}
+
+impl PostgresService {
+    pub(super) fn both_links(&self) -> Links<'_> {
+        Links { first: &self.main, second: Some(&self.spare) }
+    }
+
+    pub(super) fn main_only(&self) -> Links<'_> {
+        Links { first: &self.main, second: None }
+    }
+}
+
+impl<'a> Links<'a> {
+    /// Makes a call on the first link, and also on the second if that takes long. Afterwards, the
+    /// link that has answered is the first.
+    pub(super) async fn hedge<T, F: Future<Output = Result<T>>>(
+        &mut self,
+        call: impl Fn(&'a Link) -> F,
+        deadline: Moment,
+    ) -> Result<T> {
+        self.hedge_slow_call(call, Duration::ZERO, deadline).await
+    }
+
+    /// As [`hedge`](Self::hedge), for a call that may keep a healthy server busy for the time
+    /// `work`. A copy within that time would only wait for the same rows.
+    pub(super) async fn hedge_slow_call<T, F: Future<Output = Result<T>>>(
+        &mut self,
+        call: impl Fn(&'a Link) -> F,
+        work: Duration,
+        deadline: Moment,
+    ) -> Result<T> {
+        let first = self.first;
+        let Some(second) = self.second else { return call(first).await };
+        // A drop-in's extension makes up to four calls in a row, and its lock can't outlast a delay
+        // for each.
+        let delay = if first.longest_wait() >= HEDGE_DELAY {
+            Duration::ZERO
+        } else {
+            (HEDGE_DELAY + work).min(deadline.since(now()) / 4)
+        };
+        let mut usual = pin!(call(first));
+        let hedged = async {
+            sleep(delay).await;
+            call(second).await
+        };
+        tokio::select! {
+            biased;
+            reply = &mut usual => reply,
+            reply = hedged => if reply.is_ok() {
+                *self = Self { first: second, second: Some(first) };
+                reply
+            } else {
+                usual.await
+            },
+        }
+    }
+}
