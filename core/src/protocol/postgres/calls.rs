@@ -5,19 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::errors::lacks_schema;
+use super::gathering::Gathering;
 use super::link::{Link, LinkContext};
 use super::queue::{Failure, Outcome, Pending};
-use super::replies::{Reply, read_claim_status, read_release, unparsable_reply};
+use super::replies::{Reply, read_claim_status, unparsable_reply};
 use super::statements::{Call, CommandBuilder};
+use super::unanswered::Unanswered;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::MAX_TTL;
 use crate::base::sync::Mutex;
-use crate::protocol::release::Tries;
 use crate::protocol::restore_log::RestoreLog;
 use crate::protocol::tasks::{InFlight, InFlightGuard, now, sleep, spawn, withdraw};
 use crate::protocol::withdrawal::Withdrawal;
-use crate::protocol::{Answer, Claim, Released, Response, SetAnswer};
+use crate::protocol::{Answer, Claim, Response, SetAnswer};
 
 /// The timeout of a background call, unless the response timeout is longer.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,6 +39,8 @@ pub(super) struct PostgresService {
     pub(super) spare: Link,
     /// The background work that closing the client waits for.
     pub(super) background: InFlight,
+    pub(super) gathering: Mutex<Gathering>,
+    pub(super) unanswered: Unanswered,
     pub(super) restore_log: Mutex<RestoreLog>,
     is_tidying: AtomicBool,
     /// Whether an acquire was sent. The first one asks whether the cleanup is due: `use()` says so
@@ -56,6 +59,8 @@ impl PostgresService {
             spare: Link::new(context.clone(), false),
             context,
             background: InFlight::default(),
+            gathering: Mutex::default(),
+            unanswered: Unanswered::default(),
             restore_log: Mutex::default(),
             is_tidying: AtomicBool::new(false),
             has_attempted: AtomicBool::new(false),
@@ -126,7 +131,7 @@ impl PostgresService {
 
     /// Sends `use()` ahead of an acquire if the server may have been idle. The reply `unready` would
     /// cost each call of a burst two more round trips.
-    fn record_ttl_ahead(self: &Arc<Self>, claim: &Claim, deadline: Moment) {
+    pub(super) fn record_ttl_ahead(self: &Arc<Self>, claim: &Claim, deadline: Moment) {
         let ttl_ms = longest_ttl(claim.with_followers());
         let mut readiness = self.readiness.lock();
         let (until, longest) = *readiness;
@@ -296,28 +301,6 @@ impl PostgresService {
         Ok(answer)
     }
 
-    /// Releases a lock. `sent` is true for a retry, where "not held" means that an earlier try
-    /// succeeded.
-    pub(super) async fn release(
-        self: &Arc<Self>,
-        claim: &Arc<Claim>,
-        sent: bool,
-        deadline: Moment,
-    ) -> Result<Released> {
-        let grant = self.context.grants.end(&claim.token);
-        let release = || match grant {
-            Some((grant, true)) => self.commands.release_before_reclaim(claim, grant),
-            _ => self.commands.release(claim, grant.map_or(0, |(grant, _)| grant.fence)),
-        };
-        let mut tries = Tries::new(sent);
-        loop {
-            let result = self.call_with_retry(release, deadline).await;
-            if now() >= deadline || !tries.again(&result) {
-                return tries.read(result.and_then(|reply| read_release(&reply)));
-            }
-        }
-    }
-
     pub(super) async fn cancel(&self, claim: &Claim, deadline: Moment) -> Result<()> {
         let reply = self.call_with_retry(|| self.commands.cancel(claim), deadline).await;
         // A grant notification may have arrived just before the reply.
@@ -348,7 +331,7 @@ async fn call_with_retry_on(
 
 /// Whether there is time for another wait for a row (500 ms), so that a retry fails with the real
 /// reason and not by its deadline.
-fn has_time_for_retry(deadline: Moment) -> bool {
+pub(super) fn has_time_for_retry(deadline: Moment) -> bool {
     deadline.since(now()) > Duration::from_millis(600)
 }
 

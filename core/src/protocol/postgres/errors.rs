@@ -16,6 +16,8 @@ const HBA_REFUSAL: &str = "28000";
 
 const GRANT_ADVICE: &str = "as the schema's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
     ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/stores/postgres-schema.md";
+const LOCKED_ADVICE: &str = "end the transaction that has locked a row or table of the schema fencelock, \
+    or start the synchronous replica that it waits for (pg_stat_activity shows both)";
 pub(super) const PRIMARY_ADVICE: &str = "name the primary in the URL, or all hosts with commas between \
     them; check that default_transaction_read_only is off";
 
@@ -25,11 +27,7 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
     let (kind, advice) = match error.code.as_str() {
         FORBIDDEN => (Denied, GRANT_ADVICE),
         "25006" => (Unavailable, PRIMARY_ADVICE),
-        ROW_IS_LOCKED => (
-            Unavailable,
-            "end the transaction that has locked a row or table of the schema fencelock, or start \
-             the synchronous replica that it waits for (pg_stat_activity shows both)",
-        ),
+        ROW_IS_LOCKED => (Unavailable, LOCKED_ADVICE),
         CANCELLED => (
             Unavailable,
             "give this role a statement_timeout of 1 s or more: ALTER ROLE role SET \
@@ -76,7 +74,7 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
 
 /// The error for a lease that a call has skipped.
 pub(super) fn locked_row() -> Error {
-    Error::unavailable("another transaction has locked the lease's row")
+    Error::unavailable("another transaction has locked the lease's row").advise(LOCKED_ADVICE)
 }
 
 /// Converts an error during the login.

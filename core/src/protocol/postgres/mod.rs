@@ -5,8 +5,9 @@
 //! - `login` and `opening` prepare a connection for locks.
 //! - `link` keeps a connection open for the calls in its `queue`, with a `replacement` if it dies.
 //! - `statements` builds the calls, `transaction` frames them, and `replies` parses the results.
-//! - `calls`, `renewals` and `reclaims` retry calls, and this file maps requests to them.
-//! - `hedging` repeats a slow call on the spare link.
+//! - `calls`, `releases`, `renewals`, `reclaims` and `extensions` retry calls, and this file maps
+//!   requests to them.
+//! - `gathering` joins a burst of releases, and `hedging` repeats a slow call on the spare link.
 //!
 //! All of it runs on [`tasks`](super::tasks), without a socket, a thread or a clock.
 
@@ -15,6 +16,8 @@ mod channel_binding;
 mod connection;
 mod database;
 mod errors;
+mod extensions;
+mod gathering;
 mod grants;
 mod hedging;
 mod link;
@@ -23,6 +26,7 @@ mod opening;
 mod passfile;
 mod queue;
 mod reclaims;
+mod releases;
 mod renewals;
 mod replacement;
 mod replies;
@@ -33,6 +37,7 @@ mod statements;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod unanswered;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -127,6 +132,10 @@ fn unsupported(option: &str, advice: &'static str) -> Error {
 
 impl PostgresService {
     async fn serve(self: &Arc<Self>, request: Request, deadline: Moment) -> Result<Response> {
+        if !matches!(request, Request::Release { .. }) {
+            // No request may overtake an earlier release.
+            self.send_gathered();
+        }
         Ok(match request {
             Request::Connect => {
                 self.main.send(None, deadline).outcome().await.map_err(Failure::into_error)?;
@@ -145,11 +154,10 @@ impl PostgresService {
                 Response::Released(self.release(&claim, true, deadline).await?)
             }
             Request::ReleaseAll { claims } => {
-                let releases = claims.iter().map(|claim| self.release(claim, false, deadline));
-                let each = super::tasks::join_all(releases).await;
+                let each = self.release_all(&claims, deadline).await;
                 Response::Each(each.into_iter().map(|one| one.map(Response::Released)).collect())
             }
-            Request::ExpireAll { .. } => return Err(needs_redis("an expiry that the server owns")),
+            Request::ExpireAll { requests } => self.expire_all(&requests, deadline).await?,
             Request::Extend { claims } => {
                 let renewed = self.extend(self.both_links(), &claims, deadline).await;
                 if renewed.iter().any(Result::is_ok) {

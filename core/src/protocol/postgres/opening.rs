@@ -12,7 +12,7 @@ use super::connection::{Connection, garbled, silent};
 use super::database::Server;
 use super::link::LinkContext;
 use super::login::{self, LoggedIn};
-use super::statements::{ACQUIRE_SET, Statement};
+use super::statements::Statement;
 use super::wire::Output;
 use super::{errors, schema, transaction};
 use crate::base::Boxed;
@@ -65,7 +65,7 @@ pub(super) struct ConnectionInfo {
     pub(super) report: String,
     /// The version of the database's schema, which may be older than this client's.
     pub(super) schema: u32,
-    /// Whether the session has prepared [`ACQUIRE_SET`].
+    /// Whether the session has prepared [`Statement::FOR_SETS`].
     pub(super) has_prepared_sets: bool,
 }
 
@@ -127,10 +127,13 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
             listen(output, &client, primary.has_plpgsql);
         }
         output.sync();
-        // This statement needs more of the schema, which may be damaged. So it may fail on its own.
+        // These statements need more of the schema, which may be damaged. So they may fail on
+        // their own.
         if schema > 0 {
             transaction::begin(output, false);
-            output.parse(ACQUIRE_SET.name, ACQUIRE_SET.sql);
+            for statement in Statement::FOR_SETS {
+                output.parse(statement.name, statement.sql);
+            }
             output.sync();
         }
         connection.next_reply().await?.map_err(|error| errors::read(&connection.server, &error))?;

@@ -12,7 +12,7 @@ use super::statements::Call;
 use super::transaction;
 use super::wire::Output;
 use crate::base::clock::Moment;
-use crate::base::error::Error;
+use crate::base::error::{Error, ErrorKind};
 use crate::base::sync::Mutex;
 use crate::protocol::tasks::{Sleep, now, sleep_until};
 
@@ -43,6 +43,12 @@ impl From<Error> for Failure {
 }
 
 impl Failure {
+    /// Whether the call has changed nothing, and the same call would fail again.
+    pub(super) fn is_refusal(&self) -> bool {
+        !self.error.is_ambiguous()
+            && (!self.error.is_retryable() || self.error.kind() == ErrorKind::Denied)
+    }
+
     /// Returns the error. A `From` impl would break users' code that lets `?` infer `Error`.
     pub(super) fn into_error(self) -> Error {
         self.error

@@ -1,6 +1,7 @@
 //! Reclaims the leases that the server has lost in a crash or a fail-over, in batches.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::calls::{PostgresService, longest_ttl};
 use super::hedging::Links;
@@ -18,6 +19,8 @@ use crate::protocol::tasks::{join_all, now};
 const MAX_BATCH: usize = 64;
 /// How many leases are reclaimed in one round trip. Renewals wait behind them for about 100 ms.
 const MAX_ROUND: usize = 8 * MAX_BATCH;
+/// How long a busy server may take to reclaim a lease.
+const WORK_PER_LEASE: Duration = Duration::from_micros(500);
 
 impl PostgresService {
     /// Reclaims leases, except those that were released or have expired meanwhile.
@@ -29,8 +32,10 @@ impl PostgresService {
     ) -> Renewed {
         let mut reclaimed = Vec::with_capacity(claims.len());
         for round in claims.chunks(MAX_ROUND) {
-            let reply = links.hedge(|link| self.reclaim_round(link, round, deadline), deadline);
-            reclaimed.extend(reply.await.unwrap_or_else(|error| vec![Err(error); round.len()]));
+            let reclaim = |link| self.reclaim_round(link, round, deadline);
+            let work = WORK_PER_LEASE * u32::try_from(round.len()).unwrap_or(u32::MAX);
+            let reply = links.hedge_slow_call(reclaim, work, deadline).await;
+            reclaimed.extend(reply.unwrap_or_else(|error| vec![Err(error); round.len()]));
         }
         let mut log = self.restore_log.lock();
         for (claim, until) in claims.iter().zip(&reclaimed) {

@@ -107,11 +107,11 @@ fn poll_delay(claim: &Claim, rank: u32, remaining_ms: u64, push: bool) -> Durati
     expiry.into_iter().chain(polled).fold(heartbeat(claim.ttl(), jitter), Duration::min)
 }
 
-pub(super) fn read_release(reply: &Reply) -> Result<Released> {
-    match reply.text() {
-        "0" => Ok(Released::NotHeld),
-        "1" => Ok(Released::Freed),
-        "2" => Ok(Released::HandedOn),
+pub(super) fn read_release(text: &[u8]) -> Result<Released> {
+    match text {
+        b"0" => Ok(Released::NotHeld),
+        b"1" => Ok(Released::Freed),
+        b"2" => Ok(Released::HandedOn),
         _ => Err(unparsable_reply("release")),
     }
 }

@@ -29,11 +29,12 @@ const FIRST_ACQUIRE: Statement = statement(
     "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7), \
     (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
 );
-/// Planning this statement takes longer than acquiring three locks.
-pub(super) const ACQUIRE_SET: Statement =
-    statement("acquire_set", include_str!("sql/acquire_set.sql"));
+const ACQUIRE_SET: Statement = statement("acquire_set", include_str!("sql/acquire_set.sql"));
 const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
 const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
+const RELEASE_SET: Statement = statement("release_set", include_str!("sql/release_set.sql"));
+const EXTEND_SET: Statement = statement("extend_set", include_str!("sql/extend_set.sql"));
+const RECLAIM_SET: Statement = statement("", include_str!("sql/reclaim_set.sql"));
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
 const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
 
@@ -46,6 +47,9 @@ const WAITERS_IN_SCHEMA_1: &str = "SELECT left(encode(sha256(convert_to(token, '
 impl Statement {
     /// The frequent statements, which a private session prepares. The others are unnamed.
     pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
+    /// The statements for sets, which a private session prepares if the schema is whole. Planning
+    /// one takes longer than acquiring three locks.
+    pub(super) const FOR_SETS: [Self; 3] = [ACQUIRE_SET, RELEASE_SET, EXTEND_SET];
 }
 
 /// A statement with its values.
@@ -134,7 +138,8 @@ impl Call {
         if info.schema == 1 && sql == WAITERS {
             sql = WAITERS_IN_SCHEMA_1;
         }
-        if info.pooled || name == ACQUIRE_SET.name && !info.has_prepared_sets {
+        let is_for_sets = || Statement::FOR_SETS.iter().any(|statement| statement.name == name);
+        if info.pooled || !info.has_prepared_sets && is_for_sets() {
             // Use the unnamed statement, as a pooled session does not keep our prepared statements.
             name = "";
         }
@@ -204,6 +209,25 @@ impl CommandBuilder {
             .allow_late_arrival()
     }
 
+    /// Releases leases with these fences, which must be in the order of their names.
+    pub(super) fn release_set<'a>(
+        &self,
+        leases: impl Iterator<Item = (&'a Claim, u64)> + Clone,
+    ) -> Call {
+        let names = array(leases.clone().map(|(claim, _)| self.key(&claim.name)));
+        let tokens = array(leases.clone().map(|(claim, _)| text(&claim.token)));
+        let fences = array(leases.map(|(_, fence)| fence));
+        Call::new(RELEASE_SET, [names, tokens, fences]).allow_late_arrival()
+    }
+
+    /// Renews all of these leases by their tokens, or none. They must be in the order of their
+    /// names.
+    pub(super) fn extend_set(&self, claims: &[Arc<Claim>], ttl_ms: u64) -> Call {
+        let names = array(claims.iter().map(|claim| self.key(&claim.name)));
+        let tokens = array(claims.iter().map(|claim| text(&claim.token)));
+        Call::new(EXTEND_SET, [names, tokens, ttl_ms.to_string()])
+    }
+
     pub(super) fn cancel(&self, claim: &Claim) -> Call {
         Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)]).allow_late_arrival()
     }
@@ -235,7 +259,7 @@ impl CommandBuilder {
         let rows: Vec<_> =
             leases.iter().map(|(claim, grant)| self.lease_values(claim, *grant)).collect();
         let columns: [_; 6] = std::array::from_fn(|at| array(rows.iter().map(|row| &row[at])));
-        Call::unprepared(include_str!("sql/reclaim_set.sql"), columns).urgent()
+        Call::new(RECLAIM_SET, columns).urgent()
     }
 
     /// Releases a lease whose reclaim may arrive later. The server records the release only of a
@@ -311,6 +335,14 @@ pub(super) fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// `replacement.rs` recognises a slow call by the start of its text.
+    #[test]
+    fn a_statement_from_a_file_names_the_schema_early() {
+        for Statement { sql, .. } in Statement::FOR_SETS.into_iter().chain([RECLAIM_SET]) {
+            assert!(sql.starts_with("-- ") && sql[..1023.min(sql.len())].contains("fencelock."));
+        }
+    }
 
     #[test]
     fn escaping_round_trips_any_text() {
