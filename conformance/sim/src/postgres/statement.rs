@@ -40,6 +40,14 @@ const BEGINNINGS: [(&str, Statement); 16] = [
     ("SELECT 1 FROM pg_catalog.pg_stat_activity ", Statement::FindSlowCall),
 ];
 
+/// The words that identify each statement for a set, and the name of its file.
+const SETS: [(&str, &str); 4] = [
+    ("WITH RECURSIVE walk ", "acquire_set"),
+    ("WITH RECURSIVE released ", "release_set"),
+    ("WITH RECURSIVE reclaimed ", "reclaim_set"),
+    ("WITH held AS ", "extend_set"),
+];
+
 impl Statement {
     pub(super) fn parse(sql: &str) -> Self {
         if sql.starts_with("SELECT coalesce((SELECT fencelock.force_release(held.name) FROM ") {
@@ -54,8 +62,8 @@ impl Statement {
         if sql.starts_with("SELECT fencelock.extend(ARRAY[") {
             return Self::Function("extend_by_token".into());
         }
-        if sql.contains("WITH RECURSIVE walk ") {
-            return Self::Function("acquire_set".into());
+        if let Some((_, function)) = SETS.into_iter().find(|(words, _)| sql.contains(words)) {
+            return Self::Function(function.into());
         }
         let call = sql.strip_prefix("SELECT fencelock.");
         let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));

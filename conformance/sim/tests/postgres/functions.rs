@@ -19,8 +19,13 @@ const STEPS_PER_DUMP: usize = 4;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The locks of sets, in their order. Those that only sets use are often free.
 const SET_NAMES: [&str; 5] = ["0", "1", "a", "b", "c"];
-const ACQUIRE_SET: &str =
-    include_str!("../../../../core/src/protocol/postgres/sql/acquire_set.sql");
+/// The statements that clients send for sets.
+const SETS: [(&str, &str); 4] = [
+    ("acquire_set", include_str!("../../../../core/src/protocol/postgres/sql/acquire_set.sql")),
+    ("release_set", include_str!("../../../../core/src/protocol/postgres/sql/release_set.sql")),
+    ("reclaim_set", include_str!("../../../../core/src/protocol/postgres/sql/reclaim_set.sql")),
+    ("extend_set", include_str!("../../../../core/src/protocol/postgres/sql/extend_set.sql")),
+];
 /// The client id of each session. The last session polls, and the others listen.
 const CLIENTS: [&str; 3] = ["c0", "c1", "c2"];
 const LOGGED_TABLES: [&str; 6] = ["lock", "sharer", "waiter", "client", "used", "tidying"];
@@ -116,9 +121,11 @@ impl Pair {
             exchange(&mut connection, &frame(b"", "\0\x03\0\0user\0postgres\0\0")).expect("login");
             let listen = "LISTEN fl_c0; LISTEN fl_c1; LISTEN fl_c2; LISTEN fl_forced";
             query(&mut connection, listen).expect("the session listens");
-            let prepare =
-                format!("PREPARE acquire_set AS {}", ACQUIRE_SET.replace("'500ms'", "'5ms'"));
-            query(&mut connection, &prepare).expect("the statement is valid");
+            for (name, sql) in SETS {
+                let sql = sql.replace("'500ms'", "'5ms'").replace("'200ms'", "'5ms'");
+                let prepare = format!("PREPARE {name} AS {}", sql.replace("< 50 ", "< 1 "));
+                query(&mut connection, &prepare).expect("the statement is valid");
+            }
             connection
         };
         Self {
@@ -202,6 +209,60 @@ impl Pair {
             self.acquire_set(session);
         }
         self.note_grants();
+        if self.has_sets && self.rng.one_in(2) {
+            self.call_for_set(session);
+        }
+    }
+
+    /// Releases, reclaims or extends the last set, or a few recent claims of any mode.
+    fn call_for_set(&mut self, session: usize) {
+        let mut claims = if self.rng.one_in(3) {
+            self.claims
+                .iter()
+                .filter(|it| self.set.iter().any(|own| own.token == it.token))
+                .cloned()
+                .collect()
+        } else {
+            (0..self.rng.number(2..4)).filter_map(|_| self.choose(true)).collect::<Vec<_>>()
+        };
+        let kind = self.rng.number(0..4);
+        claims.retain(|claim| kind != 1 || claim.fence > 0);
+        claims.sort_by_key(|claim| claim.name);
+        if claims.is_empty() {
+            return;
+        }
+        let names = array(&claims, |it| it.name);
+        let tokens = array(&claims, |it| it.token.clone());
+        let fences = array(&claims, |it| it.fence);
+        match kind {
+            0 => {
+                // Without a new waiter, few releases would hand their lock on.
+                if self.rng.one_in(2) {
+                    let token = format!("fl1-{:022}", self.rng.bits());
+                    let waiter = Claim { token, ttl: 600, fence: 0, ticket: 0, ..claims[0] };
+                    self.acquire(0, &waiter);
+                    self.claims.push(waiter);
+                }
+                self.call(session, "release_set", &[&names, &tokens, &fences]);
+            }
+            1 => {
+                if self.rng.one_in(2) {
+                    claims[0].ttl = 35_000;
+                }
+                let ttls = array(&claims, |it| it.ttl);
+                let labels = array(&claims, |it| format!("again-{}", it.name));
+                let slots = array(&claims, |it| it.slot);
+                self.call(
+                    session,
+                    "reclaim_set",
+                    &[&names, &tokens, &fences, &ttls, &labels, &slots],
+                );
+            }
+            _ => {
+                let ttl = self.rng.pick(&[600, 600, 2_000, 35_000]);
+                self.call(session, "extend_set", &[&names, &tokens, &ttl]);
+            }
+        }
     }
 
     /// Chooses a recent claim, mostly one with a grant if `is_granted`.
@@ -327,9 +388,10 @@ impl Pair {
             texts.iter().map(|text| text.as_ref().map_or("null".into(), |it| format!("'{it}'")));
         let clock = if function == "inspect" { ", fencelock.clock()" } else { "" };
         let call = format!("{function}({})", quoted.collect::<Vec<_>>().join(", "));
-        let sql = match function {
-            "acquire_set" => format!("EXECUTE {call}"),
-            _ => format!("SELECT *{clock} FROM fencelock.{call}"),
+        let sql = if function.ends_with("_set") {
+            format!("EXECUTE {call}")
+        } else {
+            format!("SELECT *{clock} FROM fencelock.{call}")
         };
         let real = query(&mut self.clients[session], &format!("{sql}; SHOW synchronous_commit"));
         let real = real.map(|mut commit| {
@@ -380,6 +442,13 @@ impl Pair {
             commit.rows[0][0].clone().unwrap_or_default()
         });
         let text = text.unwrap_or_else(|code| code);
+        match function {
+            "release_set" | "reclaim_set" if text != "55P03" => {
+                self.seen.extend(text.chars().map(|digit| format!("{function} has {digit}")));
+            }
+            "extend_set" if text.contains(',') => _ = self.seen.insert("extend_set all".to_owned()),
+            _ => {}
+        }
         let first = text.split([' ', ',']).next().unwrap_or_default();
         self.seen
             .insert(format!("{function} {}", if first.len() > 10 { "granted" } else { first }));
@@ -482,7 +551,7 @@ fn the_restated_functions_match_the_sql() {
     let seeds = number_from_env("FENCELOCK_SQL_SEEDS").unwrap_or(8);
     (0..seeds).for_each(|seed| pair.run_seed(seed));
     pair.has_sets = true;
-    (seeds..seeds + seeds / 4).for_each(|seed| pair.run_seed(seed));
+    (seeds..seeds + seeds / 2).for_each(|seed| pair.run_seed(seed));
 
     let expected = "acquire granted, acquire queued, acquire busy, acquire paused, acquire gone, \
         acquire kind, acquire unready, acquire durable, acquire 55P03, poll granted, poll queued, \
@@ -491,7 +560,11 @@ fn the_restated_functions_match_the_sql() {
         reclaim 0, reclaim 1, force_release t, use t, check true, check false, notify G, notify L, \
         notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable, \
         acquire_set queued, acquire_set busy, acquire_set paused, acquire_set unready, \
-        acquire_set durable, acquire_set 55P03, set grants 3 undoes 0, set grants 2 undoes 2";
+        acquire_set durable, acquire_set 55P03, set grants 3 undoes 0, set grants 2 undoes 2, \
+        release_set has 0, release_set has 1, release_set has 2, release_set has 3, \
+        release_set durable, reclaim_set has 0, reclaim_set has 1, reclaim_set unready, \
+        reclaim_set durable, extend_set all, extend_set lost, extend_set unready, \
+        extend_set durable, extend_set 55P03";
     let missing: Vec<_> = expected.split(", ").filter(|kind| !pair.seen.contains(*kind)).collect();
     assert!(missing.is_empty(), "no call had these results: {missing:?}");
 }

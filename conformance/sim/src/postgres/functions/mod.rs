@@ -74,17 +74,7 @@ impl<'a> Transaction<'a> {
                 rows[0].push(is_due);
                 return Ok(rows);
             }
-            "acquire_set" => {
-                let leases = parse_array(text(1)).into_iter().zip(integers(2));
-                let claims = leases.zip(parse_array(text(3))).map(|((token, ttl), label)| Claim {
-                    token: token.into(),
-                    ttl,
-                    label: label.into(),
-                });
-                let claims: Vec<_> = parse_array(text(0)).into_iter().zip(claims).collect();
-                let client = values[5].as_deref().map(|id| (id, truth(6)));
-                return Ok(vec![self.acquire_set(&claims, integer(4), client)?]);
-            }
+            _ if function.ends_with("_set") => return Ok(vec![self.run_set(function, values)?]),
             "adopt" => self.adopt(text(0), &claim(2, 3), text(4), integer(5))?,
             "poll" => {
                 self.poll(text(0), &parse_array(text(1)), &integers(2), (text(3), truth(4)))?
