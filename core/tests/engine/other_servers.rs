@@ -40,7 +40,21 @@ fn a_lock_is_granted_where_time_returns_numbers(kind: Kind) {
 }
 
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl Log {
+    /// Collects the lines of the whole process, so the test must have its own.
+    pub(crate) fn capture() -> Self {
+        let log = Self::default();
+        let writer = log.clone();
+        tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
+        log
+    }
+
+    pub(crate) fn count(&self, words: &str) -> usize {
+        String::from_utf8_lossy(&self.0.lock().unwrap()).matches(words).count()
+    }
+}
 
 impl std::io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -57,9 +71,7 @@ fn servers_that_can_grant_a_lock_twice_are_named_in_a_warning() {
     if !is_alone("other_servers::servers_that_can_grant_a_lock_twice_are_named_in_a_warning") {
         return;
     }
-    let (server, log) = (TestServer::start(), Log::default());
-    let writer = log.clone();
-    tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
+    let (server, log) = (TestServer::start(), Log::capture());
     for kind in [Kind::Native, Kind::Portable] {
         for (section, line, warning) in [
             ("server", "garnet_version:1.0.50", "Garnet"),

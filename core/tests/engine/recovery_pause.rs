@@ -8,7 +8,8 @@ use fencelock::blocking::{Client, Lease, Lock};
 use fencelock::{Error, ErrorKind, LockSettings, LossReason};
 use fencelock_testserver::{TestCluster, TestGroup, TestServer};
 
-use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, patient};
+use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, has_own_engine, patient};
+use crate::other_servers::Log;
 use crate::proxy::{self, Action};
 
 fn with_pause(url: &str) -> String {
@@ -47,6 +48,24 @@ fn await_restored(observer: &Client, lease: &Lease) {
         holders.iter().any(|of| (of.fence, of.slot) == (Some(lease.fence()), lease.slot()))
     });
     assert!(lease.is_held());
+}
+
+#[test]
+fn many_restored_leases_share_one_warning() {
+    if !has_own_engine() {
+        return;
+    }
+    let log = Log::capture();
+    let stage = Stage::new();
+    let client = connect_after_pause(&stage.url(), &stage.server);
+    let leases = ["a", "b", "c"].map(|name| take(client.lock(name)));
+    stage.server.restart_empty();
+    for lease in &leases {
+        await_restored(&client, lease);
+    }
+    eventually("a warning", || log.count("has it back") > 0);
+    client.close();
+    assert_eq!(log.count("has it back"), 1);
 }
 
 #[test]

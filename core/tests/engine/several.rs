@@ -18,7 +18,7 @@ pub(crate) fn set(client: &Client, names: &str) -> Locks {
     client.lock_all(names.split(' ').map(|name| client.lock(name).ttl(LONG_TTL).label(name)))
 }
 
-fn numbered(client: &Client, count: usize) -> Locks {
+pub(crate) fn numbered(client: &Client, count: usize) -> Locks {
     client.lock_all((0..count).map(|number| client.lock(format!("n{number}")).ttl(LONG_TTL)))
 }
 

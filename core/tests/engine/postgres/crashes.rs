@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::{Client, Lease, Lock};
 
 use super::eventually;
-use crate::common::{HANG_LIMIT, RENEWED_TTL};
+use crate::common::{HANG_LIMIT, RENEWED_TTL, has_own_engine};
+use crate::other_servers::Log;
 use gate::Gate;
 use site::{CrashServer, TTL, client_of};
 
@@ -103,6 +104,56 @@ fn a_holder_reclaims_a_lease_whose_renewals_were_lost() {
     let mut writer = site.sql();
     writer.run("BEGIN; SELECT FROM fencelock.lock FOR KEY SHARE");
     assert_reclaimed(&site, &[&lease]);
+}
+
+/// Counts the leases that were renewed or reclaimed in the pause.
+fn confirmed(site: &CrashServer) -> i64 {
+    site.sql().number("SELECT count(*) FROM fencelock.lock WHERE confirmed > 0 AND token > ''")
+}
+
+#[test]
+fn many_lost_grants_are_reclaimed_by_few_statements_with_one_warning() {
+    if !has_own_engine() {
+        return;
+    }
+    let log = Log::capture();
+    let site = CrashServer::new();
+    site.sql().run("ALTER DATABASE postgres SET log_statement = 'all'");
+    let holder = site.gated_client();
+    let older = lock(&holder).acquire().unwrap();
+    site.lose_later_commits(TTL);
+    let locks = (0..600).map(|number| holder.lock(format!("n{number}")).ttl(TTL));
+    let leases = holder.lock_all(locks).acquire().unwrap();
+    site.crash();
+    assert_eq!(site.fences("n599"), [0; 0]);
+
+    site.open_gate();
+    eventually("all leases are claimed back", || confirmed(&site) == 601);
+    for lease in [&older, &leases[0], &leases[599]] {
+        assert!(lease.is_held() && site.passes_check(lease.name(), lease.fence()));
+    }
+    // Ten statements suffice. A slow server gets copies of them.
+    let statements = site.server.log().matches("SELECT fencelock.reclaim(").count();
+    assert!(statements < 100, "{statements} statements");
+    eventually("a warning", || log.count("has it back") > 0);
+    holder.close();
+    assert_eq!(log.count("has it back"), 1);
+}
+
+#[test]
+fn a_locked_row_keeps_no_other_lease_from_being_reclaimed() {
+    let site = CrashServer::new();
+    let holder = site.gated_client();
+    let _leases = ["a", "b", "c"].map(|name| holder.lock(name).ttl(TTL).acquire().unwrap());
+    site.disconnect_clients();
+    site.sql().run("UPDATE fencelock.lock SET until = 1");
+    site.crash();
+    let mut rival = site.sql();
+    rival.run("BEGIN; SELECT FROM fencelock.lock WHERE name = 'b' FOR UPDATE");
+    site.open_gate();
+    eventually("the others are claimed back", || confirmed(&site) == 2);
+    rival.run("ROLLBACK");
+    eventually("all are claimed back", || confirmed(&site) == 3);
 }
 
 #[test]

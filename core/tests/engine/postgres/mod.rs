@@ -6,6 +6,7 @@ mod check;
 mod cost;
 mod crashes;
 mod done;
+mod extensions;
 mod guard;
 mod libpq;
 mod locks;
@@ -15,6 +16,7 @@ mod networks;
 mod new_names;
 mod older_schema;
 mod poolers;
+mod releases;
 mod repair;
 mod schema;
 mod sets;
@@ -64,6 +66,11 @@ fn repeat(session: &mut Session, range: Range<u32>, call: &str) {
             "DO $$ BEGIN FOR i IN {first} .. {last} LOOP PERFORM {call}; COMMIT; END LOOP; END $$"
         ));
     }
+}
+
+/// Counts the transactions that have last written the rows of the locks.
+fn writers(stage: &Stage) -> i64 {
+    stage.session().number("SELECT count(DISTINCT xmin::text) FROM fencelock.lock")
 }
 
 /// Waits until a lock has `count` waiters.

@@ -11,9 +11,12 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, LockSettings, TokenAction};
 use fencelock_testserver::TestBouncer;
 
+use super::extensions::{abandoned, extend};
+use super::releases::release_together;
 use super::{Stage, await_waiters, eventually};
 use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL, patient};
 use crate::either::{self, Kind};
+use crate::several::{held, set};
 
 /// A TCP relay that injects faults. It numbers its connections from 0.
 #[derive(Default)]
@@ -220,6 +223,20 @@ fn an_acquire_and_a_release_whose_answers_are_lost_are_repeated() {
     lease.release().unwrap();
     assert_eq!(network.losses.load(SeqCst), 0);
     assert!(stage.client().lock("a").try_acquire().unwrap().is_some());
+}
+
+#[test]
+fn a_release_and_an_extension_of_a_set_whose_answers_are_lost_are_repeated() {
+    let stage = Stage::new();
+    let (network, client) = Network::before_port(stage.server.port(), patient());
+    let leases = set(&client, "a b c").acquire().unwrap();
+    let tokens = abandoned(&set(&client, "d e"));
+    network.losses.store(1, SeqCst);
+    release_together(&leases).unwrap();
+    assert_eq!(network.losses.swap(1, SeqCst), 0);
+    assert_eq!(extend(&client, &tokens), 2);
+    assert_eq!(network.losses.load(SeqCst), 0);
+    assert_eq!(held(&stage.client(), "a b c d e"), "d e");
 }
 
 #[test]

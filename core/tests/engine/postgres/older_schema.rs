@@ -6,8 +6,11 @@ use std::thread;
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, postgres_schema};
 
-use super::{Stage, await_waiters, eventually};
+use super::extensions::{abandoned, extend};
+use super::releases::release_together;
+use super::{Stage, await_waiters, connect, eventually};
 use crate::common::HANG_LIMIT;
+use crate::several::set;
 
 /// A database with a schema of this version, in which the role `app` may lock. `PUBLIC` may call no function.
 fn with_schema(version: u32) -> Stage {
@@ -93,18 +96,47 @@ fn schema_5_is_migrated_under_busy_clients_and_an_open_transaction() {
     assert_migrates_under_busy_clients("d5c6ccda", 5);
 }
 
-fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
+/// A database as a release has left it, in which the role `app` may lock.
+fn with_dump_of(release: &str) -> Stage {
     let stage = Stage::new();
     let dumps = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/stores");
     let dump = std::fs::read_to_string(format!("{dumps}/{release}/postgres.sql")).unwrap();
     stage.session().run(&dump);
-    let (mut owner, mut backup) = (stage.session(), stage.session());
-    owner.run(
+    stage.session().run(
         "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencelock TO app;
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO app;
          REVOKE ALL ON ALL FUNCTIONS IN SCHEMA fencelock FROM PUBLIC;
          GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencelock TO app",
     );
+    stage
+}
+
+#[test]
+fn sets_are_extended_restored_and_released_on_each_released_schema() {
+    for release in ["ef130c7e", "d5c6ccda", "e043aae4"] {
+        let stage = with_dump_of(release);
+        let mut session = stage.session();
+        session.run("SELECT fencelock.use(30000); UPDATE fencelock.boot SET opens = 0");
+        let client = connect(&stage.url_for("app")).unwrap();
+        assert_eq!(extend(&client, &abandoned(&set(&client, "set1 set2"))), 2);
+
+        let leases = set(&client, "set3 set4").acquire().unwrap();
+        let own = "FROM fencelock.lock WHERE name IN ('set3', 'set4')";
+        session.run(&format!(
+            "DELETE {own}; UPDATE fencelock.boot SET opens = fencelock.clock() + 30000000;
+             NOTIFY fl_forced, 'R'"
+        ));
+        let held = format!("SELECT count(token) {own}");
+        eventually("the leases are claimed back", || session.number(&held) == 2);
+        release_together(&leases).unwrap();
+        assert_eq!(session.number(&held), 0);
+        assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
+    }
+}
+
+fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
+    let stage = with_dump_of(release);
+    let (mut owner, mut backup) = (stage.session(), stage.session());
     backup.run(
         "BEGIN ISOLATION LEVEL REPEATABLE READ;
          SELECT FROM fencelock.lock, fencelock.sharer, fencelock.waiter, fencelock.client, fencelock.boot",

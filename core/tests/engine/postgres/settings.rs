@@ -5,9 +5,11 @@ use std::thread;
 
 use fencelock_testserver::TestBouncer;
 
+use super::extensions::{abandoned, extend};
+use super::releases::release_together;
 use super::{Stage, await_waiters, connect};
 use crate::common::HANG_LIMIT;
-use crate::several::{release, set};
+use crate::several::set;
 
 /// Logs the plan of each statement, also inside functions.
 const EXPLAINED: [&str; 2] =
@@ -23,7 +25,12 @@ fn use_locks(url: &str) {
         let waiter = thread::spawn(move || locks.acquire_timeout(HANG_LIMIT).unwrap());
         await_waiters(&client, "a", 1);
         lease.release().unwrap();
-        release(&waiter.join().unwrap());
+        release_together(&waiter.join().unwrap()).unwrap();
+    }
+    let tokens = abandoned(&set(&client, "d e"));
+    assert_eq!(extend(&client, &tokens), 2);
+    for (name, _) in tokens {
+        assert!(client.force_release(&name).unwrap());
     }
     client.lock("a").acquire().unwrap().release().unwrap();
 }
