@@ -99,7 +99,7 @@ impl LeaseSet {
             match client.handle.check() {
                 Ok(()) => is_any_held = true,
                 Err((at, error)) if first.as_ref().is_none_or(|(first, _)| at < *first) => {
-                    first = Some((at, error))
+                    first = Some((at, error));
                 }
                 Err(_) => {}
             }

@@ -141,9 +141,7 @@ impl Client {
             }
             Command::ReleaseSet { set, end, limit } => {
                 machine.release_set(set, call, (end, limit), now);
-                let members = machine.set_members(set).iter();
-                self.outputs.extend(members.map(|&lease| Output::LeaseEnded(lease, None)));
-                self.outputs.push_back(Output::SetEnded(set));
+                self.note_set_ended(set);
             }
             Command::Renew(lease) => machine.renew(lease, call, now),
             Command::MarkDone(lease) => machine.mark_done(lease, call, now),
@@ -192,16 +190,25 @@ impl Client {
             Command::Query(request, timeout) => {
                 return self.query(call, Query::new(request, timeout));
             }
-            Command::Close(grace) => {
-                machine.close(call, grace, now);
-                self.fail_matching();
-                self.queue(Submission::Closing);
-                if HAS_LANES {
-                    self.settle_all_lanes();
-                }
-            }
+            Command::Close(grace) => self.begin_close(call, grace, now),
         }
         Ok(())
+    }
+
+    fn begin_close(&mut self, call: CallId, grace: Duration, now: Moment) {
+        self.machine.close(call, grace, now);
+        self.fail_matching();
+        self.queue(Submission::Closing);
+        if HAS_LANES {
+            self.settle_all_lanes();
+        }
+    }
+
+    /// Tells the host that a set and its leases have ended without a loss.
+    fn note_set_ended(&mut self, set: SetId) {
+        let members = self.machine.set_members(set).iter();
+        self.outputs.extend(members.map(|&lease| Output::LeaseEnded(lease, None)));
+        self.outputs.push_back(Output::SetEnded(set));
     }
 
     /// Cancels an acquire, a watch or a listing: it has no further output, and a lock that it gets

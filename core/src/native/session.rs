@@ -312,7 +312,7 @@ impl Session {
                 }
             }
             Output::SetEnded(set) => {
-                deferred.extend(state.loss_callbacks.take(set).map(Work::Forget))
+                deferred.extend(state.loss_callbacks.take(set).map(Work::Forget));
             }
             Output::Log(record) => deferred.push(Work::Log(record)),
             Output::Lane(connection, output) => {

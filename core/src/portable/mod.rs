@@ -360,7 +360,7 @@ impl Client {
     ) {
         match action {
             Ok(action) => {
-                self.start(call, Command::ByTokens(TokenSetRequest { locks, action, outage }), now)
+                self.start(call, Command::ByTokens(TokenSetRequest { locks, action, outage }), now);
             }
             Err(error) => self.events.push_back(Event::Failed { call, error }),
         }

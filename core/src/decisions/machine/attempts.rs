@@ -187,6 +187,13 @@ impl Machine {
         attempt.wait_limit.deadline(attempt.since, self.now, timeout)
     }
 
+    /// An unknown error is retryable, but a proxy may give it for every request about a set.
+    fn stop_sets_after_unknown_error(&mut self, caller: Caller, response: &Result<Answer>) {
+        if response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Backend) {
+            self.stop_taking_sets(caller);
+        }
+    }
+
     /// Handles the response to an attempt, or the failure of its request.
     pub(super) fn handle_attempt_response(
         &mut self,
@@ -209,10 +216,7 @@ impl Machine {
         };
         if let Some(set) = &mut attempt.set {
             set.is_in_doubt |= response.as_ref().is_err_and(Error::is_ambiguous);
-            // An unknown error is retryable, but a proxy may give it for every request about a set.
-            if response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Backend) {
-                self.stop_taking_sets(caller);
-            }
+            self.stop_sets_after_unknown_error(caller, &response);
         }
         let decision = attempt.wait_limit.decide(response, attempt.is_retry);
         if let Some(mut set) = attempt.set.take_if(|_| !matches!(decision, Decision::Retry(_))) {

@@ -484,7 +484,7 @@ impl Machine {
     ) {
         match result {
             _ if self.token_sets.contains_key(&id.call) => {
-                self.note_member_result(id, result, undo)
+                self.note_member_result(id, result, undo);
             }
             Ok(valid) => self.events.push_back(Event::Held { call: id.call, valid }),
             Err(error) => self.fail(id.call, error),

@@ -48,7 +48,7 @@ use self::link::{Link, LinkContext};
 use self::queue::Failure;
 use self::statements::{Call, unescaped};
 use super::tasks::{Service, Tasks};
-use super::{Capabilities, Inspection, Protocol, Request, Response};
+use super::{Capabilities, Claim, Inspection, Protocol, Request, Response};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -158,13 +158,7 @@ impl PostgresService {
                 Response::Each(each.into_iter().map(|one| one.map(Response::Released)).collect())
             }
             Request::ExpireAll { requests } => self.expire_all(&requests, deadline).await?,
-            Request::Extend { claims } => {
-                let renewed = self.extend(self.both_links(), &claims, deadline).await;
-                if renewed.iter().any(Result::is_ok) {
-                    self.context.spare_status.warn_once(&self.context.database);
-                }
-                Response::Extended(claims.into_iter().zip(renewed).collect())
-            }
+            Request::Extend { claims } => self.serve_extend(claims, deadline).await,
             Request::LetLapse { claim } => {
                 self.context.grants.end(&claim.token);
                 Response::Done
@@ -203,6 +197,14 @@ impl PostgresService {
             Request::Replicate { .. } => return Err(no_replicas()),
             Request::Expire(_) => return Err(needs_redis("an expiry that the server owns")),
         })
+    }
+
+    async fn serve_extend(self: &Arc<Self>, claims: Vec<Arc<Claim>>, deadline: Moment) -> Response {
+        let renewed = self.extend(self.both_links(), &claims, deadline).await;
+        if renewed.iter().any(Result::is_ok) {
+            self.context.spare_status.warn_once(&self.context.database);
+        }
+        Response::Extended(claims.into_iter().zip(renewed).collect())
     }
 
     async fn inspect(&self, link: &Link, name: &str, deadline: Moment) -> Result<Inspection> {
