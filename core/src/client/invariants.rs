@@ -28,8 +28,13 @@ impl Client {
         self.flow.check_invariants(&self.requests)?;
         self.order.check_invariants(&self.requests, self.now)?;
         self.lanes.check_invariants(&self.requests)?;
+        let ended =
+            self.order.token_sets().find(|&call| self.machine.token_set_size(call).is_none());
+        none("a call by tokens has ended, and still has its turns", ended)?;
         if self.requests.is_empty() && !self.flow.has_backlog() {
-            same("Order::is_empty of an idle client", &self.order.is_empty(), &true)?;
+            // A call by tokens keeps its turns while it pauses before a retry.
+            let is_free = self.order.is_empty() || self.order.token_sets().next().is_some();
+            same("Order::is_empty of an idle client", &is_free, &true)?;
             none("an idle machine has entries left", self.machine.leftovers())?;
         }
         Ok(())

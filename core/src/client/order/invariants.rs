@@ -2,10 +2,16 @@
 
 use super::{Order, Stage};
 use crate::base::clock::Moment;
+use crate::base::ids::CallId;
 use crate::client::invariants::{Checked, none, same};
 use crate::client::requests::Requests;
 
 impl Order {
+    /// The calls by tokens that have turns.
+    pub(in crate::client) fn token_sets(&self) -> impl Iterator<Item = CallId> {
+        self.of_token_sets.iter().map(|(call, _)| *call)
+    }
+
     pub(in crate::client) fn check_invariants(&self, requests: &Requests, now: Moment) -> Checked {
         let mut unsent = 0;
         for (id, turn) in self.turns.iter() {
