@@ -9,7 +9,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::Mutex;
 use crate::client::{SetEnd, SetLoss};
-use crate::native::{Call, Caller, LeaseHandle, SetHandle, SetWatch};
+use crate::native::{Call, Caller, LeaseHandle, LossCallback, SetHandle, SetWatch};
 use crate::process::event_loop::EventLoop;
 use crate::process::interrupt::Interrupt;
 use crate::protocol::redis::fenced::{ScriptCall, check_set_status};
@@ -129,16 +129,17 @@ impl LeaseSet {
     }
 
     /// Calls `lost` for each loss, with the lease's index: at once for those so far, and later on the
-    /// thread that notices. It must be quick, and must not block. The calls end when the set's release
-    /// begins, or when the watch or the set is dropped.
+    /// thread that notices. It must be quick, and must not block. The calls end, and `lost` is dropped,
+    /// when the release of the set or of its last lease begins, or when the watch or the set is dropped.
     pub fn watch(&self, lost: impl Fn(usize, LossReason) + Send + Sync + 'static) -> LossWatch {
         let lost = Arc::new(lost);
         let mut watches = Vec::new();
         let so_far = in_order(self.clients.iter().map(|client| {
             let lost = lost.clone();
             let indexes = client.indexes.clone();
-            let callback = move |index: u32, reason| lost(indexes[index as usize], reason);
-            let (watch, losses) = client.handle.watch(Arc::new(callback));
+            let callback: LossCallback =
+                Arc::new(move |index, reason| lost(indexes[index as usize], reason));
+            let (watch, losses) = client.handle.watch(&callback);
             watches.extend(watch);
             (client, losses)
         }));

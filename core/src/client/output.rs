@@ -47,7 +47,8 @@ pub(crate) enum Output {
     LeaseEnded(LeaseId, Option<LossReason>),
     /// The lease with this index in a set was lost.
     MemberLost(SetId, u32, LossReason),
-    /// The release of a set has begun. Its outcome reports any further loss.
+    /// The release of a set, or of its last held lease, has begun. Its outcome reports any further
+    /// loss.
     SetEnded(SetId),
     Log(LogRecord),
     Lane(ConnectionId, LaneOutput),

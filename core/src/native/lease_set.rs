@@ -121,17 +121,23 @@ impl SetHandle {
 
     /// Calls back for each later loss, on the thread that notices it, until the set's release begins or
     /// the watch is dropped. Also returns the losses so far.
-    pub(crate) fn watch(&self, callback: LossCallback) -> (Option<SetWatch>, Vec<SetLoss>) {
+    pub(crate) fn watch(&self, callback: &LossCallback) -> (Option<SetWatch>, Vec<SetLoss>) {
         let Some(session) = self.session.get() else { return (None, self.losses()) };
         // The check marks the overdue leases, whose events then precede the new callback.
         drop(self.check());
         let (number, losses) = session.update(Caller::Background, |state, _, _| {
-            let callbacks = &mut state.loss_callbacks;
-            callbacks.last_number += 1;
-            callbacks.by_set.entry(self.id).or_default().push((callbacks.last_number, callback));
-            (callbacks.last_number, state.client.set_losses(self.id).to_vec())
+            // In a set without a held lease, no event would ever drop the callback.
+            let number = state.client.has_held_member(self.id).then(|| {
+                let callbacks = &mut state.loss_callbacks;
+                callbacks.last_number += 1;
+                let entry = (callbacks.last_number, callback.clone());
+                callbacks.by_set.entry(self.id).or_default().push(entry);
+                callbacks.last_number
+            });
+            (number, state.client.set_losses(self.id).to_vec())
         });
-        (Some(SetWatch { session: self.session.clone(), set: self.id, number }), losses)
+        let watch = |number| SetWatch { session: self.session.clone(), set: self.id, number };
+        (number.map(watch), losses)
     }
 
     /// As [`Client::fenced_locks`].

@@ -31,6 +31,6 @@ mod zookeeper_tests;
 
 pub(crate) use self::call::{Call, Outcome};
 pub(crate) use self::lease::{LeaseHandle, Watch};
-pub(crate) use self::lease_set::{SetHandle, SetWatch};
+pub(crate) use self::lease_set::{LossCallback, SetHandle, SetWatch};
 pub(crate) use self::session::Caller;
 pub(crate) use self::shared::Shared;

@@ -71,3 +71,22 @@ async fn a_loss_ends_the_guarded_work_and_leaves_the_other_leases() {
     assert_eq!(leases.release().await.unwrap_err().lock(), Some("b"));
     assert_eq!(stage.query::<u64>("EXISTS a b c"), 0);
 }
+
+#[test]
+fn a_watch_ends_when_the_last_lease_is_released_alone() {
+    let client = connect_patiently("memory:").unwrap();
+    let leases = set(&client, "alone-a alone-b").acquire().unwrap();
+    let handle = fencelock::LeaseSet::new(&leases);
+    let watch = || {
+        let (sender, receiver) = mpsc::channel();
+        (handle.watch(move |index, _| sender.send(index).unwrap()), receiver)
+    };
+    let (_early, early) = watch();
+    leases[1].release().unwrap();
+    assert_eq!(early.try_recv(), Err(mpsc::TryRecvError::Empty));
+    leases[0].release().unwrap();
+    let (_late, late) = watch();
+    for receiver in [early, late] {
+        assert_eq!(receiver.recv_timeout(HANG_LIMIT), Err(mpsc::RecvTimeoutError::Disconnected));
+    }
+}

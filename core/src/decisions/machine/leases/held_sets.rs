@@ -134,17 +134,34 @@ impl Machine {
         if self.leases.sets.all.get(&id).is_some_and(|set| now >= set.valid_until) {
             self.refresh_set(id, now);
         }
-        let set = self.leases.sets.all.get_mut(&id).ok_or_else(Error::set_released)?;
+        let set = self.leases.sets.all.get(&id).ok_or_else(Error::set_released)?;
         if let Some(loss) = set.losses.first() {
             return Err(loss.error());
         }
+        if self.has_held_member(id) { Ok(()) } else { Err(Error::set_released()) }
+    }
+
+    /// Whether a lease of a set is still held, as far as the client has noticed.
+    pub(crate) fn has_held_member(&mut self, id: SetId) -> bool {
+        let Some(set) = self.leases.sets.all.get_mut(&id) else { return false };
         while let Some(lease) = set.members.get(set.first_held) {
             if self.leases.all.get(lease).is_some_and(super::Lease::is_held) {
-                return Ok(());
+                return true;
             }
             set.first_held += 1;
         }
-        Err(Error::set_released())
+        false
+    }
+
+    /// The sets of this lease in which no lease is held any more.
+    #[inline]
+    pub(crate) fn ended_sets_of(&mut self, lease: LeaseId) -> Vec<SetId> {
+        if self.leases.sets.memberships.is_empty() {
+            return Vec::new();
+        }
+        let mut sets: Vec<_> = self.leases.sets.sets_of(lease).map(|(set, _)| set).collect();
+        sets.retain(|&set| !self.has_held_member(set));
+        sets
     }
 
     /// How long all held leases of a set last without a renewal; zero if the set is not held.
