@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use fencelock::fenced;
+use fencelock::{Error, fenced};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{
@@ -27,7 +27,17 @@ pub(crate) fn fenced_call<'py>(
     mark: Option<&Bound<'py, PyAny>>,
     commands: &Bound<'py, PyTuple>,
 ) -> PyResult<Bound<'py, PyTuple>> {
-    let py = name.py();
+    let name = text(name)?;
+    build_call(mark, commands, |mark, commands| fenced::script_call(&name, fence, mark, commands))
+}
+
+/// Encodes the mark and the commands for `build`, and returns the words of its call.
+pub(crate) fn build_call<'py>(
+    mark: Option<&Bound<'py, PyAny>>,
+    commands: &Bound<'py, PyTuple>,
+    build: impl FnOnce(Option<&[u8]>, &[Vec<&[u8]>]) -> Result<fenced::ScriptCall, Error>,
+) -> PyResult<Bound<'py, PyTuple>> {
+    let py = commands.py();
     let mark = mark.map(encode).transpose()?;
     let given = commands.iter().map(|command| words_of(&command)).collect::<PyResult<Vec<_>>>()?;
     let encoded = given
@@ -36,8 +46,7 @@ pub(crate) fn fenced_call<'py>(
         .collect::<PyResult<Vec<Vec<_>>>>()?;
     let commands: Vec<Vec<&[u8]>> =
         encoded.iter().map(|words| words.iter().map(AsRef::as_ref).collect()).collect();
-    let call = fenced::script_call(&text(name)?, fence, mark.as_deref(), &commands)
-        .map_err(|error| to_exception(py, &error))?;
+    let call = build(mark.as_deref(), &commands).map_err(|error| to_exception(py, &error))?;
     let mut words = Vec::with_capacity(1 + call.keys.len() + call.args.len());
     words.push(PyBytes::new(py, call.keys.len().to_string().as_bytes()));
     words.extend(call.keys.iter().chain(&call.args).map(|word| PyBytes::new(py, word)));

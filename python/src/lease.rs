@@ -3,12 +3,12 @@
 use std::ffi::c_ulong;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fencelock::{LossReason, blocking};
+use fencelock::{Error, LossReason, blocking};
 use fencelock_bridge::{Event, Outcome, log, queue};
 use pyo3::exceptions::PyResourceWarning;
 use pyo3::prelude::*;
 
-use crate::calls::{run_detached, run_wait, with_signal_checks};
+use crate::calls::{Interrupt, run_detached, run_wait, with_signal_checks};
 use crate::error::to_exception;
 use crate::events::to_python;
 use crate::interpreter::Thread;
@@ -117,19 +117,7 @@ impl Lease {
 
     /// Releases the lease. If that succeeds, it returns the log events that the caller has to write.
     fn release(&self, py: Python<'_>) -> PyResult<Option<Vec<Py<PyAny>>>> {
-        let (released, records) = log::collect(|| {
-            with_signal_checks(py, |interrupt| {
-                run_detached(py, || self.inner.release_with(interrupt))
-            })
-        });
-        if released.is_ok() && !records.is_empty() {
-            let events = records.into_iter().map(|record| to_python(py, Event::Log(record)));
-            return events.collect::<PyResult<_>>().map(Some);
-        }
-        for record in records {
-            queue().push(Event::Log(record));
-        }
-        released.map(|()| None)
+        run_release(py, |interrupt| self.inner.release_with(interrupt))
     }
 
     /// Ends the lease, and returns the text that adopts it within `keep` seconds.
@@ -265,6 +253,24 @@ impl Lease {
         }
         self.set_has_reached_caller(true);
     }
+}
+
+/// Runs a blocking release. If that succeeds, it returns the log events that the caller has to write.
+pub(crate) fn run_release(
+    py: Python<'_>,
+    release: impl FnOnce(Interrupt<'_>) -> Result<(), Error> + Send,
+) -> PyResult<Option<Vec<Py<PyAny>>>> {
+    let (released, records) = log::collect(|| {
+        with_signal_checks(py, |interrupt| run_detached(py, || release(interrupt)))
+    });
+    if released.is_ok() && !records.is_empty() {
+        let events = records.into_iter().map(|record| to_python(py, Event::Log(record)));
+        return events.collect::<PyResult<_>>().map(Some);
+    }
+    for record in records {
+        queue().push(Event::Log(record));
+    }
+    released.map(|()| None)
 }
 
 /// Collecting a caller's lease does not release it. The lease expires, and a warning names it.

@@ -11,6 +11,7 @@ use pyo3::types::{PyDict, PyTuple};
 use crate::entering::may_skip_exit;
 use crate::interpreter::calling_frame;
 use crate::lease::Lease;
+use crate::lease_set::LeaseSet;
 
 /// Decorates an `__exit__`. If it raises, the leases that the `with` statement still holds are
 /// released.
@@ -121,17 +122,17 @@ impl Drop for LeavingMethod {
 }
 
 /// Releases the leases that the calling `with` statement holds through `instance`. That is a lease,
-/// or a lock whose entries record the frame that entered. No Python code runs, as the stack may be
-/// full.
+/// a `Leases`, or a lock whose entries record the frame that entered. No Python code runs, as the
+/// stack may be full.
 pub(crate) fn release_held_leases(instance: &Bound<'_, PyAny>) -> PyResult<()> {
     let py = instance.py();
     let native = |held: &Bound<'_, PyAny>| -> PyResult<()> {
-        let leases = match held.cast::<PyTuple>() {
-            Ok(several) => several.iter().collect(),
-            Err(_) => vec![held.clone()],
-        };
-        for lease in leases {
-            lease.getattr(intern!(py, "_native"))?.cast::<Lease>()?.get().give_back();
+        let native = intern!(py, "_native");
+        if held.is_instance_of::<PyTuple>() {
+            let set = held.getattr(intern!(py, "_set"))?;
+            set.getattr(native)?.cast::<LeaseSet>()?.get().give_back();
+        } else {
+            held.getattr(native)?.cast::<Lease>()?.get().give_back();
         }
         Ok(())
     };

@@ -12,6 +12,7 @@ mod fenced;
 mod fenced_file;
 mod interpreter;
 mod lease;
+mod lease_set;
 mod leaving;
 mod lock;
 mod long_wait;
@@ -47,6 +48,8 @@ mod _native {
     use super::fenced_file::FencedFile;
     #[pymodule_export]
     use super::lease::Lease;
+    #[pymodule_export]
+    use super::lease_set::{LeaseSet, LossWatch};
     #[pymodule_export]
     use super::leaving::Leaving;
     #[pymodule_export]

@@ -16,6 +16,7 @@ NOT_IN_AIO = {
 ONLY_IN_AIO = {
     "Lock.on_loss": "a blocked thread can't be cancelled",
     "Lease.wait_lost": "a thread would block; it asks is_held() or uses on_lost",
+    "Leases.wait_lost": "as for a single lease",
     "Client.aclose": "asyncio's name, for contextlib.aclosing",
 }
 ANOTHER_SIGNATURE = {

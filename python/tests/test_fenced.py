@@ -115,6 +115,36 @@ def test_each_client_gets_its_replies(
     asyncio.run(main())
 
 
+@every_library
+@pytest.mark.parametrize("decodes", [False, True])
+def test_a_set_fences_a_write_until_any_lock_is_lost(
+    library: str, decodes: bool, server: Server, name: str
+) -> None:
+    async def main() -> None:
+        async with opened(library, server.port, decode_responses=decodes) as (theirs, fenced):
+            with fencelock.connect(theirs) as client:
+                names = [f"{name}-{at}" for at in range(3)]
+                leases = client.lock_all(client.lock(each, ttl=600) for each in names).acquire()
+                data = fenced(theirs, leases)
+                assert repr(data).endswith("Fenced by 3 locks>")
+                assert await done(data.run(("INCR", name), ("INCR", name))) == [1, 2]
+                with pytest.raises(fencelock.BackendError, match="command 2") as failed:
+                    await done(data.run(("INCR", name), ("LPUSH", name, 1)))
+                assert failed.value.replies == [3, mock.ANY]
+                with pytest.raises(fencelock.UnsupportedError):
+                    await done(fenced(theirs, leases, "mark").run(("INCR", name)))
+                # As after a freeze, the holder does not know of this loss.
+                await done(theirs.delete(names[1]))
+                assert leases.is_held()
+                with pytest.raises(fencelock.LockLostError) as refused:
+                    await done(data.run(("INCR", name)))
+                assert refused.value.lock == names[1]
+                eventually(leases[1].lost_reason, "the confirmation")
+                assert int(await done(theirs.get(name))) == 3
+
+    asyncio.run(main())
+
+
 @asynccontextmanager
 async def losing_proxy(port: int) -> AsyncIterator[int]:
     """Yields the port of a proxy that closes a connection in place of passing on `lose-me`."""

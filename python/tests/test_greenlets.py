@@ -83,6 +83,31 @@ def test_greenlets_exclude_each_other(green: Green) -> None:
     assert green(EXCLUDE).end() == (0, "done\n")
 
 
+SETS = """
+client = fencelock.connect()
+names, lost = [name, name + "-2"], queue.Queue()
+
+def work():
+    with client.lock_all(client.lock(each, ttl=600, confirm_release=False) for each in names):
+        time.sleep(0.001)
+    client.lock_all(names).acquire().release()
+
+together(work, work, work)
+try:
+    with client.lock_all(names) as leases:
+        leases.on_lost(lost.put)
+        client.force_release(names[1])
+        # Without a timer, gevent would end this wait as one that blocks for ever.
+        assert lost.get(timeout=HANG_LIMIT) is leases[1]
+except fencelock.LockLostError as error:
+    print(error.lock == names[1], client.inspect(name).holders)
+"""
+
+
+def test_greenlets_hold_sets(green: Green) -> None:
+    assert green(SETS).end() == (0, "True ()\n")
+
+
 INTERRUPTED_WAITS = """
 client = fencelock.connect()
 lock = client.lock(name, ttl=600)

@@ -183,6 +183,33 @@ def test_a_plain_acquire_shares_a_kept_lease(
     assert (is_taken(client), client.inspect("b").holders, caplog.text) == (False, (), "")
 
 
+@pytest.mark.parametrize("names", [["a"], ["a", "b"]])
+def test_a_set_leaves_a_shared_lease_to_its_transaction(
+    client: fencelock.Client, names: list[str]
+) -> None:
+    with transaction.atomic():
+        kept = keep(client)
+        leases = client.lock_all(names).acquire()
+        assert leases.is_held()
+        leases.release()
+        assert (leases.is_held(), leases.remaining(), kept.is_held()) == (False, 0, True)
+        for call in (leases.check, leases.release):
+            with pytest.raises(fencelock.NotHeldError):
+                call()
+        assert not client.inspect("b").holders
+    assert not is_taken(client)
+
+
+def test_a_set_with_a_shared_lease_reports_its_first_loss(client: fencelock.Client) -> None:
+    with pytest.raises(fencelock.LockLostError) as raised, transaction.atomic():
+        keep(client)
+        with client.lock_all(["a", "b", "c"]) as leases:
+            for lease in (leases[2], leases[0]):
+                client.force_release(lease.name)
+                eventually(lease.lost_reason, "the loss")
+    assert (raised.value.lock, client.inspect("b").holders) == ("c", ())
+
+
 def test_a_shared_lease_may_outlast_the_transaction(client: fencelock.Client) -> None:
     with transaction.atomic():
         keep(client, max_hold=100)

@@ -48,7 +48,7 @@ def test_a_job_of_a_task_may_be_a_plain_function(run: Run, url: str, name: str) 
 
 
 def test_lock_all_rejects_other_types(client: fencelock.Client, name: str) -> None:
-    locks: Any = [name]
+    locks: Any = [name.encode()]
     with pytest.raises(fencelock.InvalidArgumentError, match="another one of fencelock:"):
         client.lock_all(locks)
 

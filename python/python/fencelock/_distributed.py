@@ -355,7 +355,8 @@ class DistributedLock:
         # A lease in this thread's cell does not prove a deadlock: a web framework may have acquired
         # it on this thread for another request. Without `thread_local`, another thread may also
         # release it.
-        if self._thread_local and cell.lease is not None and cell.lease in enclosing_leases():
+        own = cell.lease if self._thread_local else None
+        if own is not None and own in enclosing_leases(own._lock._key):
             raise deadlock_error(
                 "this thread holds it already, and would wait for itself; release it first",
                 lock._key,

@@ -7,6 +7,7 @@ from typing import Any, ClassVar, TypeAlias
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase
+from fencelock._api._sets import LeasesBase
 from fencelock._arguments._options import check_fence, check_str
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._sending import Sender
@@ -21,6 +22,11 @@ SHA1, SOURCE = _native.fenced_script()
 
 def check_lease(lease: object) -> _native.Lease:
     """Returns the engine's lease for a lease of either API, and raises for other values."""
+    if isinstance(lease, LeasesBase):
+        raise InvalidArgumentError(
+            "the leases of several locks have no common fencing token; give the one lease that "
+            "protects this resource, such as leases[0]"
+        )
     if not isinstance(lease, LeaseBase):
         raise InvalidArgumentError(
             f"the lease is of type {type(lease).__name__}; give the lease of `with "
@@ -32,23 +38,25 @@ def check_lease(lease: object) -> _native.Lease:
 class FencedBase:
     """The parts of both `Fenced` classes that never wait."""
 
-    __slots__ = ("_fence", "_lease", "_mark", "_name", "_sender")
+    __slots__ = ("_fence", "_lease", "_leases", "_mark", "_name", "_sender")
 
     _is_async: ClassVar[bool]
 
     def __init__(
         self,
         client: RedisClient,
-        lease: LeaseBase | None,
+        lease: LeaseBase | LeasesBase[Any] | None,
         name: str | None,
         fence: int | None,
         mark: str | bytes | None,
     ) -> None:
         """Not for direct use: call `fenced`."""
-        self._lease = None if lease is None else check_lease(lease)
-        if self._lease is not None and name is None and fence is None:
-            self._name, self._fence = self._lease.name, self._lease.fence
-        elif self._lease is None and name is not None and fence is not None:
+        self._leases = lease if isinstance(lease, LeasesBase) else None
+        self._lease = None if lease is None or self._leases is not None else check_lease(lease)
+        if lease is not None and name is None and fence is None:
+            if self._lease is not None:
+                self._name, self._fence = self._lease.name, self._lease.fence
+        elif lease is None and name is not None and fence is not None:
             self._name, self._fence = check_str(name, "the name"), check_fence(fence)
         else:
             raise InvalidArgumentError("give fenced() either a lease, or both name= and fence=")
@@ -62,9 +70,12 @@ class FencedBase:
     def _build_call(self, commands: tuple[Command, ...]) -> tuple[bytes, ...]:
         """Checks the lease, and returns the words that follow the script in `EVALSHA`."""
         lease, mark = self._lease, self._mark
-        name = self._name if lease is None else lease.fenced_name(mark is not None)
         if self._sender.encoder is not None:
             commands = tuple(map(self._encode_command, commands))
+        if self._leases is not None:
+            self._leases.check()
+            return self._leases._set._native.fenced_call(mark, commands)
+        name = self._name if lease is None else lease.fenced_name(mark is not None)
         return _native.fenced_call(name, self._fence, mark, commands)
 
     def _encode_command(self, command: Command) -> Command:
@@ -80,24 +91,30 @@ class FencedBase:
             return replies
         if status == 0 and self._lease is not None:
             self._lease.confirm()
-        failure = reply[-status] if status < 0 else b""
+        # The refusal of a set has the key of the lost lock in place of the replies.
+        failure = reply[-status] if status < 0 else next(iter(replies), b"")
         if isinstance(failure, str):
             failure = failure.encode(errors="replace")
         try:
-            _native.check_fenced_status(self._name, status, failure)
+            if self._leases is None:
+                _native.check_fenced_status(self._name, status, failure)
+            else:
+                self._leases._set._native.check_fenced_status(status, failure)
         except BackendError as error:
             error.replies = replies
             raise
         return replies
 
     def __repr__(self) -> str:
-        """Shows the lock's name and the fence."""
+        """Shows the lock's name and the fence, or the size of the set."""
         module = "fencelock.aio" if self._is_async else "fencelock"
+        if self._leases is not None:
+            return f"<{module}.Fenced by {len(self._leases)} locks>"
         return f"<{module}.Fenced {self._name!r} fence={self._fence}>"
 
 
 class Fenced(FencedBase):
-    """Runs Redis commands only under one fencing token. `fenced` returns it.
+    """Runs Redis commands only for the holder of one or more locks. `fenced` returns it.
 
     Threads may share it if they may share the Redis client.
     """
@@ -124,7 +141,9 @@ class Fenced(FencedBase):
             NotHeldError: The lease was released.
             BackendError: A command failed. The others have run, and `replies` has all replies.
             InvalidArgumentError: A command is malformed, or can't run in a script, such as `BLPOP`.
-            UnsupportedError: There is no mark, and the lock has `linger` or is not on Redis.
+            UnsupportedError: There is no mark, and the lock has `linger` or is not on Redis. Or one
+                script can't check the set: it has a mark, over 500 locks, or several slots or
+                servers.
             Exception: The Redis client's own errors.
         """
         call, sender = self._build_call(commands), self._sender
@@ -137,7 +156,7 @@ class Fenced(FencedBase):
 
 def fenced(
     client: RedisClient,
-    lease: LeaseBase | None = None,
+    lease: LeaseBase | LeasesBase[Any] | None = None,
     mark: str | bytes | None = None,
     *,
     name: str | None = None,
@@ -147,7 +166,8 @@ def fenced(
 
     Args:
         client: A client or a cluster client of redis-py or valkey-py.
-        lease: The lease to write under.
+        lease: The lease to write under, or the `Leases` of `lock_all`. The commands then run only
+            while all of them hold that the program has not released.
         mark: A key that keeps the greatest fencing token. The commands then run unless a greater
             token has used that key, so the lock may be on any store. Reads must be fenced, too.
             By default, they run if the lease holds at that instant: the data must be in the lock's

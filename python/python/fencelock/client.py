@@ -38,7 +38,7 @@ from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_i
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
-from fencelock.recipes import Election, Job, Locks, once_lock, run_once
+from fencelock.recipes import Election, Job, Leases, Locks, once_lock, run_once, to_locks
 
 
 @keep_setstate
@@ -457,19 +457,20 @@ class Client(ClientBase):
         lock._native = lock._native.adopting(text)
         return lock.acquire(0)
 
-    def lock_all(self, locks: Iterable[Lock]) -> Locks:
+    def lock_all(self, locks: Iterable[Lock | str]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.
 
         `with client.lock_all([a, b]) as (x, y):` gives a lease for each. Callers can't deadlock,
         in whatever order they name the locks.
 
         Args:
-            locks: 1 to 10,000 different locks, also of other clients.
+            locks: 1 to 10,000 different locks, also of other clients. A name stands for
+                `client.lock(name)`. To remove duplicates, give `set(names)`.
 
         Raises:
             InvalidArgumentError: A lock is named twice, or there are no locks, or too many.
         """
-        return Locks(locks)
+        return Locks(to_locks(locks, self.lock))
 
     def election(
         self,
@@ -757,11 +758,9 @@ def wait_for_grace_periods() -> None:
     closing = [client for client in live_clients if client._grace_left()]
     if not closing:
         return
-    for lease in enclosing_leases():
-        # The main thread has ended, and can't release this lease any more.
-        if isinstance(lease, Lease):
-            with suppress(FencelockError):
-                lease.release()
+    # The main thread has ended, and can't release the leases of its scopes any more.
+    with suppress(FencelockError):
+        Leases(lease for lease in enclosing_leases() if isinstance(lease, Lease)).release()
     for client in closing:
         _close(client, client._grace_left())
 

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase
-from fencelock._api._releases import Releases
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._process import _events, _greenlets
 from fencelock._process._clients import has_cut_off
-from fencelock._scopes._commits import confirm_all
 from fencelock._scopes._tracking import begin_scope, current_caller
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
@@ -136,12 +134,9 @@ class Lease(LeaseBase):
         """Returns the lease that holds the lock after this one's release, as for a transaction."""
         return None
 
-    def _end_at_once(self, *, is_scope_end: bool) -> bool:
-        """Ends the lease if that needs no response of the server. Returns whether it did."""
-        if not is_scope_end or self._lock._options.confirm_release:
-            return False
-        hub = _greenlets.current_hub()
-        return self._native.leave_at_once(None if hub is None else hub.native)
+    def _return_loan(self) -> bool:
+        """Ends the lease if it is a loan that leaves the lock taken. Returns whether it did."""
+        return False
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` once when the lease is lost.
@@ -187,32 +182,6 @@ class Lease(LeaseBase):
             LockLostError: The block raised no exception, but the lease was lost.
         """
         exit_scope(self._release_at_scope_end, exc)
-
-
-def _release_all(leases: Sequence[Lease], *, is_scope_end: bool) -> dict[Lease, FencelockError]:
-    """Releases the leases together. Returns the errors, in the order of the leases."""
-    try:
-        confirm_all(filter(None, (lease._outlasting_lease() for lease in leases)))
-    finally:
-        releases = Releases(leases, lambda lease: lease._end_at_once(is_scope_end=is_scope_end))
-        if releases.needs_response():
-            _greenlets.call(releases.batch.release, releases.batch.begin_release)
-    return {
-        lease: error
-        for lease, error in releases.failures().items()
-        if not (isinstance(error, ClosedError) and has_cut_off(error))
-    }
-
-
-def _find_losses(failures: Iterable[FencelockError]) -> list[LockLostError]:
-    """Returns the losses among the errors at a scope's end, and logs unconfirmed releases."""
-    losses = []
-    for error in failures:
-        if isinstance(error, LockLostError):
-            losses.append(error)
-        elif not isinstance(error, NotHeldError):
-            log_unconfirmed_release(error)
-    return losses
 
 
 def note_loss(failure: BaseException, loss: LockLostError) -> None:

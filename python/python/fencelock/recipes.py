@@ -5,36 +5,36 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from fencelock import _native
-from fencelock._api._base import LeaseBase, LockBase
+from fencelock._api._base import LeaseBase, LockBase, callback_ids
+from fencelock._api._sets import HeldSet, LeasesBase, LossNotice
 from fencelock._api._watch import Watch
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import (
     Duration,
     check_callback,
+    check_on_lost,
     check_str,
     optional_seconds,
+    short_repr,
     timeout_seconds,
 )
 from fencelock._arguments._signatures import read_signature
 from fencelock._arguments._templates import warn_if_template
-from fencelock._process import _greenlets
+from fencelock._process import _events, _greenlets
+from fencelock._process._clients import has_cut_off
 from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, job_scope, open_transaction
+from fencelock._scopes._commits import CommitGuard, confirm_all, job_scope, open_transaction
 from fencelock._scopes._entries import Entries, FrameInfo
-from fencelock._scopes._tracking import (
-    CallerId,
-    check_not_nested,
-    current_caller,
-)
-from fencelock.errors import InvalidArgumentError, LockLostError
-from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
+from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
+from fencelock.errors import ClosedError, InvalidArgumentError, LockLostError, NotHeldError
+from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 
 if TYPE_CHECKING:
@@ -42,6 +42,16 @@ if TYPE_CHECKING:
 
 LockT = TypeVar("LockT", bound=LockBase[Any])
 LeaseT = TypeVar("LeaseT", bound=LeaseBase)
+
+
+def to_locks(locks: Iterable[LockT | str], create: Callable[[str], LockT]) -> Iterator[LockT]:
+    """Replaces each name among the arguments of `lock_all` by the lock that `create` makes."""
+    if isinstance(locks, str):
+        # A str is an iterable, too, whose letters would become locks.
+        raise InvalidArgumentError(
+            f"lock_all() was given the single name {short_repr(locks)}; give a list of names"
+        )
+    return (create(lock) if isinstance(lock, str) else lock for lock in locks)
 
 
 class LocksBase(Generic[LockT]):
@@ -55,9 +65,10 @@ class LocksBase(Generic[LockT]):
         self._locks = tuple(islice(locks, 10_001))
         for lock in self._locks:
             if not isinstance(lock, kind):
+                shown = repr(lock) if isinstance(lock, LockBase) else short_repr(lock)
                 raise InvalidArgumentError(
-                    f"lock_all() was given {lock!r}; give locks of this client, or of another "
-                    f"one of {kind.__module__.removesuffix('.lock')}: client.lock(name)"
+                    f"lock_all() was given {shown}; give names as str, or locks of this client, or "
+                    f"of another one of {kind.__module__.removesuffix('.lock')}: client.lock(name)"
                 )
         if not self._locks:
             raise InvalidArgumentError("lock_all() was given no locks; give at least one")
@@ -76,13 +87,13 @@ class LocksBase(Generic[LockT]):
                 transaction.make_way(lock, waits=True, has_timeout=has_timeout)
             check_not_nested(lock._key, has_timeout=has_timeout)
 
-    def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
+    def _all_leases(self, first: LeaseT) -> list[LeaseT]:
         """Returns `first`, followed by the leases of the other locks that it carries."""
         leases = [first]
         for lock in self._locks[1:]:
             native = first._native.take_other()
             if native is not None:
-                leases.append(lock._wrap_lease(native, caller_id))
+                leases.append(lock._wrap_lease(native, None))
         return leases
 
     def __repr__(self) -> str:
@@ -90,49 +101,94 @@ class LocksBase(Generic[LockT]):
         return f"<{type(self).__name__} {', '.join(repr(lock.name) for lock in self._locks)}>"
 
 
-class Leases(tuple[Lease, ...]):
-    """The leases of several locks, in the order of the locks.
+class Leases(LeasesBase[Lease]):
+    """The leases of several locks: a tuple in the order of the locks, with the calls of a `Lease`.
 
-    Each lease can be released or lost by itself. A `with` releases all of them at its end.
+    Each lease can be released or lost by itself, and the others then stay held. A `with` releases
+    those that are left at its end, and reports the first loss.
+
+    Examples:
+        >>> import fencelock
+        >>> with fencelock.connect() as client:
+        ...     try:
+        ...         with client.lock_all(["apple", "pear"]) as leases:
+        ...             leases.check()
+        ...             was_held = client.force_release("pear")
+        ...     except fencelock.LockLostError as error:
+        ...         print(error.lock, leases.lost_reason())
+        pear refused
     """
 
     __slots__ = ()
 
-    def is_held(self) -> bool:
-        """Whether all leases are held at this moment."""
-        return all(lease.is_held() for lease in self)
-
     def release(self) -> None:
-        """Releases all leases together. If some fail, the first one's error is raised at the end.
+        """Releases the leases that are left, together. One failed release stops no other.
 
         Raises:
-            LockLostError: A lease was lost before.
-            NotHeldError: A lease was released before.
-            UnavailableError: The server did not confirm a release.
+            LockLostError: A lease was lost. The error is that of the first loss.
+            NotHeldError: All leases were released before.
+            UnavailableError: The server did not confirm a release. It is retried in the
+                background until the lease ends.
         """
-        if len(self) == 1:
-            # A single release is faster on the thread's own connection.
-            self[0].release()
-        elif failures := _release_all(self, is_scope_end=False):
-            raise next(iter(failures.values()))
+        self._release(is_scope_end=False)
 
     def _release_at_scope_end(self) -> None:
-        """Releases all leases at the end of their scope."""
-        if len(self) == 1:
-            exit_scope(self[0]._release_at_scope_end, None)
-        elif losses := _find_losses(_release_all(self, is_scope_end=True).values()):
-            raise losses[0]
+        """Releases the leases at the end of their scope. Waits only for `confirm_release`."""
+        self._release(is_scope_end=True)
+
+    def _release(self, *, is_scope_end: bool) -> None:
+        self._set.note_end()
+        try:
+            if self._set.has_loans:
+                self._release_with_loans(is_scope_end=is_scope_end)
+            else:
+                _release_set(self._set, is_scope_end=is_scope_end)
+        except LockLostError:
+            self._set.keep_lost_until_notified()
+            raise
+
+    def _release_with_loans(self, *, is_scope_end: bool) -> None:
+        """Returns the loans to their transaction, and releases the other leases."""
+        if not is_scope_end and self.lost_reason() is None:
+            self.check()
+        try:
+            confirm_all(filter(None, (lease._outlasting_lease() for lease in self)))
+        finally:
+            own = HeldSet([lease for lease in self if not lease._return_loan()])
+            with suppress(LockLostError, NotHeldError):
+                _release_set(own, is_scope_end=is_scope_end)
+        # Only the whole set knows which loss was the first.
+        with suppress(NotHeldError):
+            self._set._native.check()
+
+    def on_lost(self, callback: Callable[[Lease], object]) -> None:
+        """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
+
+        The callback runs as that of `Lease.on_lost` does, and soon for the losses so far. It never
+        runs for a loss after the release, or once this object is garbage-collected.
+
+        Raises:
+            InvalidArgumentError: The callback can't be called, or is a coroutine function.
+        """
+        notice, callback_id = LossNotice(self._set, check_on_lost(callback)), next(callback_ids)
+        _events.watch_set(notice, callback_id)
+        self._set._native.watch(callback_id, notice.watch)
 
     @_native.Entering
     def __enter__(self) -> Self:
         """Returns the leases themselves, if they are held.
 
         Raises:
-            LockLostError: A lease was lost.
-            NotHeldError: A lease was released.
+            LockLostError: A lease was lost. The others are released.
+            NotHeldError: All leases were released.
         """
-        for lease in self:
-            lease.__enter__()
+        try:
+            self.check()
+        except LockLostError as loss:
+            # No block begins, so no end of a block would release the intact leases.
+            exit_scope(self._release_at_scope_end, loss)
+            raise
+        begin_set_scope(self._set, current_caller())
         return self
 
     @_native.Leaving
@@ -142,12 +198,27 @@ class Leases(tuple[Lease, ...]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases, unless the block already did.
+        """Releases the leases that the block has left.
 
         Raises:
-            LockLostError: The block raised no exception, but a lease was lost.
+            LockLostError: The block raised no exception, but a lease was lost, even if the block
+                has released it. The error is that of the first loss.
         """
         exit_scope(self._release_at_scope_end, exc)
+
+
+def _release_set(held: HeldSet, *, is_scope_end: bool) -> None:
+    """Releases a set in the engine. Under a hub, only this greenlet blocks."""
+    native = held._native
+    try:
+        if (hub := _greenlets.current_hub()) is not None:
+            hub.run(native.begin_leave if is_scope_end else native.begin_release)
+        elif warnings := native.release(is_scope_end):
+            _events.log_now(warnings)
+    except ClosedError as error:
+        # The exit releases every lease itself, and an error would only print a traceback.
+        if not has_cut_off(error):
+            raise
 
 
 class Locks(LocksBase[Lock]):
@@ -183,20 +254,20 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
                 taken, and no lock is held.
         """
-        return self._acquire(timeout_seconds(timeout), None)
+        return self._acquire(timeout_seconds(timeout))
 
-    def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
+    def _acquire(self, limit: float | None) -> Leases:
         if (missing := self._missing_beside_kept()) is not None:
             began_at = time.monotonic()
-            taken = Locks(missing)._acquire(limit, caller_id) if missing else Leases()
-            if (leases := self._add_kept(taken, caller_id)) is not None:
+            taken = Locks(missing)._acquire(limit) if missing else Leases()
+            if (leases := self._add_kept(taken)) is not None:
                 return leases
             # A kept lock has ended during the wait, so it has to be taken in order with the others.
             left = None if limit is None else max(0, limit - (time.monotonic() - began_at))
-            return self._acquire(left, caller_id)
+            return self._acquire(left)
         if limit != 0:
             self._check_not_nested(has_timeout=limit is not None)
-        return self._hand_over(self._first._take(limit, caller_id), caller_id)
+        return self._hand_over(self._first._take(limit, None))
 
     def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -209,9 +280,9 @@ class Locks(LocksBase[Lock]):
         """
         if (missing := self._missing_beside_kept()) is not None:
             taken = Locks(missing).try_acquire() if missing else Leases()
-            return None if taken is None else self._add_kept(taken, None)
+            return None if taken is None else self._add_kept(taken)
         first = self._first._try_take(None, None)
-        return None if first is None else self._hand_over(first, None)
+        return None if first is None else self._hand_over(first)
 
     def _missing_beside_kept(self) -> list[Lock] | None:
         """Returns the locks that the caller's transaction can't lend; None if it can lend none."""
@@ -220,22 +291,23 @@ class Locks(LocksBase[Lock]):
         missing = [lock for lock in self._locks if not transaction.can_lend(lock)]
         return missing if len(missing) < len(self._locks) else None
 
-    def _add_kept(self, taken: Leases, caller_id: CallerId | None) -> Leases | None:
+    def _add_kept(self, taken: Leases) -> Leases | None:
         """Completes `taken` by the transaction's leases. If one has ended, releases all instead."""
         transaction, by_key = open_transaction(), {lease._lock._key: lease for lease in taken}
         with ExitStack() as undo:
             undo.callback(taken._release_at_scope_end)
             for lock in self._locks:
                 if lock._key not in by_key:
-                    if transaction is None or (loan := transaction.lend(lock, caller_id)) is None:
+                    if transaction is None or (loan := transaction.lend(lock, None)) is None:
                         return None
                     by_key[lock._key] = undo.push(loan)
+            leases = Leases(by_key[lock._key] for lock in self._locks)
             undo.pop_all()
-        return Leases(by_key[lock._key] for lock in self._locks)
+        return leases
 
-    def _hand_over(self, first: Lease, caller_id: CallerId | None) -> Leases:
+    def _hand_over(self, first: Lease) -> Leases:
         """Collects the leases of all locks, and makes the caller their owner."""
-        leases = self._all_leases(first, caller_id)
+        leases = self._all_leases(first)
         result, natives = Leases(leases), [lease._native for lease in leases[1:]]
         # Hand all leases to the caller in one step, for the reason given in `Lock._acquire`.
         first._native.has_reached_caller_with = natives
@@ -250,8 +322,9 @@ class Locks(LocksBase[Lock]):
         frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         caller_id = current_caller()
-        leases = self._acquire(None, caller_id)
+        leases = self._acquire(None)
         try:
+            begin_set_scope(leases._set, caller_id)
             key = id(leases)
             site = inside.index(key, frame, caller_id) if inside else None
         except BaseException:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
 
 from fencelock import _native
@@ -38,7 +38,7 @@ from fencelock.errors import LossReason
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 OnLost = Callable[[LeaseT], object]
 
-_callback_ids = itertools.count(1)
+callback_ids = itertools.count(1)
 
 _leases_awaiting_callbacks: set[LeaseBase] = set()
 """Lost leases whose callbacks have not run yet. The program may have dropped these leases."""
@@ -318,6 +318,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     )
 
     _display_name: ClassVar[str]
+    _is_loan: ClassVar[bool] = False
 
     def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
         """Not for direct use: call `Lock.acquire`."""
@@ -334,9 +335,17 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         """Whether the lease is held and won't expire: it is renewed, without `max_hold`."""
         return self._lock.renew and self._lock.max_hold is None and self._native.is_held()
 
+    def _is_in_use(self) -> bool:
+        """Whether a scope of this lease may still be open."""
+        return self._native.is_held()
+
+    def _leases_of(self, key: LockKey | None) -> Sequence[LeaseBase]:
+        """Returns what a scope of this lease holds, of one lock or of all."""
+        return (self,) if key in (None, self._lock._key) else ()
+
     def _add_callback(self, callback: Callable[[Any], object]) -> int:
         """Stores an `on_lost` callback for the lifetime of the lease, and returns its id."""
-        callback_id = next(_callback_ids)
+        callback_id = next(callback_ids)
         self._callbacks[callback_id] = callback
         return callback_id
 

@@ -149,7 +149,7 @@ def check_name(value: object) -> str:
     if isinstance(value, (list, tuple)):
         raise InvalidArgumentError(
             f"the name is of type {type(value).__name__}; give a str. For several locks, write "
-            "client.lock_all([client.lock(name) for name in names])"
+            "client.lock_all(names)"
         )
     return check_str(value, "the name")
 

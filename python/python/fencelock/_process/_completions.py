@@ -14,7 +14,10 @@ from fencelock import _native
 
 Ts = TypeVarTuple("Ts")
 BeginOperation: TypeAlias = Callable[[_native.Port, int, *Ts], object]
-"""A `begin_*` function of the extension. It takes the port and the id to report the result with."""
+"""A `begin_*` function of the extension. It takes the port and the id to report the result with.
+
+If it returns True, the operation has succeeded at once, and nothing is reported.
+"""
 
 
 class Receiver(Protocol):

@@ -22,6 +22,7 @@ from fencelock._process import _forks, _greenlets
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
+    from fencelock._api._sets import LossNotice
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
@@ -36,6 +37,8 @@ _has_start_failed = False
 """Whether the last start of the thread failed. Only the first failure in a row is logged."""
 _watched_leases: WeakValueDictionary[int, LeaseBase] = WeakValueDictionary()
 """The leases that have `on_lost` callbacks, by callback id."""
+_set_notices: dict[int, LossNotice] = {}
+"""The `on_lost` callbacks of sets, by callback id, until the engine ends their reports."""
 _start_hooks: list[Callable[[], None]] = []
 _exit_hooks: list[Callable[[], None]] = []
 _stop_hooks: list[Callable[[], None]] = []
@@ -108,6 +111,12 @@ def watch_lease(lease: LeaseBase, callback_id: int) -> None:
     _watched_leases[callback_id] = lease
 
 
+def watch_set(notice: LossNotice, callback_id: int) -> None:
+    """Arranges for `notice` to get the events with this id."""
+    start()
+    _set_notices[callback_id] = notice
+
+
 def _dispatch_events() -> None:
     try:
         while (event := _next_event()) is not None:
@@ -134,6 +143,9 @@ def _notify_lost(callback_id: int) -> None:
     lease = _watched_leases.pop(callback_id, None)
     if lease is not None:
         lease._run_callback(callback_id)
+    elif (notice := _set_notices.get(callback_id)) is not None:
+        if not notice.deliver():
+            _set_notices.pop(callback_id, None)
     elif (newer := sys.modules.get(__name__)) is not None and vars(newer) is not globals():
         # Coverage tools import a package twice, and the threads of both copies read one queue.
         newer._notify_lost(callback_id)
@@ -198,3 +210,4 @@ def _reset_thread_state() -> None:
 def _after_fork() -> None:
     _reset_thread_state()
     _watched_leases.clear()
+    _set_notices.clear()

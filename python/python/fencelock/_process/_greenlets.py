@@ -99,7 +99,10 @@ class Hub(CompletionQueue[Waiter]):
         operation_id, waiter = next(self.operation_ids), self.new_waiter()
         waiter.long_wait = long_wait
         operation = begin(self.native, operation_id, *args)
-        self.receivers[operation_id] = waiter
+        if operation is True:
+            waiter.is_complete = True
+        else:
+            self.receivers[operation_id] = waiter
         if self.native.take_unsent():
             self.native.flush()
         return operation_id, waiter, operation

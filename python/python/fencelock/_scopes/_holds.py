@@ -11,7 +11,8 @@ from fencelock._process._events import log_extra, logger
 from fencelock._scopes._commits import check_not_ended, check_not_lost, confirm
 from fencelock._scopes._tracking import CallerId, begin_scope, current_caller, end_scope
 from fencelock.errors import LockLostError, LossReason, NotHeldError, UnsupportedError
-from fencelock.lease import Lease, _find_losses, _release_all, exit_scope
+from fencelock.lease import Lease, exit_scope
+from fencelock.recipes import Leases
 
 if TYPE_CHECKING:
     from fencelock import _native
@@ -164,16 +165,17 @@ def leave_transaction(holds: list[Hold]) -> None:
         # A single release is faster on the thread's own connection.
         unused[0]._release()
     elif unused:
-        by_lease = {hold.lease: hold for hold in unused}
-        for lease, error in _release_all(list(by_lease), is_scope_end=False).items():
-            for loss in _find_losses([error]):
-                by_lease[lease].loss = loss
+        # No commit checks these holds any more, so a loss needs no record.
+        with suppress(LockLostError):
+            exit_scope(Leases(hold.lease for hold in unused).release, None)
 
 
 class Loan(Lease):
     """A kept lease that a plain acquire shares. Its release leaves the lock to the transaction."""
 
     __slots__ = ("_borrower", "_hold")
+
+    _is_loan = True
 
     def __init__(self, hold: Hold, lock: Lock, caller_id: CallerId | None) -> None:
         hold.restart_limits(lock)
@@ -188,12 +190,16 @@ class Loan(Lease):
         hold.update_scope()
 
     def release(self) -> None:
+        if self._hold is None:
+            # This raises, as the loan is lost or returned.
+            self.check()
+            return
         try:
             if (kept := self._outlasting_lease()) is not None:
                 confirm(kept)
         finally:
-            has_ended = self._end_at_once(is_scope_end=False)
-        if not has_ended:
+            is_returned = self._return_loan()
+        if not is_returned:
             super().release()
 
     def _outlasting_lease(self) -> Lease | None:
@@ -202,12 +208,10 @@ class Loan(Lease):
             return hold.lease
         return None
 
-    def _end_at_once(self, *, is_scope_end: bool) -> bool:
+    def _return_loan(self) -> bool:
         hold, self._hold = self._hold, None
         if hold is None:
-            # This raises, as the loan is lost or returned.
-            self.check()
-            return True
+            return False
         hold.borrowers.remove(self._borrower)
         if not ((hold.open_count or hold.call_count or hold.borrowers) and self.is_held()):
             return False

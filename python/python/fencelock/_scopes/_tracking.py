@@ -22,6 +22,7 @@ from fencelock.errors import WouldDeadlockError, WouldDeadlockTimeoutError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
+    from fencelock._api._sets import HeldSet
 
 
 CallerId: TypeAlias = "tuple[ThreadLeases, ref[object] | None, ref[object] | None]"
@@ -41,15 +42,15 @@ class _ThisThread(threading.local):
 
 this_thread = _ThisThread()
 
-Scope: TypeAlias = "tuple[CallerId, ref[LeaseBase], Scope | None]"
-"""A scope's caller and lease, and the scope around it."""
+Scope: TypeAlias = "tuple[CallerId, ref[LeaseBase] | ref[HeldSet], Scope | None]"
+"""A scope's caller, its lease or set, and the scope around it."""
 
 _current_scope: ContextVar[Scope | None] = ContextVar("fencelock_inside", default=None)
 """The innermost scope of the current context.
 
 Threads and tasks started inside a scope inherit it, but have another `CallerId`. Web frameworks
 enter generators on a worker thread in a separate context, so that thread's next job is not inside
-the scope. A scope ends with its lease, or by `end_scope`.
+the scope. A scope ends with its lease, with the release of its set, or by `end_scope`.
 """
 
 
@@ -60,10 +61,28 @@ def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
         thread.add(lease)
     if task is not None:
         lease._task_thread, thread.has_task_scopes = thread, True
-    outer = _current_scope.get()
-    while outer is not None and ((held := outer[1]()) is None or not held._native.is_held()):
-        outer = outer[2]
-    _current_scope.set((caller_id, ref(lease), outer))
+    _current_scope.set((caller_id, ref(lease), _innermost_open_scope()))
+
+
+def begin_set_scope(held: HeldSet, caller_id: CallerId) -> None:
+    """Like `begin_scope`, for a set. It gets one entry, so its size slows down no other call."""
+    thread, task, _ = caller_id
+    by_lock: dict[LockKey, list[LeaseBase]] = {}
+    for lease in held.leases:
+        by_lock.setdefault(lease._lock._key, []).append(lease)
+        if thread is not lease._thread:
+            thread.add(lease)
+        if task is not None:
+            lease._task_thread, thread.has_task_scopes = thread, True
+    held.by_lock = by_lock
+    _current_scope.set((caller_id, ref(held), _innermost_open_scope()))
+
+
+def _innermost_open_scope() -> Scope | None:
+    scope = _current_scope.get()
+    while scope is not None and ((held := scope[1]()) is None or not held._is_in_use()):
+        scope = scope[2]
+    return scope
 
 
 def end_scope(lease: LeaseBase) -> None:
@@ -84,11 +103,10 @@ def enclosing_leases(key: LockKey | None = None) -> Iterator[LeaseBase]:
     scope = _current_scope.get()
     while scope is not None:
         caller_id, weak, scope = scope
-        lease = weak()
-        if lease is None or key not in (None, lease._lock._key):
-            continue
-        if lease.is_held() and caller_id == current_caller():
-            yield lease
+        if (held := weak()) is not None:
+            for lease in held._leases_of(key):
+                if lease.is_held() and caller_id == current_caller():
+                    yield lease
 
 
 def deadlock_error(message: str, key: LockKey, *, has_timeout: bool) -> WouldDeadlockError:

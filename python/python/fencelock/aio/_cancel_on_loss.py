@@ -1,54 +1,90 @@
-"""Cancels an `async with` block when its lease is lost, in the manner of `asyncio.timeout`."""
+"""Cancels an `async with` block when a lease is lost, in the manner of `asyncio.timeout`."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from weakref import ref
 
-from fencelock.aio._port import get_port, running_loop
+from fencelock import _native
+from fencelock._api._sets import HeldSet
+from fencelock.aio._port import get_port
 
 if TYPE_CHECKING:
-    from fencelock import _native
+    from fencelock._api._base import LeaseBase
     from fencelock.aio._port import Receivers
+    from fencelock.aio.lock import Lock
+
+Watched: TypeAlias = _native.Lease | HeldSet
+
+
+def cancel_on_loss(task: Any, watched: Watched | None) -> CancelOnLoss:  # noqa: ANN401
+    """Makes a loss cancel the `async with` block of a task of asyncio or trio."""
+    if task is None or hasattr(task, "get_loop"):
+        return CancelOnLoss(task, watched)
+    from fencelock.aio._trio import TrioCancelOnLoss
+
+    return TrioCancelOnLoss(watched)
+
+
+def cancels_on_loss(lease: LeaseBase) -> bool:
+    """Whether the loss of this lease cancels the block that holds it."""
+    return cast("Lock", lease._lock)._on_loss == "cancel"
 
 
 class CancelOnLoss:
-    """Cancels the task that entered an `async with` block if the block's lease is lost."""
+    """Cancels the task that entered an `async with` block whenever a lease of the block is lost."""
 
-    __slots__ = ("_cancel_count_at_entry", "_cancelled", "_operation_id", "_receivers", "_task")
+    __slots__ = (
+        "_cancel_count",
+        "_cancel_count_at_entry",
+        "_operation_id",
+        "_receivers",
+        "_set_watch",
+        "_task",
+    )
 
-    def __init__(self, task: asyncio.Task[Any] | None, lease: _native.Lease | None) -> None:
-        """Starts watching `lease` for `task`. If either is None, nothing is ever cancelled."""
+    def __init__(self, task: asyncio.Task[Any] | None, watched: Watched | None) -> None:
+        """Starts watching a lease or set for `task`. If either is None, nothing is cancelled."""
         self._task = task
         # `end` compares this count of cancel requests to see whether the program also cancelled.
         self._cancel_count_at_entry = 0 if task is None else task.cancelling()
-        self._cancelled = False
+        self._cancel_count = 0
         self._receivers: Receivers | None = None
-        if task is not None and lease is not None:
-            self._watch(task.get_loop(), lease)
+        self._set_watch: tuple[_native.LossWatch, ref[HeldSet]] | None = None
+        if task is not None and watched is not None:
+            self._watch(task.get_loop(), watched)
 
-    def _watch(self, loop: asyncio.AbstractEventLoop, lease: _native.Lease) -> None:
+    def _watch(self, loop: asyncio.AbstractEventLoop, watched: Watched) -> None:
         port = get_port(loop)
         # Keep only the table, not the port, which must be dropped with its loop.
         self._receivers, self._operation_id = port.receivers, next(port.operation_ids)
         self._receivers[self._operation_id] = self
-        lease.watch_loss(port.native, self._operation_id)
-
-    def also_watch(self, leases: Iterable[_native.Lease]) -> None:
-        """Makes the loss of any of these leases cancel the block, if a lease is watched."""
-        if self._receivers is not None:
-            port = get_port(running_loop())
-            for lease in leases:
-                lease.watch_loss(port.native, self._operation_id)
+        if isinstance(watched, HeldSet):
+            watch = _native.LossWatch()
+            # The set of an abandoned block must be collected, so that its renewal stops.
+            self._set_watch = watch, ref(watched)
+            watched._native.begin_watch(port.native, self._operation_id, watch)
+        else:
+            watched.watch_loss(port.native, self._operation_id)
 
     def done(self) -> bool:
         """Always False: `end` unregisters this receiver instead."""
         return False
 
     def set_result(self, reason: str) -> None:
-        """Handles the engine's report that the lease is lost."""
-        self.cancel_block(reason)
+        """Handles the engine's report that the lease is lost, or that the set has news."""
+        if self._set_watch is None or self._receivers is None:
+            self.cancel_block(reason)
+            return
+        # The port unregisters a receiver at each result, and further losses may follow.
+        self._receivers[self._operation_id] = self
+        watch, set_ref = self._set_watch
+        held = set_ref()
+        indexes, _ = watch.take()
+        # Losses that arrive together cancel once, as the task would see only one cancellation.
+        if held is not None and any(cancels_on_loss(held.leases[index]) for index in indexes):
+            self.cancel_block(reason)
 
     def set_exception(self, failure: BaseException) -> None:
         """Never called, as a watch can't fail."""
@@ -56,15 +92,17 @@ class CancelOnLoss:
     def cancel_block(self, _reason: str) -> None:
         """Cancels the block, unless it has already ended."""
         if self._task is not None:
-            self._cancelled = True
+            self._cancel_count += 1
             self._task.cancel()
 
     def end(self, exc: BaseException | None) -> bool:
         """Stops watching. Returns whether the loss, and nothing else, cancelled the block."""
         if self._receivers is not None:
             self._receivers.pop(self._operation_id, None)
-        task, self._task = self._task, None
-        if task is None or not self._cancelled:
+        task, self._task, self._set_watch = self._task, None, None
+        if task is None or not self._cancel_count:
             return False
-        also_cancelled = task.uncancel() > self._cancel_count_at_entry
+        for _ in range(self._cancel_count):
+            task.uncancel()
+        also_cancelled = task.cancelling() > self._cancel_count_at_entry
         return not also_cancelled and isinstance(exc, asyncio.CancelledError)

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from fencelock._api._base import LeaseBase
+from fencelock._api._sets import LeasesBase
 from fencelock._fenced import SHA1, SOURCE, Command, FencedBase
 from fencelock._redis._clients import RedisClient
 
 
 class Fenced(FencedBase):
-    """Runs Redis commands only under one fencing token. `fenced` returns it."""
+    """Runs Redis commands only for the holder of one or more locks. `fenced` returns it."""
 
     __slots__ = ()
 
@@ -32,7 +33,7 @@ class Fenced(FencedBase):
 
 def fenced(
     client: RedisClient,
-    lease: LeaseBase | None = None,
+    lease: LeaseBase | LeasesBase[Any] | None = None,
     mark: str | bytes | None = None,
     *,
     name: str | None = None,

@@ -16,6 +16,7 @@ from typing import Any, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _native
+from fencelock._api._sets import LossNotice
 from fencelock._process import _events, _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver, Ts
 from fencelock._scopes._tracking import trio_task
@@ -179,6 +180,42 @@ def call_on_loss(lease: _native.Lease, callback: Callable[[str], object]) -> Non
     _LossCallback(loop, callback).begin(get_port(loop), lease)
 
 
+class _SetLossCallback:
+    """Delivers the losses of a set in the event loop, until its watch ends."""
+
+    __slots__ = ("_context", "_loop", "_notice", "_operation_id", "_receivers")
+
+    def __init__(self, port: Port, notice: LossNotice, operation_id: int) -> None:
+        self._loop = port.loop
+        self._context = contextvars.copy_context()
+        self._notice = notice
+        self._receivers, self._operation_id = port.receivers, operation_id
+
+    def done(self) -> bool:
+        return False
+
+    def set_result(self, _result: None) -> None:
+        if (loop := self._loop()) is not None:
+            # The port unregisters a receiver at each result.
+            self._receivers[self._operation_id] = self
+            loop.call_soon(self._deliver, context=self._context)
+
+    def set_exception(self, failure: BaseException) -> None:
+        """Never called, as a watch can't fail."""
+
+    def _deliver(self) -> None:
+        if not self._notice.deliver():
+            self._receivers.pop(self._operation_id, None)
+
+
+def call_on_each_loss(native: _native.LeaseSet, notice: LossNotice) -> None:
+    """Has `notice` deliver each loss of a set in the running loop."""
+    port = get_port(running_loop())
+    operation_id = next(port.operation_ids)
+    port.receivers[operation_id] = _SetLossCallback(port, notice, operation_id)
+    native.begin_watch(port.native, operation_id, notice.watch)
+
+
 def _cancel_operation(operation_id: int, operation: object, future: Future) -> None:
     """Cancels an operation. A lease that has already arrived is released."""
     if isinstance(operation, _native.Operation):
@@ -241,7 +278,8 @@ async def run_uncancellable(begin: BeginOperation[*Ts], *args: *Ts) -> None:
     port = get_port(loop)
     future = port.uncancellable_future(loop=loop)
     future.operation_id = operation_id = next(port.operation_ids)
-    begin(port.native, operation_id, *args)
+    if begin(port.native, operation_id, *args) is True:
+        return
     port.register(operation_id, future)
     del port
     try:
@@ -301,7 +339,8 @@ def count_operations(loop: asyncio.AbstractEventLoop) -> int:
     """Returns how many engine operations a loop is waiting for. Any thread may call this."""
     port = _find_port(loop)
     receivers = {} if port is None else port.receivers.copy()
-    return sum(not isinstance(receiver, _LossCallback) for receiver in receivers.values())
+    callbacks = _LossCallback, _SetLossCallback
+    return sum(not isinstance(receiver, callbacks) for receiver in receivers.values())
 
 
 def get_port(loop: asyncio.AbstractEventLoop) -> Port:

@@ -8,15 +8,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import Context
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 
-from fencelock.aio._cancel_on_loss import CancelOnLoss
+from fencelock.aio._cancel_on_loss import CancelOnLoss, Watched
 from fencelock.aio._port import running_loop
-
-if TYPE_CHECKING:
-    from fencelock import _native
 
 
 class Future:
@@ -153,12 +150,12 @@ class TrioCancelOnLoss(CancelOnLoss):
 
     __slots__ = ("_scope",)
 
-    def __init__(self, lease: _native.Lease | None) -> None:
-        """If `lease` is given, opens a cancel scope that the loss of the lease cancels."""
+    def __init__(self, watched: Watched | None) -> None:
+        """If a lease or set is given, opens a cancel scope that its loss cancels."""
         super().__init__(None, None)
         self._scope: trio.CancelScope | None = None
-        if lease is not None:
-            self._watch(running_loop(), lease)
+        if watched is not None:
+            self._watch(running_loop(), watched)
             self._scope = trio.CancelScope()
             self._scope.__enter__()
 

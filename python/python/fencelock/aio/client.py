@@ -36,7 +36,7 @@ from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss, check_on_loss
 from fencelock.aio.recipes import Election, Job, Locks, run_if_due, run_once
 from fencelock.client import Inspection, to_inspection
-from fencelock.recipes import once_lock
+from fencelock.recipes import once_lock, to_locks
 
 
 @overload
@@ -307,19 +307,20 @@ class Client(ClientBase):
         lock._native = lock._native.adopting(text)
         return lock.acquire(0)
 
-    def lock_all(self, locks: Iterable[Lock]) -> Locks:
+    def lock_all(self, locks: Iterable[Lock | str]) -> Locks:
         """Combines several locks into one object that acquires all of them, or none.
 
         `async with client.lock_all([a, b]) as (x, y):` gives a lease for each. Callers can't
         deadlock, in whatever order they name the locks.
 
         Args:
-            locks: 1 to 10,000 different locks, also of other clients.
+            locks: 1 to 10,000 different locks, also of other clients. A name stands for
+                `client.lock(name)`. To remove duplicates, give `set(names)`.
 
         Raises:
             InvalidArgumentError: A lock is named twice, or there are no locks, or too many.
         """
-        return Locks(locks)
+        return Locks(to_locks(locks, self.lock))
 
     def election(
         self,

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from weakref import ref
 
 from fencelock._api._base import LeaseBase
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._scopes._tracking import begin_scope, current_caller
-from fencelock.aio._cancel_on_loss import CancelOnLoss
+from fencelock.aio._cancel_on_loss import CancelOnLoss, cancel_on_loss
 from fencelock.aio._port import (
     call_on_loss,
     current_task,
@@ -165,15 +165,10 @@ class Lease(LeaseBase):
 
         call_on_loss(self._native, run_callback)
 
-    def _cancel_block_on_loss(self, task: Any) -> None:  # noqa: ANN401 -- an asyncio or trio task
+    def _cancel_block_on_loss(self, task: object) -> None:
         """Makes a loss cancel the task's `async with` block, if `on_loss` is "cancel"."""
         watched = self._native if self._lock._on_loss == "cancel" else None
-        if task is None or hasattr(task, "get_loop"):
-            self._cancellers.append(CancelOnLoss(task, watched))
-        else:
-            from fencelock.aio._trio import TrioCancelOnLoss
-
-            self._cancellers.append(TrioCancelOnLoss(watched))
+        self._cancellers.append(cancel_on_loss(task, watched))
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
         __enter__ = _hints.async_only("fencelock.aio.Lease")

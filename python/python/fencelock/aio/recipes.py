@@ -9,30 +9,23 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from fencelock._api._releases import Releases
+from fencelock import _native
+from fencelock._api._sets import LeasesBase, LossNotice
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
-from fencelock._arguments._options import Duration, check_callback, timeout_seconds
+from fencelock._arguments._options import Duration, check_callback, check_on_lost, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
-from fencelock._scopes._tracking import (
-    CallerId,
-    begin_scope,
-    current_caller,
-)
+from fencelock._scopes._tracking import CallerId, begin_set_scope, current_caller
 from fencelock.aio import lease as _lease
+from fencelock.aio._cancel_on_loss import CancelOnLoss, cancel_on_loss, cancels_on_loss
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import (
-    current_task,
-    release_without_waiting,
-    run_operation,
-    run_uncancellable,
-)
+from fencelock.aio._port import call_on_each_loss, current_task, run_operation, run_uncancellable
 from fencelock.aio._watch import Watch
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
-from fencelock.errors import FencelockError
-from fencelock.lease import _find_losses, note_loss
+from fencelock.errors import FencelockError, LockLostError, LossReason
+from fencelock.lease import log_unconfirmed_release, note_loss
 from fencelock.recipes import LocksBase, _warn_of_silent_exit, job_arguments
 
 if TYPE_CHECKING:
@@ -40,58 +33,80 @@ if TYPE_CHECKING:
     from fencelock.client import Holder
 
 
-class Leases(tuple[Lease, ...]):
-    """The leases of several locks, in the order of the locks.
+class Leases(LeasesBase[Lease]):
+    """The leases of several locks: a tuple in the order of the locks, with the calls of a `Lease`.
 
-    Each lease can be released or lost by itself. An `async with` releases all of them at its end.
-    If one is lost, the body of the `async with` is cancelled.
+    Each lease can be released or lost by itself, and the others then stay held. An `async with`
+    releases those that are left at its end, and reports the first loss. Each loss cancels its body,
+    unless that lock has `on_loss="event"`.
     """
 
     __slots__ = ()
 
-    def is_held(self) -> bool:
-        """Whether all leases are held at this moment."""
-        return all(lease.is_held() for lease in self)
+    def __init__(self, _leases: Iterable[Lease] = (), /) -> None:
+        """Not for direct use: call `Locks.acquire`."""
+        self._cancellers: list[CancelOnLoss] = []
 
     async def release(self) -> None:
-        """Releases all leases together. If some fail, the first one's error is raised at the end.
+        """Releases the leases that are left, together. One failed release stops no other.
+
+        If the call is cancelled, the releases continue in the background.
 
         Raises:
-            LockLostError: A lease was lost before.
-            NotHeldError: A lease was released before.
-            UnavailableError: The server did not confirm a release.
+            LockLostError: A lease was lost. The error is that of the first loss.
+            NotHeldError: All leases were released before.
+            UnavailableError: The server did not confirm a release. It is retried in the
+                background until the lease ends.
         """
-        releases = Releases(self, lambda _: False)
+        self._set.note_end()
         try:
-            await run_operation(releases.batch.begin_release, None)
+            await run_operation(self._set._native.begin_release)
         finally:
-            failures = releases.failures()
-        if failures:
-            raise next(iter(failures.values()))
+            self._set.keep_lost_until_notified()
 
-    def _cancelling(self) -> list[Lease]:
-        """Returns the leases whose loss cancels the block. The first has the canceller of all."""
-        return [lease for lease in self if lease._lock._on_loss == "cancel"]
+    async def wait_lost(self) -> LossReason | None:
+        """Waits until a lease is lost.
 
-    def _cancel_block_on_loss(self, task: object) -> None:
-        if leases := self._cancelling():
-            leases[0]._cancel_block_on_loss(task)
-            leases[0]._cancellers[-1].also_watch(lease._native for lease in leases[1:])
+        Returns:
+            The reason of the first loss, or None once all leases are released.
+        """
+        watch = _native.LossWatch()
+        await run_operation(self._set._native.begin_watch, watch)
+        lost_indexes, _ = watch.take()
+        return self.lost_reason() if lost_indexes else None
+
+    def on_lost(self, callback: Callable[[Lease], object]) -> None:
+        """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
+
+        The callback runs as that of `Lease.on_lost` does, and soon for the losses so far. It never
+        runs for a loss after the release, or once this object is garbage-collected.
+
+        Raises:
+            InvalidArgumentError: The callback can't be called, or is a coroutine function.
+        """
+        call_on_each_loss(self._set._native, LossNotice(self._set, check_on_lost(callback)))
+
+    def _begin_block(self, task: object, caller_id: CallerId) -> None:
+        """Begins the scope of a task's `async with` block, and makes each loss cancel it."""
+        begin_set_scope(self._set, caller_id)
+        watched = self._set if any(map(cancels_on_loss, self)) else None
+        self._cancellers.append(cancel_on_loss(task, watched))
 
     async def __aenter__(self) -> Self:
         """Returns the leases themselves, if they are held.
 
         Raises:
-            LockLostError: A lease was lost.
-            NotHeldError: A lease was released.
+            LockLostError: A lease was lost. The others are released.
+            NotHeldError: All leases were released.
         """
-        # Check all leases before entering any, as only `__aexit__` can close a trio cancel scope.
-        for lease in self:
-            lease.check()
+        try:
+            self.check()
+        except LockLostError as loss:
+            # No block begins, so no end of a block would release the intact leases.
+            await self._leave(loss, cancelled_by_loss=False)
+            raise
         task = current_task()
-        for lease in self:
-            begin_scope(lease, current_caller(task))
-        self._cancel_block_on_loss(task)
+        self._begin_block(task, current_caller(task))
         return self
 
     async def __aexit__(
@@ -100,14 +115,14 @@ class Leases(tuple[Lease, ...]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases, unless the block already did.
+        """Releases the leases that the block has left. It waits as `Lease.__aexit__` does.
 
         Raises:
-            LockLostError: A lease was lost, and the block raised no other exception.
+            LockLostError: A lease was lost, even if the block has released it, and the block raised
+                no other exception. The error is that of the first loss.
         """
-        cancelling = self._cancelling()
         try:
-            cancelled_by_loss = bool(cancelling) and cancelling[0]._cancellers.pop().end(exc)
+            cancelled_by_loss = bool(self._cancellers) and self._cancellers.pop().end(exc)
         except BaseException as other:
             # Closing trio's cancel scope raised a new exception. Release the leases anyway.
             await self._leave(other, cancelled_by_loss=False)
@@ -115,25 +130,20 @@ class Leases(tuple[Lease, ...]):
         await self._leave(exc, cancelled_by_loss=cancelled_by_loss)
 
     async def _leave(self, exc: BaseException | None, *, cancelled_by_loss: bool) -> None:
-        """Releases the leases at the end of a block that raised `exc`, and reports their losses."""
-        releases = Releases(self, _leave_at_once)
+        """Releases the leases at the end of a block that raised `exc`, and reports a loss."""
+        self._set.note_end()
         try:
-            if releases.needs_response():
-                await run_uncancellable(releases.batch.begin_release, _lease.RELEASE_LIMIT)
-        except BaseException as cancelled:
-            for error in releases.failures().values():
-                cancelled.add_note(f"fencelock: {error}")
-            raise
-        if losses := _find_losses(releases.failures().values()):
-            reported = losses[-1] if exc is None or cancelled_by_loss else exc
-            for loss in losses:
-                note_loss(reported, loss)
-            if reported is not exc:
-                raise reported from exc
-
-
-def _leave_at_once(lease: Lease) -> bool:
-    return not lease._lock._options.confirm_release and release_without_waiting(lease._native)
+            await run_uncancellable(self._set._native.begin_leave, _lease.RELEASE_LIMIT)
+        except LockLostError as loss:
+            if cancelled_by_loss:
+                raise loss from exc
+            if exc is None:
+                raise
+            note_loss(exc, loss)
+        except FencelockError as error:
+            log_unconfirmed_release(error)
+        finally:
+            self._set.keep_lost_until_notified()
 
 
 class Locks(LocksBase[Lock]):
@@ -172,12 +182,12 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
                 taken, and no lock is held.
         """
-        return Entering(self._acquire(timeout_seconds(timeout), None))
+        return Entering(self._acquire(timeout_seconds(timeout)))
 
-    async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
+    async def _acquire(self, limit: float | None) -> Leases:
         if limit != 0:
             self._check_not_nested(has_timeout=True)
-        return Leases(self._all_leases(await self._first._acquire(limit, caller_id), caller_id))
+        return Leases(self._all_leases(await self._first._acquire(limit, None)))
 
     async def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -189,7 +199,7 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `Lock.try_acquire`.
         """
         first = await self._first.try_acquire()
-        return None if first is None else Leases(self._all_leases(first, None))
+        return None if first is None else Leases(self._all_leases(first))
 
     async def __aenter__(self) -> Leases:
         """Acquires all locks, and waits as `acquire()` without a timeout does.
@@ -199,8 +209,8 @@ class Locks(LocksBase[Lock]):
         """
         frame, task = find_with_frame(sys._getframe().f_back), current_task()
         caller_id = current_caller(task)
-        leases = await self._acquire(None, caller_id)
-        leases._cancel_block_on_loss(task)
+        leases = await self._acquire(None)
+        leases._begin_block(task, caller_id)
         key, inside = id(leases), self._entries
         site = inside.index(key, frame, caller_id) if inside else None
         inside[key] = frame, leases, FrameInfo(frame) if NO_GIL else None, caller_id, site

@@ -1,0 +1,152 @@
+"""The state and the non-waiting methods of both `Leases` classes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+from weakref import ref
+
+from fencelock import _native
+from fencelock._api._base import LeaseBase
+from fencelock._process import _events
+from fencelock.errors import LossReason
+
+if TYPE_CHECKING:
+    from fencelock._process._leases import LockKey
+
+LeaseT = TypeVar("LeaseT", bound=LeaseBase)
+
+
+def _is_returned(lease: LeaseBase) -> bool:
+    """Whether this is a loan that has ended, and so no longer stands for a lease of the engine."""
+    return not isinstance(lease._native, _native.Lease)
+
+
+class HeldSet:
+    """The state of a `Leases`, which as a tuple can't be the target of a weak reference.
+
+    Attributes:
+        leases: The leases, in the order of the indexes that the engine reports.
+        has_loans: Whether a transaction of Django has lent one of the leases.
+        by_lock: The leases of each lock, once the set has a scope.
+        callbacks: The `on_lost` callbacks. They live here, as they may refer to the leases.
+        has_ended: Whether the release of the whole set has begun.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_native",
+        "by_lock",
+        "callbacks",
+        "has_ended",
+        "has_loans",
+        "leases",
+    )
+
+    def __init__(self, leases: Sequence[LeaseBase]) -> None:
+        self.by_lock: dict[LockKey, list[LeaseBase]] = {}
+        self.callbacks: dict[LossNotice, Callable[[Any], object]] = {}
+        self.has_ended = False
+        self.leases = [lease for lease in leases if not _is_returned(lease)]
+        self.has_loans = any(lease._is_loan for lease in leases)
+        self._native = _native.LeaseSet([lease._native for lease in self.leases])
+
+    def _is_in_use(self) -> bool:
+        """Whether a scope of this set may still be open. After a loss, it holds the other locks."""
+        return not self.has_ended
+
+    def _leases_of(self, key: LockKey | None) -> Sequence[LeaseBase]:
+        """Returns what a scope of this set holds, of one lock or of all."""
+        if self.has_ended:
+            return ()
+        return self.leases if key is None else self.by_lock.get(key, ())
+
+    def note_end(self) -> None:
+        """Records that the release begins. Until their callbacks have run, the set stays alive."""
+        self.has_ended = True
+        for notice in self.callbacks.copy():
+            notice.kept_set = self
+
+    def keep_lost_until_notified(self) -> None:
+        """Keeps the lost leases alive until their own callbacks have run."""
+        for index in self._native.lost_indexes():
+            # A loss that only the release has found causes no callback.
+            if self.leases[index].lost_reason() is not None:
+                self.leases[index]._keep_until_notified()
+
+
+class LossNotice:
+    """Passes each loss of a set to one `on_lost` callback.
+
+    The event thread or an event loop keeps this object, which must not keep the set alive: a
+    discarded set would be renewed for ever.
+
+    Attributes:
+        watch: Collects the losses.
+        kept_set: The set, once its release has begun.
+    """
+
+    __slots__ = ("_set", "kept_set", "watch")
+
+    def __init__(self, held: HeldSet, callback: Callable[[Any], object]) -> None:
+        self._set = ref(held)
+        self.kept_set: HeldSet | None = None
+        self.watch = _native.LossWatch()
+        held.callbacks[self] = callback
+
+    def deliver(self) -> bool:
+        """Runs the callback for each new loss. Returns whether further losses may follow."""
+        indexes, has_ended = self.watch.take()
+        if (held := self._set()) is None or (callback := held.callbacks.get(self)) is None:
+            return False
+        for index in indexes:
+            if not _is_returned(held.leases[index]):
+                _events.run_callback(callback, held.leases[index])
+        if has_ended:
+            held.callbacks.pop(self, None)
+            self.kept_set = None
+        return not has_ended
+
+
+class LeasesBase(tuple[LeaseT, ...]):
+    """The common part of the synchronous and the asynchronous `Leases`."""
+
+    # A tuple can have no slots, so the attributes are in `__dict__`.
+    _set: HeldSet
+
+    def __new__(cls, leases: Iterable[LeaseT] = (), /) -> Self:
+        """Not for direct use: call `Locks.acquire`."""
+        self = super().__new__(cls, leases)
+        self._set = HeldSet(self)
+        return self
+
+    def is_held(self) -> bool:
+        """Whether `check` succeeds at this moment. It needs no round trip."""
+        return self._set._native.is_held() and not self._has_returned_all()
+
+    def remaining(self) -> float:
+        """How many seconds all leases last without renewal; 0 if the set is not held."""
+        return 0.0 if self._has_returned_all() else self._set._native.remaining()
+
+    def lost_reason(self) -> LossReason | None:
+        """The reason of the first loss; None if no lease was lost."""
+        reason = self._set._native.lost_reason()
+        return None if reason is None else LossReason(reason)
+
+    def check(self) -> None:
+        """Raises unless every lease is held that the program has not released by itself.
+
+        Call it between the steps of long work. Its time does not depend on the number of leases.
+
+        Raises:
+            LockLostError: A lease was lost, even if it was released since. `lock` and `reason` are
+                those of the first loss.
+            NotHeldError: All leases were released.
+        """
+        self._set._native.check()
+        if self._has_returned_all():
+            self[0].check()
+
+    def _has_returned_all(self) -> bool:
+        """Whether no lease is held, while the engine may count one that a transaction keeps."""
+        return self._set.has_loans and not any(lease.is_held() for lease in self)
