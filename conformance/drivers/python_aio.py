@@ -22,6 +22,7 @@ CAN_FORK = "fork," if hasattr(os, "fork") else ""
 
 clients: dict[str, fencelock.aio.Client] = {}
 leases: dict[str, fencelock.aio.Lease] = {}
+sets: dict[str, fencelock.aio.Leases] = {}
 # The leases whose scope has begun.
 entered: set[str] = set()
 watches: dict[str, AsyncIterator[fencelock.Holder | None]] = {}
@@ -31,6 +32,7 @@ subscriptions: list[object] = []
 # A queue for each running job. Putting True fails the job, and False finishes it.
 jobs: dict[str, asyncio.Queue[bool]] = {}
 tasks: dict[str, asyncio.Task[None]] = {}
+input_ended = asyncio.Event()
 
 
 def now() -> int:
@@ -49,10 +51,11 @@ def ok(**fields: object) -> str:
 
 def err(error: fencelock.FencelockError) -> str:
     loss = "" if error.reason is None else f" loss={error.reason}"
+    lock = "" if error.lock is None else f" lock={quote(error.lock)}"
     holder = getattr(error, "holder", None)
     held = "" if holder is None else f" label={quote(holder.label)} fence={holder.fence or 0}"
     return (
-        f"err {error.kind} code={error.code} message={quote(str(error))}{loss}{held} "
+        f"err {error.kind} code={error.code} message={quote(str(error))}{loss}{lock}{held} "
         f"retryable={error.retryable:d} ambiguous={error.ambiguous:d}"
     )
 
@@ -80,7 +83,7 @@ def timeout_seconds(args: Fields) -> float | None:
 
 
 async def hello(args: Fields) -> str:
-    can = f"block,cancel,discard,exact_cancel,{CAN_FORK}release_twice"
+    can = f"block,cancel,discard,each_loss,exact_cancel,{CAN_FORK}release_twice"
     return ok(name="python-aio", can=can)
 
 
@@ -157,6 +160,49 @@ async def set_section(args: Fields) -> str:
     locks = (build_lock(args | {"name": f"{args['name']}{at}"}) for at in range(int(args["n"])))
     held = await clients[args["client"]].lock_all(locks).acquire()
     await held.release()
+    return ok()
+
+
+async def wait_through_losses(job: asyncio.Queue[bool]) -> bool:
+    """Waits for a job's end. A loss cancels the wait, which then goes on under the other locks."""
+    while True:
+        try:
+            return await job.get()
+        except asyncio.CancelledError:
+            if input_ended.is_set():
+                raise
+
+
+async def set_scope(args: Fields) -> str:
+    number, failure = args["set"], ValueError("failed")
+    locks = [build_lock(args | {"name": name}) for name in args["names"].split(",")]
+
+    def on_lost(lease: fencelock.aio.Lease) -> None:
+        write_line(f"! set_lost set={number} lock={quote(lease.name)} reason={lease.lost_reason()}")
+
+    try:
+        async with clients[args["client"]].lock_all(locks) as held:
+            sets[number] = held
+            leases.update({f"{number}.{at}": lease for at, lease in enumerate(held)})
+            held.on_lost(on_lost)
+            jobs[number] = asyncio.Queue()
+            write_line(f"! working lease={number} fence={held[0].fence}")
+            if await wait_through_losses(jobs[number]):
+                raise failure
+    except fencelock.FencelockError as error:
+        return f"{err(error)} cause={error.__cause__ is failure:d}"
+    except ValueError as error:
+        return f"err usage message={quote(str(error))}"
+    return ok()
+
+
+async def check_set(args: Fields) -> str:
+    sets[args["set"]].check()
+    return ok()
+
+
+async def release_set(args: Fields) -> str:
+    await sets[args["set"]].release()
     return ok()
 
 
@@ -292,6 +338,8 @@ async def changed(args: Fields) -> str:
 
 
 def lease_or_fence(args: Fields) -> dict[str, Any]:
+    if "set" in args:
+        return {"lease": sets[args["set"]]}
     return {"lease": leases[args["lease"]]} if "lease" in args else {"fence": int(args["fence"])}
 
 
@@ -300,7 +348,7 @@ async def fenced(args: Fields) -> str:
     import redis.asyncio
 
     commands = [command.split(",") if command else [] for command in args["commands"].split(";")]
-    name = None if "lease" in args else args["name"]
+    name = None if "lease" in args or "set" in args else args["name"]
     async with redis.asyncio.Redis.from_url(args["url"], decode_responses=True) as client:
         data = fencelock.aio.fenced(
             client, name=name, mark=args.get("mark"), **lease_or_fence(args)
@@ -394,6 +442,7 @@ OPERATIONS: dict[str, Operation] = {
         for operation in [
             *(hello, connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, fork, together, set_section, once, finish),
+            *(set_scope, check_set, release_set),
             *(measure, measurements),
             *(detach, adopt, campaign, watch, changed),
             *(fenced, open_file, read_file, replace_file),
@@ -441,8 +490,9 @@ async def main() -> None:
         args = {key: unquote(value) for key, value in pairs}
         if op == "exit":
             write_line(f"{number} ok")
-            return
+            break
         tasks[number] = asyncio.create_task(respond(number, op, args))
+    input_ended.set()
 
 
 logging.basicConfig(level=logging.CRITICAL if "FENCELOCK_DRIVER_QUIET" in os.environ else 1)

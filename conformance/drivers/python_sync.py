@@ -32,6 +32,7 @@ class Request(NamedTuple):
 
 clients: dict[str, fencelock.Client] = {}
 leases: dict[str, fencelock.Lease] = {}
+sets: dict[str, fencelock.Leases] = {}
 watches: dict[str, Iterator[fencelock.Holder | None]] = {}
 files: dict[str, fencelock.FencedFile] = {}
 pending_series: deque[fencelock.measurements.Series] = deque()
@@ -62,10 +63,11 @@ def ok(**fields: object) -> str:
 
 def err(error: fencelock.FencelockError) -> str:
     loss = "" if error.reason is None else f" loss={error.reason}"
+    lock = "" if error.lock is None else f" lock={quote(error.lock)}"
     holder = getattr(error, "holder", None)
     held = "" if holder is None else f" label={quote(holder.label)} fence={holder.fence or 0}"
     return (
-        f"err {error.kind} code={error.code} message={quote(str(error))}{loss}{held} "
+        f"err {error.kind} code={error.code} message={quote(str(error))}{loss}{lock}{held} "
         f"retryable={error.retryable:d} ambiguous={error.ambiguous:d}"
     )
 
@@ -169,6 +171,39 @@ def set_section(args: Fields) -> str:
     locks = (build_lock(args | {"name": f"{args['name']}{at}"}) for at in range(int(args["n"])))
     with clients[args["client"]].lock_all(locks):
         return ok()
+
+
+def set_scope(args: Fields) -> str:
+    number, failure = args["set"], ValueError("failed")
+    locks = [build_lock(args | {"name": name}) for name in args["names"].split(",")]
+
+    def on_lost(lease: fencelock.Lease) -> None:
+        write_line(f"! set_lost set={number} lock={quote(lease.name)} reason={lease.lost_reason()}")
+
+    try:
+        with clients[args["client"]].lock_all(locks) as held:
+            sets[number] = held
+            leases.update({f"{number}.{at}": lease for at, lease in enumerate(held)})
+            held.on_lost(on_lost)
+            jobs[number] = queue.SimpleQueue()
+            write_line(f"! working lease={number} fence={held[0].fence}")
+            if jobs[number].get():
+                raise failure
+    except fencelock.FencelockError as error:
+        return f"{err(error)} cause={error.__cause__ is failure:d}"
+    except ValueError as error:
+        return f"err usage message={quote(str(error))}"
+    return ok()
+
+
+def check_set(args: Fields) -> str:
+    sets[args["set"]].check()
+    return ok()
+
+
+def release_set(args: Fields) -> str:
+    sets[args["set"]].release()
+    return ok()
 
 
 def once(args: Fields) -> str:
@@ -299,6 +334,8 @@ def changed(args: Fields) -> str:
 
 
 def lease_or_fence(args: Fields) -> dict[str, Any]:
+    if "set" in args:
+        return {"lease": sets[args["set"]]}
     return {"lease": leases[args["lease"]]} if "lease" in args else {"fence": int(args["fence"])}
 
 
@@ -307,7 +344,7 @@ def fenced(args: Fields) -> str:
     import redis
 
     commands = [command.split(",") if command else [] for command in args["commands"].split(";")]
-    name = None if "lease" in args else args["name"]
+    name = None if "lease" in args or "set" in args else args["name"]
     with redis.Redis.from_url(args["url"], decode_responses=True) as client:
         data = fencelock.fenced(client, name=name, mark=args.get("mark"), **lease_or_fence(args))
         replies = data.run(*commands)
@@ -399,7 +436,7 @@ def in_child(args: Fields) -> str:
 OPERATIONS: dict[str, Callable[[Fields], str]] = {
     "hello": lambda _: ok(
         name=sys.argv[1] if len(sys.argv) > 1 else "python-sync",
-        can=f"apart,block,cancel,discard,{CAN_FORK}read_files,release_twice",
+        can=f"apart,block,cancel,discard,each_loss,{CAN_FORK}read_files,release_twice",
     ),
     "try": try_acquire,
     "list": list_locks,
@@ -409,6 +446,7 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
             *(connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, read_files, fork, in_child),
             *(together, set_section, once, finish),
+            *(set_scope, check_set, release_set),
             *(measure, measurements),
             *(detach, adopt, campaign, watch, changed),
             *(fenced, open_file, read_file, replace_file),

@@ -50,7 +50,15 @@ pub const fn languages(
         Language {
             name: "python-aio",
             program: || python("python_aio.py"),
-            capabilities: &["block", "cancel", "discard", "exact_cancel", "fork", "release_twice"],
+            capabilities: &[
+                "block",
+                "cancel",
+                "discard",
+                "each_loss",
+                "exact_cancel",
+                "fork",
+                "release_twice",
+            ],
             setup_hint: PYTHON_SETUP,
             is_wasm: false,
         },
@@ -240,7 +248,7 @@ fn artifact(name: &str) -> PathBuf {
 
 /// The capabilities of the synchronous Python driver, with the current or the last release.
 const PYTHON_SYNC_CAPABILITIES: &[&str] =
-    &["apart", "block", "cancel", "discard", "fork", "read_files", "release_twice"];
+    &["apart", "block", "cancel", "discard", "each_loss", "fork", "read_files", "release_twice"];
 
 /// The last release's Python package, used if `FENCELOCK_LAST_RELEASE` is set. Old and new clients
 /// share servers and files during a rolling upgrade.
