@@ -84,6 +84,13 @@ static void append_error(struct text *out, int32_t status, fencelock_error *erro
   if (loss != FENCELOCK_LOSS_NONE)
     append(out, " loss=%s", LOSSES[loss]);
   append(out, " retryable=%d ambiguous=%d", retryable, ambiguous);
+  const char *lock = NULL;
+  size_t lock_len = 0;
+  fencelock_error_lock(error, &lock, &lock_len);
+  if (lock != NULL) {
+    append(out, " lock=");
+    append_encoded(out, lock, lock_len);
+  }
   fencelock_inspection *holders = NULL;
   fencelock_error_holder(error, &holders);
   if (holders != NULL)
@@ -189,11 +196,10 @@ static int32_t acquire(const struct request *request, struct text *out, fenceloc
   return status;
 }
 
-static int32_t set_section(const struct request *request, struct text *out,
-                           fencelock_error **error) {
+static int32_t set_section(const struct request *request, fencelock_error **error) {
   fencelock_client *client = get(&clients, value(request, "client"), 0);
   fencelock_options *all = build_options(request), *each = build_options(request);
-  fencelock_lease *first = NULL, *other = NULL;
+  fencelock_lease *first = NULL;
   char name[256];
   for (unsigned at = 1; at < number(request, "n"); at++) {
     snprintf(name, sizeof name, "%s%u", value(request, "name"), at);
@@ -204,13 +210,9 @@ static int32_t set_section(const struct request *request, struct text *out,
       fencelock_acquire(client, name, strlen(name), FENCELOCK_FOREVER, all, &first, error);
   fencelock_options_free(each);
   fencelock_options_free(all);
-  if (status == FENCELOCK_OK) {
-    while (fencelock_lease_next(first, &other, NULL) == FENCELOCK_OK && other != NULL) {
-      fencelock_lease_free(other);
-    }
-    fencelock_lease_free(first);
-    append(out, "ok");
-  }
+  if (status == FENCELOCK_OK)
+    status = fencelock_leave(first, error);
+  fencelock_lease_free(first);
   return status;
 }
 
@@ -232,24 +234,85 @@ static int32_t together(const struct request *request, struct text *out, fencelo
   return status;
 }
 
-// Runs a `once` job, which blocks until `finish`. Returns whether the job failed.
-static int run_job(const struct request *request, fencelock_lease *lease) {
+// Runs a job or a scope's body, which blocks until `finish` has this name. Returns whether it
+// failed.
+static int run_job(const char *name, fencelock_lease *lease) {
   int ends[2];
   char failed = 1;
   uint64_t fence = 0;
   struct text line = {0};
   if (pipe(ends) != 0)
     abort();
-  put(&jobs, value(request, "lease"), &ends[1]);
+  put(&jobs, name, &ends[1]);
   fencelock_lease_fence(lease, &fence, NULL);
-  append(&line, "! working lease=%s fence=%llu", value(request, "lease"),
-         (unsigned long long)fence);
+  append(&line, "! working lease=%s fence=%llu", name, (unsigned long long)fence);
   write_line(&line);
   if (read(ends[0], &failed, 1) != 1)
     abort();
   close(ends[0]);
   close(ends[1]);
   return failed;
+}
+
+static void on_set_lost(void *set, const char *lock, size_t lock_len, int32_t reason) {
+  struct text line = {0};
+  append(&line, "! set_lost set=%s reason=%s lock=", (char *)set, LOSSES[reason]);
+  append_encoded(&line, lock, lock_len);
+  write_line(&line);
+}
+
+// Acquires the locks in `names`, which are separated by commas.
+static int32_t acquire_names(const struct request *request, fencelock_lease **first,
+                             fencelock_error **error) {
+  fencelock_client *client = get(&clients, value(request, "client"), 0);
+  fencelock_options *all = build_options(request), *each = build_options(request);
+  const char *names = value(request, "names");
+  for (const char *comma = strchr(names, ','); comma != NULL; comma = strchr(comma + 1, ','))
+    fencelock_options_add_lock(all, client, comma + 1, strcspn(comma + 1, ","), each, NULL);
+  int32_t status =
+      fencelock_acquire(client, names, strcspn(names, ","), FENCELOCK_FOREVER, all, first, error);
+  fencelock_options_free(each);
+  fencelock_options_free(all);
+  return status;
+}
+
+// Takes the leases that `first` carries, and stores each lease and their set.
+static fencelock_lease *store_set(const char *name, fencelock_lease *first) {
+  fencelock_lease **members = NULL, *set = NULL;
+  size_t count = 0;
+  char member[256];
+  for (fencelock_lease *next = first; next != NULL; fencelock_lease_next(first, &next, NULL)) {
+    snprintf(member, sizeof member, "%s.%zu", name, count);
+    put(&leases, member, next);
+    members = non_null(realloc(members, (count + 1) * sizeof *members));
+    members[count++] = next;
+  }
+  fencelock_lease_join(members, count, &set, NULL);
+  free(members);
+  put(&leases, name, set);
+  return set;
+}
+
+// C has no scopes and no causes, so this does what a program does: it works, and then leaves.
+static void set_scope(const struct request *request, struct text *out) {
+  const char *name = value(request, "set");
+  fencelock_lease *first = NULL;
+  fencelock_error *error = NULL;
+  int failed = 0;
+  int32_t status = acquire_names(request, &first, &error);
+  if (status == FENCELOCK_OK) {
+    fencelock_lease *set = store_set(name, first);
+    // The name is never freed, as the callback may run at any time.
+    fencelock_lease_on_each_lost(set, on_set_lost, non_null(strdup(name)), NULL);
+    failed = run_job(name, first);
+    status = fencelock_leave(set, &error);
+  }
+  if (status != FENCELOCK_OK) {
+    append_error(out, status, error);
+    append(out, " cause=%d", failed);
+  } else if (failed) {
+    append(out, "err usage message=failed");
+  }
 }
 
 static int32_t once(const struct request *request, struct text *out, fencelock_error **error) {
@@ -275,7 +338,7 @@ static int32_t once(const struct request *request, struct text *out, fencelock_e
   }
   fencelock_lease_is_done(lease, &is_done, NULL);
   if (!is_done) {
-    failed = run_job(request, lease);
+    failed = run_job(value(request, "lease"), lease);
     if (!failed)
       status = fencelock_lease_mark_done(lease, error);
   }
@@ -456,8 +519,10 @@ static int32_t execute_other(const struct request *request, struct text *out,
     return watch(request, error);
   if (strcmp(op, "changed") == 0)
     return changed(request, out, error);
-  if (strcmp(op, "fenced") == 0)
-    return fenced(request, get(&leases, value(request, "lease"), 0), out, error);
+  if (strcmp(op, "fenced") == 0) {
+    const char *key = field(request, "set") != NULL ? "set" : "lease";
+    return fenced(request, get(&leases, value(request, key), 0), out, error);
+  }
   if (strcmp(op, "open_file") == 0)
     return open_file(request, error);
   if (strcmp(op, "read_file") == 0)
@@ -575,7 +640,7 @@ static void execute(const struct request *request, struct text *out) {
   int32_t status = FENCELOCK_OK;
   unsigned long long at = boot_ns();
   if (strcmp(op, "hello") == 0) {
-    append(out, "ok name=c can=apart,cancel,drop,exact_cancel," CAN_FORK "release_twice");
+    append(out, "ok name=c can=apart,cancel,drop,each_loss,exact_cancel," CAN_FORK "release_twice");
   } else if (strcmp(op, "connect") == 0) {
     status = connect_to(request, &error);
   } else if (strcmp(op, "close") == 0) {
@@ -584,7 +649,13 @@ static void execute(const struct request *request, struct text *out) {
              strcmp(op, "campaign") == 0) {
     status = acquire(request, out, &error);
   } else if (strcmp(op, "set_section") == 0) {
-    status = set_section(request, out, &error);
+    status = set_section(request, &error);
+  } else if (strcmp(op, "set_scope") == 0) {
+    set_scope(request, out);
+  } else if (strcmp(op, "check_set") == 0) {
+    status = fencelock_lease_check(get(&leases, value(request, "set"), 0), &error);
+  } else if (strcmp(op, "release_set") == 0) {
+    status = fencelock_release(get(&leases, value(request, "set"), 0), &error);
   } else if (strcmp(op, "together") == 0) {
     status = together(request, out, &error);
   } else if (strcmp(op, "once") == 0) {

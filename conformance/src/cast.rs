@@ -65,7 +65,15 @@ pub const fn languages(
         Language {
             name: "c",
             program: || Command::new(&*C_DRIVER),
-            capabilities: &["apart", "cancel", "drop", "exact_cancel", "fork", "release_twice"],
+            capabilities: &[
+                "apart",
+                "cancel",
+                "drop",
+                "each_loss",
+                "exact_cancel",
+                "fork",
+                "release_twice",
+            ],
             setup_hint: "cargo builds its library, the test itself compiles it: it needs cc",
             is_wasm: false,
         },

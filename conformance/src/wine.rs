@@ -39,7 +39,7 @@ pub const LANGUAGES: &[Language] = &[
     language(
         "c",
         || wine("c_driver.exe"),
-        &["apart", "cancel", "drop", "exact_cancel", "release_twice"],
+        &["apart", "cancel", "drop", "each_loss", "exact_cancel", "release_twice"],
     ),
     language(
         "node",
