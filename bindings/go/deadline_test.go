@@ -53,6 +53,23 @@ func (p pausable) command(line string) string {
 	return reply
 }
 
+// scriptCalls returns how many scripts the server has run.
+func (p pausable) scriptCalls() (count int) {
+	operator, err := net.Dial("tcp", p.redis.Address)
+	expect(p.t, err, nil)
+	defer operator.Close()
+	fmt.Fprint(operator, "INFO commandstats\r\nQUIT\r\n")
+	for lines := bufio.NewScanner(operator); lines.Scan(); {
+		for _, format := range []string{"cmdstat_eval:calls=%d", "cmdstat_evalsha:calls=%d"} {
+			var calls int
+			if _, err := fmt.Sscanf(lines.Text(), format, &calls); err == nil {
+				count += calls
+			}
+		}
+	}
+	return count
+}
+
 // pause stalls every script until resume. It lasts longer than any wait of a test.
 func (p pausable) pause()  { p.command("CLIENT PAUSE 3600000 WRITE") }
 func (p pausable) resume() { p.command("CLIENT UNPAUSE") }
@@ -100,6 +117,21 @@ var contextCalls = map[string]func(p pausable) contextCall{
 	"Client.LockAll": func(p pausable) contextCall {
 		p.silence()
 		return func(ctx context.Context) error { return onlyError(p.LockAll(ctx, []string{"a", "b"}, TTL(time.Hour))) }
+	},
+	"Client.TryLockAll": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error {
+			_, _, err := p.TryLockAll(ctx, []string{"a", "b"}, TTL(time.Hour))
+			return err
+		}
+	},
+	"Client.WithLocks": func(p pausable) contextCall {
+		work := func(ctx context.Context, _ Leases) error { return p.silenceAfter(context.Context.Err)(ctx, nil) }
+		return func(ctx context.Context) error { return p.WithLocks(ctx, []string{"a", "b"}, work, TTL(time.Hour)) }
+	},
+	"Leases.Unlock": func(p pausable) contextCall {
+		defer p.silence()
+		return mustLockAll(p.t, p.Client, "a", "b").Unlock
 	},
 	"Client.TryLock": func(p pausable) contextCall {
 		p.silence()
@@ -209,7 +241,10 @@ func TestEveryCallEndsWithItsContextWhileTheServerIsSilent(t *testing.T) {
 
 func TestContextCallsListsEveryCallWithAContext(t *testing.T) {
 	names := []string{"Connect", "FlushMeasurements"}
-	for _, kind := range []reflect.Type{reflect.TypeFor[*Client](), reflect.TypeFor[*Lease](), reflect.TypeFor[*Election](), reflect.TypeFor[*Locker]()} {
+	for _, kind := range []reflect.Type{
+		reflect.TypeFor[*Client](), reflect.TypeFor[*Lease](), reflect.TypeFor[*Leases](), reflect.TypeFor[*Election](),
+		reflect.TypeFor[*Locker](),
+	} {
 		for i := range kind.NumMethod() {
 			if method := kind.Method(i); method.Type.NumIn() > 1 && method.Type.In(1) == reflect.TypeFor[context.Context]() {
 				names = append(names, kind.Elem().Name()+"."+method.Name)

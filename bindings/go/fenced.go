@@ -15,10 +15,11 @@ import (
 // in its slot. [Fenced.WithMark] works for other data. A Fenced is safe for concurrent use.
 type Fenced struct {
 	fencer engine.Fencer
-	// lease keeps the fencer's handle alive. It is nil after FencedWithFence.
-	lease *Lease
-	name  string
-	mark  *string
+	// owner keeps the fencer's handle and its leases alive. It is nil after FencedWithFence.
+	owner any
+	// name is the lock's name; for a set, that of the first lock.
+	name string
+	mark *string
 }
 
 // Command is a Redis command as a list of words, such as Command{"SET", "total", 5}. A word is a string, a []byte, an
@@ -35,7 +36,15 @@ type ScriptCall struct {
 }
 
 // Fenced returns a [Fenced] for this lease.
-func (l *Lease) Fenced() *Fenced { return &Fenced{fencer: l.engine, lease: l, name: l.name} }
+func (l *Lease) Fenced() *Fenced { return &Fenced{fencer: l.engine, owner: l, name: l.name} }
+
+// Fenced returns a [Fenced] whose commands run only while all leases hold that the program has not unlocked. That needs
+// at most 500 locks of one client, on the Redis server of the data, and in a cluster in one slot. Otherwise, and with a
+// mark, its calls fail with [ErrUnsupported].
+func (ls Leases) Fenced() *Fenced {
+	set := ls.watchedSet()
+	return &Fenced{fencer: set.handle, owner: set, name: set.name}
+}
 
 // FencedWithFence returns a [Fenced] for a process that was only told the lock's name and the fencing token. The name
 // includes the client's [Prefix].
@@ -59,7 +68,7 @@ func (f *Fenced) WithMark(key string) *Fenced {
 // It fails as [Lease.Err] does. Without a mark, it fails with [ErrUnsupported] if the lock has [Linger] or is not on Redis.
 // It fails with [ErrInvalidArgument] for a command that is empty, has more than 7,000 words, or can't run in a script.
 func (f *Fenced) ScriptCall(commands ...Command) (ScriptCall, error) {
-	defer runtime.KeepAlive(f.lease)
+	defer runtime.KeepAlive(f.owner)
 	encoded := make([][]string, len(commands))
 	for i, command := range commands {
 		encoded[i] = make([]string, len(command))
@@ -100,7 +109,7 @@ func encodeWord(word any) (string, error) {
 // the lease has ended. It fails with [ErrBackend] if a command has failed. The others have run, and [Error.Replies] has
 // all replies.
 func (f *Fenced) CheckReply(reply []any) ([]any, error) {
-	defer runtime.KeepAlive(f.lease)
+	defer runtime.KeepAlive(f.owner)
 	status, isScriptReply := int64(0), false
 	if len(reply) > 0 {
 		status, isScriptReply = reply[0].(int64)
@@ -113,8 +122,9 @@ func (f *Fenced) CheckReply(reply []any) ([]any, error) {
 		return reply[1:], nil
 	}
 	failure := ""
-	if status < 0 {
-		failure = fmt.Sprintf("%s", reply[-status])
+	// If the script has refused a set, the text after the status is the key of the lost lock.
+	if at := max(1, -status); at < int64(len(reply)) {
+		failure = fmt.Sprintf("%s", reply[at])
 	}
 	err := publicError(f.fencer.CheckStatus(status, failure))
 	if lockErr, isLockErr := err.(*Error); isLockErr && status < 0 {

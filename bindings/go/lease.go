@@ -2,10 +2,9 @@ package fencelock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -21,36 +20,18 @@ import (
 // warning names the lock, and the lock expires. See [Lease.Context] for what keeps a lease from being collected.
 type Lease struct {
 	_ noCopy
-	*leaseState
-	name string
-	// values supplies the values of [Lease.Context]. It is the acquire's context without its cancellation.
-	values context.Context
-}
-
-// leaseState is the part of a lease that its cleanup needs after the Lease was garbage-collected.
-type leaseState struct {
+	holding
 	engine engine.Lease
-	// client keeps the client alive. Collecting the client would release a lock on which the program may still rely.
-	client *Client
-	// mutex guards the fields below.
-	mutex sync.Mutex
-	// ctx backs [Lease.Context], but has no reference to the Lease. It is nil until the first call.
-	ctx context.Context
-	// contexts is set when the first context is derived, and never changes afterwards.
-	contexts *leaseContexts
+	// acquiredSet is the set of an acquire of several locks, if this is its first lease.
+	acquiredSet *leaseSet
+	// lastSet is the last other set that began with this lease.
+	lastSet atomic.Pointer[leaseSet]
 }
 
 func newLease(ctx context.Context, client *Client, name string, granted engine.Lease) *Lease {
-	held := &leaseState{engine: granted, client: client}
-	lease := &Lease{leaseState: held, name: name, values: context.WithoutCancel(ctx)}
-	runtime.AddCleanup(lease, func(held *leaseState) {
-		held.engine.Forget()
-		held.mutex.Lock()
-		defer held.mutex.Unlock()
-		if held.contexts != nil {
-			held.contexts.end(fmt.Errorf("fencelock: the lease of lock %q was discarded without Unlock", name))
-		}
-	}, held)
+	state := &holdingState{handle: granted, client: client}
+	lease := &Lease{holding: holding{holdingState: state, name: name, values: context.WithoutCancel(ctx)}, engine: granted}
+	lease.forgetWhenCollected()
 	return lease
 }
 
@@ -83,23 +64,14 @@ func (l *Lease) Waited() time.Duration {
 }
 
 // Held reports whether the lease is held at this moment. It sends no request to the server.
-func (l *Lease) Held() bool {
-	defer runtime.KeepAlive(l)
-	return l.engine.IsHeld()
-}
+func (l *Lease) Held() bool { return l.isHeld() }
 
 // Err returns nil while the lease is held, [ErrLost] after a loss, and [ErrNotHeld] after Unlock. [Error.Loss] has the
 // reason for a loss. Err sends no request, so it is cheap to call before each step of the protected work.
-func (l *Lease) Err() error {
-	defer runtime.KeepAlive(l)
-	return publicError(l.engine.Check())
-}
+func (l *Lease) Err() error { return l.check() }
 
 // Remaining returns how long the lease would last without another renewal; 0 if it is not held.
-func (l *Lease) Remaining() time.Duration {
-	defer runtime.KeepAlive(l)
-	return l.engine.Remaining()
-}
+func (l *Lease) Remaining() time.Duration { return l.remaining() }
 
 // Renew renews the lease now, for its full TTL. Background renewal is not affected. Renew fails with [ErrLost],
 // [ErrNotHeld] or [ErrUnavailable]. After ErrUnavailable, the lease is still held until its deadline.
@@ -113,49 +85,10 @@ func (l *Lease) Renew(ctx context.Context) error {
 //
 // Unlock fails with [ErrLost] if the lease was lost, with [ErrNotHeld] if it was already unlocked, and with
 // [ErrUnavailable] if the server did not confirm. After ErrUnavailable, the release is retried in the background.
-func (l *Lease) Unlock(ctx context.Context) error {
-	defer runtime.KeepAlive(l)
-	return l.awaitRelease(ctx, l.engine.Release(ctx))
-}
+func (l *Lease) Unlock(ctx context.Context) error { return l.unlock(ctx) }
 
 // Close releases the lock at the end of a scope, as in "defer lease.Close()". Unlike [Lease.Unlock], it does nothing for
 // a lease that is already unlocked, and does not wait for the server's response if [ConfirmRelease] is off.
 //
 // Close fails with [ErrLost] if the lease was lost, and with [ErrUnavailable] if the server did not confirm in time.
 func (l *Lease) Close() error { return l.leaveScope(context.Background()) }
-
-// leaveScope is Close with a context that limits the wait for the server's response.
-func (l *Lease) leaveScope(ctx context.Context) error {
-	defer runtime.KeepAlive(l)
-	err := l.awaitRelease(ctx, l.engine.Leave(ctx))
-	if err != nil && errors.Is(err, ErrNotHeld) {
-		return nil
-	}
-	return err
-}
-
-// awaitRelease cancels the contexts of a lease whose release has started, and waits for the server's response.
-func (l *Lease) awaitRelease(ctx context.Context, awaitResponse func() error) error {
-	l.cancelContexts()
-	err := awaitResponse()
-	if err == nil {
-		return nil
-	}
-	if failure, isFailure := err.(*engine.Failure); isFailure && failure.ByContext {
-		if lost := l.Err(); errors.Is(lost, ErrLost) {
-			return withContextCause(ctx, lost)
-		}
-		return contextDoneError(ctx, fmt.Sprintf("lock %q: %s", l.name, failure.Message))
-	}
-	return withContextCause(ctx, publicError(err))
-}
-
-// cancelContexts cancels the lease's contexts, if any were created.
-func (l *Lease) cancelContexts() {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	if l.contexts != nil {
-		l.engine.Unwatch()
-		l.contexts.end(l.Err())
-	}
-}

@@ -19,55 +19,57 @@ import (
 //
 // The context keeps the lease from being garbage-collected. Once Done has been called, which deriving a context also
 // does, the lease is renewed until it is unlocked or lost, because a goroutine may hold nothing except that channel.
-func (l *Lease) Context() context.Context {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	if l.ctx == nil {
-		l.ctx, _ = l.derive(l.values)
+func (l *Lease) Context() context.Context { return l.context() }
+
+func (h *holding) context() context.Context {
+	h.mutex.Lock()
+	defer h.mutex.Unlock()
+	if h.ctx == nil {
+		h.ctx, _ = h.derive(h.values)
 	}
-	return leaseContext{l.ctx, l}
+	return leaseContext{h.ctx, h}
 }
 
 // contextWithin returns a context that ends with parent and with the lease.
-func (l *Lease) contextWithin(parent context.Context) (context.Context, context.CancelCauseFunc) {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	ctx, cancel := l.derive(parent)
-	return leaseContext{ctx, l}, cancel
+func (h *holding) contextWithin(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	h.mutex.Lock()
+	defer h.mutex.Unlock()
+	ctx, cancel := h.derive(parent)
+	return leaseContext{ctx, h}, cancel
 }
 
 // derive makes a context that the end of the lease cancels. The lease's mutex must be locked.
-func (l *Lease) derive(parent context.Context) (context.Context, context.CancelCauseFunc) {
-	defer runtime.KeepAlive(l)
-	if l.contexts == nil {
-		contexts := newLeaseContexts(l)
-		l.contexts = contexts
-		l.engine.Watch(func(loss error) { contexts.end(publicError(loss)) })
+func (h *holding) derive(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	defer runtime.KeepAlive(h)
+	if h.contexts == nil {
+		contexts := newLeaseContexts(h)
+		h.contexts = contexts
+		h.handle.Watch(func(loss error) { contexts.end(publicError(loss)) })
 	}
 	ctx, cancel := context.WithCancelCause(parent)
-	l.contexts.add(cancel)
+	h.contexts.add(cancel)
 	// The engine doesn't report a loss that came before the watch.
-	l.refreshExpiry()
+	h.refreshExpiry()
 	return ctx, cancel
 }
 
 // refreshExpiry reads the lease's remaining time from the engine, and cancels the lease's contexts if it has ended.
-func (l *Lease) refreshExpiry() {
+func (h *holding) refreshExpiry() {
 	queriedAt := time.Now()
-	remaining := l.Remaining()
+	remaining := h.remaining()
 	if remaining == 0 {
-		if err := l.Err(); err != nil {
-			l.contexts.end(err)
+		if err := h.check(); err != nil {
+			h.contexts.end(err)
 			return
 		}
 	}
-	l.contexts.setExpiry(queriedAt.Add(remaining))
+	h.contexts.setExpiry(queriedAt.Add(remaining))
 }
 
-// leaseContext is a context that ends with a lease, and keeps the lease from being collected.
+// leaseContext is a context that ends with a lease or a set, and keeps it from being collected.
 type leaseContext struct {
 	context.Context
-	lease *Lease
+	lease *holding
 }
 
 func (c leaseContext) Err() error {
@@ -84,13 +86,13 @@ func (c leaseContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// leaseContexts cancels the contexts of one lease when the lease expires. The engine's loss notification is not enough:
+// leaseContexts cancels the contexts of one lease or set when that expires. The engine's loss notification is not enough:
 // in a busy program, the goroutine that delivers it may not run for seconds.
 type leaseContexts struct {
 	// expiry is the earliest time at which the lease can expire. It is atomic, as a preempted goroutine might hold a mutex.
 	expiry atomic.Pointer[time.Time]
 	// pinned keeps the lease alive once a Done channel is in use: the lease's cleanup, a GC root, refers to this struct.
-	pinned atomic.Pointer[Lease]
+	pinned atomic.Pointer[holding]
 	// mutex guards the fields below. It is never held during a call of the engine or of a context.
 	mutex   sync.Mutex
 	timer   *engine.Alarm
@@ -99,7 +101,7 @@ type leaseContexts struct {
 	cause error
 }
 
-func newLeaseContexts(lease *Lease) *leaseContexts {
+func newLeaseContexts(lease *holding) *leaseContexts {
 	unpinned := weak.Make(lease)
 	return &leaseContexts{timer: engine.NewAlarm(func() {
 		if lease := unpinned.Value(); lease != nil {
@@ -128,7 +130,7 @@ func (c *leaseContexts) mayHaveExpired() bool {
 	return expiry == nil || engine.IsPast(*expiry)
 }
 
-func (c *leaseContexts) pin(lease *Lease) {
+func (c *leaseContexts) pin(lease *holding) {
 	if c.pinned.Load() != nil {
 		return
 	}

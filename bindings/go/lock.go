@@ -57,12 +57,17 @@ var tryOption = LockOption{set: func(lock *engine.Lock) { lock.IsTry = true }}
 func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption) (*Lease, bool, error) {
 	leases, err := c.acquire(ctx, 0, append(slices.Clip(options), tryOption), name)
 	if err != nil {
-		if lockErr := (*Error)(nil); errors.As(err, &lockErr) && lockErr.isBusy {
-			err = nil
-		}
-		return nil, false, err
+		return nil, false, unlessBusy(err)
 	}
 	return leases[0], true, nil
+}
+
+// unlessBusy returns nil for the error of a single attempt that found a lock taken, and otherwise err.
+func unlessBusy(err error) error {
+	if lockErr := (*Error)(nil); errors.As(err, &lockErr) && lockErr.isBusy {
+		return nil
+	}
+	return err
 }
 
 // WithLock acquires a lock as [Client.Lock] does, calls work, and releases the lock, even if work panics. It returns the
@@ -81,15 +86,6 @@ func (c *Client) WithLock(
 	held, cancel := lease.contextWithin(ctx)
 	defer cancel(nil)
 	return work(held, lease)
-}
-
-// leaveScopeAfter releases the lease after work that returned err. It returns err, joined with ErrLost after a loss.
-func (l *Lease) leaveScopeAfter(ctx context.Context, err error) error {
-	// Other errors of the release are dropped, as they would make the caller repeat work that has succeeded.
-	if released := l.leaveScope(ctx); errors.Is(released, ErrLost) {
-		return errors.Join(err, released)
-	}
-	return err
 }
 
 // applyLockOptions applies options to the engine's description of a lock.
@@ -166,17 +162,22 @@ func (c *Client) acquireUntraced(ctx context.Context, limit time.Duration, locks
 // releaseLate finishes an acquire whose caller has already returned, and releases any leases that it got.
 func (c *Client) releaseLate(overdue *engine.Overdue) {
 	defer runtime.KeepAlive(c)
-	late, _ := overdue.Finish()
+	late, err := overdue.Finish()
+	if err != nil {
+		return
+	}
+	set := c.engine.Join(late)
+	// The error is ignored, as the engine retries an unconfirmed release.
+	_ = set.Release(context.Background())()
+	set.Forget()
 	for _, lease := range late {
-		// The error is ignored, as the engine retries an unconfirmed release.
-		_ = lease.Release(context.Background())()
 		lease.Forget()
 	}
 }
 
-// anyOf lists the locks' names for an error message.
+// anyOf lists the first names of these locks for an error message.
 func anyOf(locks []engine.Lock) string {
-	const maxListed = 100
+	const maxListed = 3
 	if len(locks) > maxListed {
 		return fmt.Sprintf("%s or one of %d more", anyOf(locks[:maxListed]), len(locks)-maxListed)
 	}

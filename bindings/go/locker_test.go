@@ -129,7 +129,7 @@ func TestAnUnlockAmongManyReadersChecksFewLeasesAndFindsALostOne(t *testing.T) {
 	var checks atomic.Int64
 	for i := range 3 * checkedLeases {
 		readers.Lock()
-		readers.leases[i].engine = countingLease{readers.leases[i].engine, &checks}
+		readers.leases[i].handle = countingLease{readers.leases[i].engine, &checks}
 	}
 	readers.Unlock()
 	if checks.Load() > checkedLeases {

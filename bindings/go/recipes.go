@@ -9,21 +9,6 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// LockAll acquires 1 to 10,000 different locks, all of them or none, and returns their leases in the order of the
-// names. The options are for every lock. Callers can't deadlock, in whatever order they name the locks.
-//
-// Unlock or close each lease. [Lease.Unlock] waits for its response, so a loop takes a round trip for each. To send the
-// releases together, call [Lease.Close] with [ConfirmRelease] off, or unlock from up to a few dozen goroutines.
-//
-// LockAll fails as [Client.Lock] does. The error names the lock that was unavailable, and no lock is held afterwards.
-// If ctx ends the call before that lock is known, the message lists up to 100 names, and [Error.Lock] is empty.
-func (c *Client) LockAll(ctx context.Context, names []string, options ...LockOption) ([]*Lease, error) {
-	if len(names) == 0 {
-		return nil, invalidArgument("LockAll was given no names; give at least one")
-	}
-	return c.acquire(ctx, waitLimit(ctx, options), options, names...)
-}
-
 // Election elects one leader among its candidates: the holder of a lock. [Client.Election] creates it.
 type Election struct {
 	client  *Client

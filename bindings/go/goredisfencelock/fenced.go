@@ -24,6 +24,12 @@ func Fenced(rdb redis.UniversalClient, lease *fencelock.Lease) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: lease.Fenced()}
 }
 
+// FencedAll is [Fenced] for several locks: the commands run only while all of them hold. It takes the result of LockAll
+// as it is. [fencelock.Leases.Fenced] has the limits.
+func FencedAll(rdb redis.UniversalClient, leases fencelock.Leases) *FencedClient {
+	return &FencedClient{rdb: rdb, fenced: leases.Fenced()}
+}
+
 // FencedWithFence is [Fenced] for a process that was only told the lock's name, with its prefix, and the fencing token.
 func FencedWithFence(rdb redis.UniversalClient, name string, fence uint64) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: fencelock.FencedWithFence(name, fence)}

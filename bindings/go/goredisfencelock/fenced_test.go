@@ -77,6 +77,30 @@ func TestARefusalMakesTheHolderNoticeItsLoss(t *testing.T) {
 	testredis.Eventually(t, "the lease is lost", func() bool { return !lease.Held() })
 }
 
+func TestASetWritesOnlyWhileAllOfItsLocksHold(t *testing.T) {
+	ctx, rdb := t.Context(), open(t, &redis.Options{Addr: testredis.Start(t).Address})
+	client, _ := lockOn(t, rdb)
+	leases, err := client.LockAll(ctx, []string{"b", "c", "d"}, fencelock.TTL(time.Hour))
+	must(t, err)
+	data := FencedAll(rdb, leases)
+	if replies, err := data.Run(ctx, fencelock.Command{"INCR", "count"}); !reflect.DeepEqual(replies, []any{int64(1)}) {
+		t.Fatal(replies, err)
+	}
+	if _, err := data.Run(ctx, fencelock.Command{"LLEN", "count"}); !errors.Is(err, fencelock.ErrBackend) {
+		t.Fatal(err)
+	}
+	if _, err := data.WithMark("mark").Run(ctx, fencelock.Command{"INCR", "count"}); !errors.Is(err, fencelock.ErrUnsupported) {
+		t.Fatal(err)
+	}
+	must(t, rdb.Del(ctx, "shop:c").Err())
+	_, err = data.Run(ctx, fencelock.Command{"INCR", "count"})
+	if lost := (*fencelock.Error)(nil); !errors.As(err, &lost) || lost.Kind != fencelock.ErrLost || lost.Lock != "c" ||
+		rdb.Get(ctx, "count").Val() != "1" {
+		t.Fatalf("[broken promise] a late write gave %v", err)
+	}
+	testredis.Eventually(t, "the set is lost", func() bool { return !fencelock.Leases(leases).Held() })
+}
+
 func TestAMarkRefusesSmallerTokens(t *testing.T) {
 	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address})
 	_, err := FencedWithFence(rdb, "a", 8).WithMark("mark").Run(t.Context(), fencelock.Command{"GET", "k"})

@@ -30,6 +30,9 @@ func (r request) fenced() (string, error) {
 	if _, has := r.args["lease"]; has {
 		data = goredisfencelock.Fenced(rdb, r.lease())
 	}
+	if _, has := r.args["set"]; has {
+		data = goredisfencelock.FencedAll(rdb, r.set())
+	}
 	if mark, has := r.args["mark"]; has {
 		data = data.WithMark(mark)
 	}

@@ -26,8 +26,8 @@ type request struct {
 }
 
 var (
-	clients, leases sync.Map
-	cancels         sync.Map
+	clients, leases, sets sync.Map
+	cancels               sync.Map
 	// jobs has a channel for each running job. Sending true fails the job, and false finishes it.
 	jobs   sync.Map
 	output sync.Mutex
@@ -97,6 +97,12 @@ func (r request) respond() string {
 		}
 		if ours.Holder != nil {
 			details = fmt.Sprintf(" label=%s fence=%d", encode(ours.Holder.Label), ours.Holder.Fence)
+		}
+		if ours.Lock != "" {
+			details += " lock=" + encode(ours.Lock)
+		}
+		if r.op == "set_scope" {
+			details += fmt.Sprintf(" cause=%d", digit(errors.Is(err, errFailed)))
 		}
 		return fmt.Sprintf("err %s code=%d message=%s%s retryable=%d ambiguous=%d", kindOf(err),
 			ours.Code, encode(ours.Message), details, digit(ours.Retryable), digit(ours.Ambiguous))
@@ -208,43 +214,22 @@ func (r request) together() (string, error) {
 	return r.storeLease(both[0], "lease"), nil
 }
 
-func (r request) setSection() error {
-	count, err := strconv.Atoi(r.args["n"])
-	if err != nil {
-		return err
+var errFailed = errors.New("failed")
+
+// work is a job or the body of a scope, which runs until a request "finish" has this name.
+func work(name string, lease *fencelock.Lease) error {
+	end := make(chan bool)
+	jobs.Store(name, end)
+	writeLine(fmt.Sprintf("! working lease=%s fence=%d", name, lease.Fence()))
+	if <-end {
+		return errFailed
 	}
-	names := make([]string, count)
-	for i := range names {
-		names[i] = r.args["name"] + strconv.Itoa(i)
-	}
-	held, err := r.client().LockAll(r.ctx, names, r.options()...)
-	results := make(chan error, len(held))
-	// With the C library, each concurrent call may take a thread.
-	running := make(chan struct{}, 64)
-	for _, lease := range held {
-		running <- struct{}{}
-		go func() {
-			results <- lease.Unlock(r.ctx)
-			<-running
-		}()
-	}
-	for range held {
-		if failure := <-results; failure != nil {
-			err = failure
-		}
-	}
-	return err
+	return nil
 }
 
 func (r request) once() (string, error) {
 	job := func(_ context.Context, lease *fencelock.Lease) error {
-		end := make(chan bool)
-		jobs.Store(r.args["lease"], end)
-		writeLine(fmt.Sprintf("! working lease=%s fence=%d", r.args["lease"], lease.Fence()))
-		if <-end {
-			return errors.New("the job has failed")
-		}
-		return nil
+		return work(r.args["lease"], lease)
 	}
 	options := r.ttl()
 	if _, has := r.args["every"]; has {
@@ -310,6 +295,12 @@ func (r request) execute() (string, error) {
 		return r.onFile()
 	case "set_section":
 		return "", r.setSection()
+	case "set_scope":
+		return "", r.setScope()
+	case "check_set":
+		return "", r.set().Err()
+	case "release_set":
+		return "", r.set().Unlock(r.ctx)
 	case "together":
 		return r.together()
 	case "once":

@@ -56,6 +56,9 @@ type Client interface {
 	// Acquire acquires all of the locks or none. It waits for at most wait, and makes a single attempt if wait is 0.
 	// It returns at the deadline of ctx, with an [*Overdue] if the acquire has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
+	// Join returns the set of these leases of this client, at least one. Its errors are those of its first loss, and its
+	// Forget leaves the leases as they are.
+	Join(leases []Lease) Holding
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	List(ctx context.Context, pattern string, limit int32) ([]Inspection, error)
 	// WatchLeader returns a watch of a lock's first holder. It sends no request.
@@ -98,39 +101,44 @@ type Validity struct {
 	Remaining time.Duration
 }
 
+// Holding is an engine's handle for a lease, or for a set of leases.
+type Holding interface {
+	Fencer
+	IsHeld() bool
+	Remaining() time.Duration
+	// Check returns nil while the lease is held, and otherwise the reason why it is not.
+	Check() error
+	// Release starts the release, and the lease counts as not held from then on. The returned function waits for the
+	// server's response. Both return at most [GracePeriod] after ctx is done.
+	Release(ctx context.Context) (awaitResponse func() error)
+	// Leave is Release for the end of a scope: with ConfirmRelease off, there is no response to wait for.
+	Leave(ctx context.Context) (awaitResponse func() error)
+	// Watch registers a function that is called once if the lease is lost. The function must not block.
+	Watch(onLoss func(error))
+	// Unwatch removes the function that Watch registered.
+	Unwatch()
+	// Forget frees a lease that is no longer referenced. If it is still held, its lock is left to expire.
+	Forget()
+}
+
 // Lease is an engine's handle for one grant of a lock.
 type Lease interface {
-	Fencer
+	Holding
 	Fence() uint64
 	Slot() int
 	Replicas() int
 	Waited() time.Duration
 	// IsDone reports whether the job had already finished for the lock's Tick.
 	IsDone() bool
-	IsHeld() bool
-	Remaining() time.Duration
-	// Check returns nil while the lease is held, and otherwise the reason why it is not.
-	Check() error
 	Renew(ctx context.Context) error
 	MarkDone(ctx context.Context) error
-	// Release starts the release, and the lease counts as not held from then on. The returned function waits for the
-	// server's response. Both return at most [GracePeriod] after ctx is done.
-	Release(ctx context.Context) (awaitResponse func() error)
-	// Leave is Release for the end of a scope: with ConfirmRelease off, there is no response to wait for.
-	Leave(ctx context.Context) (awaitResponse func() error)
 	// Detach ends the lease, and leaves its lock taken for keep; 0 means the TTL. After an error, the lease is unchanged.
 	// The returned function waits for the text, at most until [GracePeriod] after ctx is done.
 	Detach(keep time.Duration) (awaitText func(ctx context.Context) (string, error), err error)
-	// Watch registers a function that is called once if the lease is lost. The function must not block.
-	Watch(onLoss func(error))
-	// Unwatch removes the function that Watch registered.
-	Unwatch()
 	// OwnerToken returns the secret that identifies a held lease on the server.
 	OwnerToken() string
 	// Abandon ends the lease without a release: the lock stays taken until it expires.
 	Abandon()
-	// Forget frees a lease that is no longer referenced. If it is still held, its lock is left to expire.
-	Forget()
 }
 
 // ClientOptions holds the options of a client. A nil field means the default.
@@ -228,5 +236,5 @@ const ReleaseContinuesMessage = "the context was done; the release goes on in th
 // DetachContinuesMessage is the error message of a detach whose context ended before the response came.
 const DetachContinuesMessage = "the context was done during Detach, so nobody can adopt the lease; wait for the lock to expire"
 
-// NothingToAwait is what [Lease.Release] and [Lease.Leave] return if there is no response to wait for.
+// NothingToAwait is what [Holding.Release] and [Holding.Leave] return if there is no response to wait for.
 func NothingToAwait() error { return nil }

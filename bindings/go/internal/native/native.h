@@ -78,6 +78,7 @@
 #pragma weak fencelock_lease_free
 #pragma weak fencelock_lease_is_done
 #pragma weak fencelock_lease_is_held
+#pragma weak fencelock_lease_join
 #pragma weak fencelock_lease_mark_done
 #pragma weak fencelock_lease_next
 #pragma weak fencelock_lease_owner_token
@@ -162,7 +163,7 @@ static inline int32_t fencelock_go_is_server_full(const fencelock_error *error) 
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_list)
+  if (!fencelock_abi_version || !fencelock_lease_join)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

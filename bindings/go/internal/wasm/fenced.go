@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
+	"github.com/fencelock/fencelock/bindings/go/internal/module"
 )
 
 // sha1Length is the length of the script's hash in hex.
@@ -30,6 +31,13 @@ func (f fencer) ScriptCall(mark *string, commands [][]string) (engine.ScriptCall
 	if err := checkUTF8(stringArgument{"the name", &f.name}); err != nil {
 		return engine.ScriptCall{}, err
 	}
+	return f.buildCall((*module.Module).Xfenced_call, mark, commands)
+}
+
+// buildCall describes a call to one of the module's exports that build it.
+func (f fencer) buildCall(
+	export func(m *module.Module, count, length int32) int32, mark *string, commands [][]string,
+) (engine.ScriptCall, error) {
 	result := callClientless(func(s *session) int32 {
 		d := s.newInput()
 		d.numbers = append(d.numbers, float64(f.fence))
@@ -41,7 +49,7 @@ func (f fencer) ScriptCall(mark *string, commands [][]string) (engine.ScriptCall
 				d.addText(&words[i])
 			}
 		}
-		return s.module.Xfenced_call(int32(len(d.numbers)), s.writeBuiltInput(d))
+		return export(s.module, int32(len(d.numbers)), s.writeBuiltInput(d))
 	})
 	if result.err != nil {
 		return engine.ScriptCall{}, result.err
@@ -76,6 +84,26 @@ func (l *lease) CheckStatus(status int64, failure string) error {
 		l.session.run(func(now float64) { l.session.module.Xconfirm(l.number, now) })
 	}
 	return fencer{l.name, l.fence}.CheckStatus(status, failure)
+}
+
+func (l *leaseSet) ScriptCall(mark *string, commands [][]string) (engine.ScriptCall, error) {
+	s := l.session
+	locks := query(s, record{err: s.lostError()}, func(now float64) record {
+		return s.readRecord(s.module.Xfenced_locks(l.number, now))
+	})
+	if locks.err != nil {
+		return engine.ScriptCall{}, locks.err
+	}
+	return fencer{name: string(locks.text)}.buildCall((*module.Module).Xfenced_set_call, mark, commands)
+}
+
+func (l *leaseSet) CheckStatus(status int64, failure string) error {
+	s := l.session
+	err := s.lostError()
+	s.run(func(now float64) {
+		err = s.readRecord(s.module.Xfenced_set_status(l.number, int32(status), s.writeInput([]byte(failure)), now)).err
+	})
+	return err
 }
 
 func (wasmEngine) OpenFile(string, uint64) (engine.File, error) {

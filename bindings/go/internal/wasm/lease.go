@@ -240,20 +240,27 @@ func (l *lease) Release(ctx context.Context) func() error {
 		s.module.Xrelease(l.number, int32(call), never, now)
 	})
 	return func() error {
-		call.wait(ctx)
-		result, ok := engine.Await(ctx, call.done)
-		if !ok {
-			s.forget(call.number)
-			return engine.CancelledByContext(engine.ReleaseContinuesMessage)
+		err := s.awaitRelease(ctx, call)
+		if err == nil {
+			l.isReleased.Store(true)
 		}
-		err := result.err
-		l.isReleased.Store(err == nil)
 		if failure, isFailure := err.(*engine.Failure); isFailure && failure.Lock == "" && failure.Code == engine.NotHeld {
 			// The module has dropped the released lease, so its error lacks the lock's name. Check adds the name.
 			return l.Check()
 		}
 		return err
 	}
+}
+
+// awaitRelease waits for the result of a release. If ctx ends first, the release continues.
+func (s *session) awaitRelease(ctx context.Context, call pendingCall) error {
+	call.wait(ctx)
+	result, ok := engine.Await(ctx, call.done)
+	if !ok {
+		s.forget(call.number)
+		return engine.CancelledByContext(engine.ReleaseContinuesMessage)
+	}
+	return result.err
 }
 
 func (l *lease) Leave(ctx context.Context) func() error {

@@ -25,6 +25,7 @@ const (
 	kindWake
 	kindCredentials
 	kindHolder
+	kindMemberLost
 )
 
 // detailReset marks a close record whose connection must discard its unsent bytes.
@@ -109,6 +110,12 @@ func (s *session) handleOutput() {
 			if onLoss := s.lossCallbacks[of]; onLoss != nil {
 				delete(s.lossCallbacks, of)
 				loss := s.readRecord(s.module.Xcheck(int32(of), s.now()))
+				s.losses = append(s.losses, func() { onLoss(loss.err) })
+			}
+		case kindMemberLost:
+			if onLoss := s.setCallbacks[of]; onLoss != nil {
+				delete(s.setCallbacks, of)
+				loss := s.readRecord(s.module.Xcheck_set(int32(of), s.now()))
 				s.losses = append(s.losses, func() { onLoss(loss.err) })
 			}
 		case kindLog:

@@ -38,7 +38,9 @@ type session struct {
 	lastCall uint32
 	// lossCallbacks holds the callback of each watched lease, by the lease's number.
 	lossCallbacks map[uint32]func(error)
-	connections   map[uint32]*connection
+	// setCallbacks holds the callback of each watched set, by the set's number.
+	setCallbacks map[uint32]func(error)
+	connections  map[uint32]*connection
 	// input is reused for each description that is passed to the module.
 	input        inputBuilder
 	timer        *engine.Alarm
@@ -98,6 +100,7 @@ func (i *instance) addSession(options *engine.ClientOptions) (s *session, isShar
 		login:         options.Login,
 		calls:         map[uint32]chan record{},
 		lossCallbacks: map[uint32]func(error){},
+		setCallbacks:  map[uint32]func(error){},
 		connections:   map[uint32]*connection{},
 		timerAt:       never,
 		logVerbosity:  -1,
@@ -314,9 +317,11 @@ func (s *session) end(bug any) {
 		delete(s.calls, number)
 		done <- record{err: s.endedError()}
 	}
-	for lease, onLoss := range s.lossCallbacks {
-		delete(s.lossCallbacks, lease)
-		go onLoss(s.lostError())
+	for _, callbacks := range []map[uint32]func(error){s.lossCallbacks, s.setCallbacks} {
+		for _, onLoss := range callbacks {
+			go onLoss(s.lostError())
+		}
+		clear(callbacks)
 	}
 }
 

@@ -1,0 +1,161 @@
+package fencelock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+	"weak"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
+)
+
+// holding is what a lease and a set of leases share: checks, contexts and the release. It is a field of its owner, so a
+// pointer to it keeps the owner from being garbage-collected.
+type holding struct {
+	*holdingState
+	// name is the lock's name; in a set, that of the first lock.
+	name string
+	// values supplies the values of [Lease.Context]. It is the acquire's context without its cancellation.
+	values context.Context
+}
+
+// holdingState is the part of a holding that its cleanup needs after the owner was garbage-collected.
+type holdingState struct {
+	handle engine.Holding
+	// client keeps a lease's client alive. Collecting the client would release a lock on which the program may still rely.
+	client *Client
+	// members are the leases of a set; nil for a lease.
+	members []*holdingState
+	// mutex guards the fields below.
+	mutex sync.Mutex
+	// ctx backs [Lease.Context], but has no reference to the owner. It is nil until the first call.
+	ctx context.Context
+	// contexts is set when the first context is derived, and never changes afterwards.
+	contexts *leaseContexts
+	// watchingSets are the sets of a lease that have contexts, which end with the release of their last lease.
+	watchingSets []weak.Pointer[holding]
+}
+
+// forgetWhenCollected frees the engine's handle once the owner is garbage-collected.
+func (h *holding) forgetWhenCollected() {
+	name := h.name
+	runtime.AddCleanup(h, func(state *holdingState) {
+		state.handle.Forget()
+		state.mutex.Lock()
+		defer state.mutex.Unlock()
+		if state.contexts != nil {
+			state.contexts.end(fmt.Errorf("fencelock: the lease of lock %q was discarded without Unlock", name))
+		}
+	}, h.holdingState)
+}
+
+// subject names the locks at the start of an error's message.
+func (h *holding) subject() string {
+	if len(h.members) > 1 {
+		return fmt.Sprintf("lock %q and %d more", h.name, len(h.members)-1)
+	}
+	return fmt.Sprintf("lock %q", h.name)
+}
+
+func (h *holding) isHeld() bool {
+	defer runtime.KeepAlive(h)
+	return h.handle.IsHeld()
+}
+
+func (h *holding) check() error {
+	defer runtime.KeepAlive(h)
+	return publicError(h.handle.Check())
+}
+
+func (h *holding) remaining() time.Duration {
+	defer runtime.KeepAlive(h)
+	return h.handle.Remaining()
+}
+
+func (h *holding) unlock(ctx context.Context) error {
+	defer runtime.KeepAlive(h)
+	return h.awaitRelease(ctx, h.handle.Release(ctx))
+}
+
+// leaveScope is Close with a context that limits the wait for the server's response.
+func (h *holding) leaveScope(ctx context.Context) error {
+	defer runtime.KeepAlive(h)
+	err := h.awaitRelease(ctx, h.handle.Leave(ctx))
+	if err != nil && errors.Is(err, ErrNotHeld) {
+		return nil
+	}
+	return err
+}
+
+// leaveScopeAfter releases after work that returned err. It returns err, joined with ErrLost after a loss.
+func (h *holding) leaveScopeAfter(ctx context.Context, err error) error {
+	// Other errors of the release are dropped, as they would make the caller repeat work that has succeeded.
+	if released := h.leaveScope(ctx); errors.Is(released, ErrLost) {
+		return errors.Join(err, released)
+	}
+	return err
+}
+
+// awaitRelease cancels the contexts after a release has started, and waits for the server's response.
+func (h *holding) awaitRelease(ctx context.Context, awaitResponse func() error) error {
+	h.cancelContexts()
+	err := awaitResponse()
+	if err == nil {
+		return nil
+	}
+	if failure, isFailure := err.(*engine.Failure); isFailure && failure.ByContext {
+		if lost := h.check(); errors.Is(lost, ErrLost) {
+			return withContextCause(ctx, lost)
+		}
+		return contextDoneError(ctx, h.subject()+": "+failure.Message)
+	}
+	return withContextCause(ctx, publicError(err))
+}
+
+// cancelContexts cancels the contexts of a lease or set that has ended, those of its members, and those of each set that
+// has ended with it.
+func (s *holdingState) cancelContexts() {
+	s.cancelOwnContexts()
+	s.notifySets(nil)
+	for _, member := range s.members {
+		member.cancelOwnContexts()
+		member.notifySets(s)
+	}
+}
+
+// notifySets cancels the contexts of each set that has ended with this lease, except those of releasedSet.
+func (s *holdingState) notifySets(releasedSet *holdingState) {
+	s.mutex.Lock()
+	sets := s.watchingSets
+	s.watchingSets = nil
+	s.mutex.Unlock()
+	for _, unpinned := range sets {
+		if set := unpinned.Value(); set != nil && set.holdingState != releasedSet && !set.isHeld() {
+			set.cancelOwnContexts()
+			runtime.KeepAlive(set)
+		}
+	}
+}
+
+func (s *holdingState) cancelOwnContexts() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.contexts != nil {
+		s.handle.Unwatch()
+		s.contexts.end(publicError(s.handle.Check()))
+	}
+}
+
+// addWatchingSet makes the end of this lease cancel the contexts of a set, if no other lease of the set is left.
+func (s *holdingState) addWatchingSet(set *holding) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if len(s.watchingSets) == cap(s.watchingSets) {
+		s.watchingSets = slices.DeleteFunc(s.watchingSets, func(set weak.Pointer[holding]) bool { return set.Value() == nil })
+	}
+	s.watchingSets = append(s.watchingSets, weak.Make(set))
+}

@@ -1,0 +1,27 @@
+//go:build cgo
+
+package native
+
+// #include "native.h"
+import "C"
+
+import "github.com/fencelock/fencelock/bindings/go/internal/engine"
+
+// leaseSet is a handle from fencelock_lease_join, which takes the calls of a lease.
+type leaseSet struct{ lease }
+
+func (c *client) Join(leases []engine.Lease) engine.Holding {
+	handles := make([]*C.fencelock_lease, len(leases))
+	for i, each := range leases {
+		handles[i] = each.(*lease).native
+	}
+	var joined *C.fencelock_lease
+	// The call fails only if no handle is left. The set's handle is then nil, so each of its calls fails.
+	C.fencelock_lease_join(&handles[0], C.size_t(len(handles)), &joined, nil)
+	return &leaseSet{lease{calls: c.calls, native: joined}}
+}
+
+func (s *leaseSet) Forget() {
+	s.Unwatch()
+	C.fencelock_lease_free(s.native)
+}
