@@ -28,7 +28,7 @@ PROGRAMS = sorted(
     - {WORKER}
 )
 # Libraries that an example needs besides fencelock.
-LIBRARIES = {"examples/fenced.c": ["-lhiredis"]}
+LIBRARIES = {"examples/fenced.c": ["-lhiredis"], "examples/checkout.cpp": ["-lhiredis"]}
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
 STANDARDS = {".c": ["-std=c11", "-D_GNU_SOURCE"], ".cpp": ["-std=c++17"]}
 COMPILERS = {"gcc": {".c": "gcc", ".cpp": "g++"}, "clang": {".c": "clang", ".cpp": "clang++"}}

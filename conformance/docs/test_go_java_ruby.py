@@ -14,6 +14,7 @@ from programs import GO, JAVA, Command, Program, build, free_port, run
 # Programs that take a lock, print its fencing token, and exit.
 PROGRAMS = [
     "bindings/go/examples/lock/main.go",
+    "bindings/go/goredisfencelock/example/main.go",
     "bindings/go/otelfencelock/example/main.go",
     "bindings/jvm/examples/java/FencedWrites.java",
     "bindings/jvm/examples/java/Following.java",
