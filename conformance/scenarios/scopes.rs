@@ -32,7 +32,30 @@ pub(crate) const ALL: &[Scenario] = &[
     .on(Backend::Redis),
     Scenario::pair("an_unconfirmed_release_frees_the_lock", an_unconfirmed_release_frees_the_lock)
         .quick(),
+    Scenario::solo("only_a_loss_fails_finished_work", only_a_loss_fails_finished_work)
+        .on(Backend::Redis)
+        .not_for(RETURNS_EACH_ERROR),
 ];
+
+/// In these languages, `leave` is a plain call that returns the release's result.
+const RETURNS_EACH_ERROR: &[&str] = &["c", "rust-async", "rust-blocking"];
+
+/// An error at the end of a scope would make the program repeat its work.
+fn only_a_loss_fails_finished_work(stage: &Stage) {
+    stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all"]);
+    let party = stage.party_at(0, &format!("redis://app:pw@127.0.0.1:{}/0", stage.server.port()));
+    let released = party.acquire("released").lease();
+    released.release().unwrap();
+    released.leave().unwrap();
+
+    let refused = party.acquire("refused").lease();
+    stage.redis::<()>(&["ACL", "SETUSER", "app", "-evalsha", "-eval"]);
+    refused.leave().unwrap();
+    assert!(stage.redis::<bool>(&["EXISTS", "refused"]), "the server should refuse the release");
+    let is_logged = || party.driver().transcript().contains("+eval").then_some(());
+    eventually("the missing permission is logged", is_logged);
+    stage.redis::<()>(&["ACL", "SETUSER", "app", "+@all"]);
+}
 
 /// Programs rely on learning of a loss, so a scope waits by default, and `release` always waits.
 fn a_confirmed_release_reports_a_loss(stage: &Stage) {

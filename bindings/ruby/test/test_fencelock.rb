@@ -206,6 +206,12 @@ class TestFencelock < Minitest::Test
     assert_empty(%w[a b c d].flat_map { |name| @client.inspect_lock(name).holders })
   end
 
+  def test_a_block_may_release_its_lease
+    [lock, @client.lock_all(lock, @client.lock("b"))].each do |scope|
+      assert_equal(:paid, scope.synchronize { |first, *| first.release || :paid })
+    end
+  end
+
   def test_break_does_not_hide_a_loss
     {"a" => lock, "b" => @client.lock_all(lock, @client.lock("b"))}.each do |name, scope|
       assert_raises(Fencelock::LockLostError) do

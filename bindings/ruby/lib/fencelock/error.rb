@@ -112,7 +112,22 @@ module Fencelock
     has_ended = true
     raise
   ensure
-    leases.each { |lease| lease.check if lease.lost_reason } unless has_ended || Thread.current.status == "aborting"
+    leases.each(&:raise_loss) unless has_ended || Thread.current.status == "aborting"
+  end
+
+  # Runs the release at the end of a scope, and raises only a loss. Any other error would make the caller repeat work
+  # that has succeeded.
+  # @api private
+  def self.ending_scope
+    yield
+  rescue LockLostError
+    raise
+  rescue NotHeldError
+    # The scope's block has released the lease itself.
+  rescue Error => e
+    # The engine warns of this, and combines the warnings of an outage.
+    text = "a scope's release failed: #{e.message}"
+    logger.add(Logger::DEBUG, LogMessage.new(text, text, {lock: e.lock}.compact))
   end
 
   # Makes a call through uniffi, and converts its errors.

@@ -174,9 +174,14 @@ module Fencelock
     # In a handler of Signal.trap, it does not wait for the server, and raises none of these.
     def release = finish(:fencelock_release_or_begin)
 
-    # Ends the lease's scope: as {#release}, without the wait if the lock has `confirm_release` off.
+    # Ends the lease's scope: releases the lease unless the block has, and raises only a loss. It does not wait if the
+    # lock has `confirm_release` off.
     # @api private
-    def leave = finish(:fencelock_leave_or_begin)
+    def leave = Fencelock.ending_scope { finish(:fencelock_leave_or_begin) }
+
+    # Raises the loss of a lease that was not released. It sends no request.
+    # @api private
+    def raise_loss = (check if @handle_box.first && lost_reason)
 
     # Starts {#leave} without blocking. Returns a lambda that waits for its end, and returns its error or nil.
     # @api private

@@ -84,12 +84,13 @@ module Fencelock
     # Thread#raise and Thread#kill end the wait, and leave the queue.
     #
     # Raises {AcquireTimeoutError}, {UnavailableError}, {DeniedError}, {ClosedError} or {InvalidArgumentError} without
-    # running the block. Raises {LockLostError} after the block if the lease was lost meanwhile.
+    # running the block. Raises {LockLostError} after the block if the lease was lost meanwhile. Any other failure of
+    # the release is only logged.
     def synchronize(timeout: nil)
       leases = []
       acquire_into(leases, timeout)
       result = Fencelock.checking_early_exit(leases) { yield leases.first }
-      release(leases.first)
+      leases.first.leave
       result
     ensure
       # This only releases if the block was left early. It raises nothing, so that a loss can't hide the block's error.
@@ -145,12 +146,6 @@ module Fencelock
       leases.pop
     ensure
       leases&.first&.release_nowait
-    end
-
-    def release(lease)
-      lease.leave
-    rescue UnavailableError
-      # Raising for an unconfirmed release would make the caller repeat work that has succeeded.
     end
 
     def acquire_untraced(leases, timeout)

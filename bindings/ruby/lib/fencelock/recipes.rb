@@ -44,9 +44,8 @@ module Fencelock
     # Sends the releases together, and raises only after the last response. No other error may hide a loss.
     def leave_all(leases)
       waits = in_release_order(leases).to_h { |lease| [lease, lease.begin_leave] }
-      # Raising for an unconfirmed release would make the caller repeat work that has succeeded.
-      failures = leases.filter_map { |lease| waits[lease].call }.grep_v(UnavailableError)
-      raise failures.grep(LockLostError).first || failures.first unless failures.empty?
+      failures = leases.filter_map { |lease| waits[lease].call }
+      Fencelock.ending_scope { raise failures.grep(LockLostError).first || failures.first } unless failures.empty?
     end
 
     # A waiting set queues at its first name. If that comes last, it finds the others free.

@@ -165,10 +165,10 @@ internal class ExpiringHold(granted: Lease) : ThreadHold() {
         val isConfirmed = try {
             token.release()
         } catch (failed: FencelockException) {
-            if (failed !is UnavailableException && failed !is ClosedException) throw failed
+            // An exception would make the caller repeat work that has succeeded.
             val line = "a release was not confirmed, so the lock may stay taken until it expires: ${failed.message}"
             // In an outage the engine warns, and combines its warnings.
-            val level = if (failed is ClosedException) System.Logger.Level.WARNING else System.Logger.Level.DEBUG
+            val level = if (failed is UnavailableException) System.Logger.Level.DEBUG else System.Logger.Level.WARNING
             writeLog(level, line, mapOf("lock" to name, "fence" to fence))
             wasHeld
         }

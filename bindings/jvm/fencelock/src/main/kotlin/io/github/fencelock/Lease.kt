@@ -109,8 +109,8 @@ public class Lease internal constructor(
     @JvmSynthetic
     public suspend fun release(): Unit = awaitRelease(beginRelease(false))
 
-    /** Releases the lock at the end of `withLock`. With `confirmRelease` off, it does not wait for the server. */
-    internal suspend fun leave(): Unit = awaitRelease(beginRelease(false, isScopeEnd = true))
+    /** As [close], for the end of `withLock`. */
+    internal suspend fun leave(): Unit = endScope { awaitRelease(beginRelease(false, isScopeEnd = true)) }
 
     /**
      * Releases the lock. The first waiter gets it at once.
@@ -135,17 +135,12 @@ public class Lease internal constructor(
 
     /**
      * Releases the lock, unless it was released before. If the lease was lost, a `try` with the lease ends with a
-     * [LockLostException], even if the work was done. A release that the server did not confirm is only logged, as an
+     * [LockLostException], even if the work was done. Any other failure of the release is only logged, as an
      * exception could make the caller repeat the work. With [Lock.confirmRelease] off, the call does not wait for the
      * server.
      */
     override fun close() {
-        if (state.handle == 0L) return
-        try {
-            awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true))
-        } catch (unconfirmed: UnavailableException) {
-            logUnconfirmed(unconfirmed)
-        }
+        if (state.handle != 0L) endScope { awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true)) }
     }
 
     /** Starts [close] without blocking. The future's value is the error of the release, or null. */
@@ -153,12 +148,6 @@ public class Lease internal constructor(
         val begun = runCatching { if (state.handle == 0L) null else beginRelease(false, isScopeEnd = true) }
         val callId = begun.getOrNull() ?: return CompletableFuture.completedFuture(begun.exceptionOrNull())
         return client.events.outcome(callId).thenApply { it.failure }
-    }
-
-    internal fun logUnconfirmed(failure: UnavailableException) {
-        val fields = mapOf("lock" to name, "fence" to fence)
-        // The engine warns of this, and combines the warnings of an outage.
-        writeLog(System.Logger.Level.DEBUG, "a scope's release failed: ${failure.message}", fields)
     }
 
     /**

@@ -272,8 +272,6 @@ public class Lock private constructor(
                 withContext(NonCancellable) { lease.leave() }
             } catch (lost: LockLostException) {
                 if (shouldReportLoss) throw lost
-            } catch (_: FencelockException) {
-                // Throwing for an unconfirmed release would make the caller repeat work that has succeeded.
             }
         }
     }

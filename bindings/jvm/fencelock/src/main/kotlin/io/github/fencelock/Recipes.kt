@@ -90,18 +90,12 @@ public class Locks internal constructor(private val locks: List<Lock>) {
 public class Leases internal constructor(private val leases: List<Lease>) :
     List<Lease> by leases,
     AutoCloseable {
-    /** Releases all leases that were not released before. Errors are thrown after the last release. */
+    /** Releases all leases that were not released before. A loss is thrown after the last release. */
     override fun close() {
         // A single release is faster on the thread's own connection.
         if (size == 1) return leases[0].close()
-        val failures = leases.zip(beginClose()).mapNotNull { (lease, release) ->
-            val failure = release.join()
-            if (failure is UnavailableException) lease.logUnconfirmed(failure)
-            failure.takeUnless { it is UnavailableException }
-        }
-        val first = failures.firstOrNull() ?: return
-        failures.drop(1).forEach(first::addSuppressed)
-        throw first
+        val failures = beginClose().mapNotNull { it.join() }
+        endScope { throw failures.find { it is LockLostException } ?: failures.firstOrNull() ?: return }
     }
 
     /** Starts every release, and returns the results of [Lease.beginClose] in the order of the leases. */

@@ -3,6 +3,7 @@ package io.github.fencelock;
 import static java.util.concurrent.TimeUnit.HOURS;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.MINUTES;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -10,6 +11,7 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -110,6 +112,20 @@ class SlowLinkTest {
     for (long wait : new long[] {20, 450}) {
       assertFalse(far.lock("a").ttl(LONG_TIME).reentrant(new Holds()).tryLock(wait, MILLISECONDS));
     }
+  }
+
+  @Test
+  void aRefusedReleaseDoesNotFailUnlock() throws Exception {
+    ThreadLock renewed = near.lock("renewed").ttl(LONG_TIME).reentrant();
+    ThreadLock expiring = near.lock("expiring").reentrant();
+    renewed.lock();
+    expiring.lock(1, HOURS);
+    try (Socket admin = new Socket(host, port)) {
+      admin.getOutputStream().write("ACL SETUSER default -evalsha -eval\r\n".getBytes(StandardCharsets.UTF_8));
+      assertEquals('+', admin.getInputStream().read());
+    }
+    renewed.unlock();
+    expiring.unlock();
   }
 
   @Test
