@@ -187,6 +187,15 @@ class TestFencelock < Minitest::Test
     end
   end
 
+  def test_a_test_can_raise_each_error
+    Fencelock::Error.subclasses.each do |kind|
+      assert_equal kind.name, assert_raises(kind) { raise kind }.message
+      assert_equal "simulated", assert_raises(kind) { raise kind, "simulated" }.message
+      refute_predicate kind.new, :ambiguous?
+    end
+    assert_equal 4, Fencelock::LockLostError.new.code
+  end
+
   def test_a_loss_is_reported_with_its_reason
     reported = Thread::Queue.new
     lease = lock(max_hold: 0.1).acquire

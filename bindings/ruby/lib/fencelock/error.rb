@@ -2,6 +2,8 @@
 
 module Fencelock
   # The base of every error of fencelock. The message says what happened, to which lock, and what to do.
+  #
+  # A test can raise each subclass as any other error, with or without a text: `raise Fencelock::LockLostError`.
   class Error < StandardError
     # The numeric code of this kind of error, which is the same in every language.
     attr_reader :code
@@ -17,13 +19,16 @@ module Fencelock
     end
 
     # @api private
-    def initialize(details)
-      super(details.reason)
-      @code = details.code
+    def initialize(details = nil)
+      is_from_library = details.respond_to?(:loss)
+      super(is_from_library ? details.reason : details)
+      @code = is_from_library ? details.code : KINDS.index { |kind| is_a?(kind) }&.succ || 0
+      @retryable = is_from_library && details.retryable
+      @ambiguous = is_from_library && details.ambiguous
+      return unless is_from_library
+
       @lock = details.lock
       @reason = LOSSES[details.loss]
-      @retryable = details.retryable
-      @ambiguous = details.ambiguous
     end
 
     # Whether the same call may succeed later.
@@ -40,9 +45,9 @@ module Fencelock
     attr_reader :holder
 
     # @api private
-    def initialize(details)
+    def initialize(details = nil)
       super
-      @holder = details.holder && Holder.of(details.holder)
+      @holder = Holder.of(details.holder) if details.respond_to?(:holder) && details.holder
     end
   end
 
@@ -56,9 +61,9 @@ module Fencelock
   # The server can't be reached, or can't serve at the moment.
   class UnavailableError < Error
     # @api private
-    def initialize(details)
+    def initialize(details = nil)
       super
-      @server_full = details.server_full
+      @server_full = details.respond_to?(:server_full) && details.server_full
     end
 
     # Whether Redis has refused the call because it is at its `maxmemory`.
