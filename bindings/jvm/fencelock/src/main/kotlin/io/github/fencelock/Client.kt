@@ -109,7 +109,7 @@ internal suspend fun openClient(url: String?, options: ClientOptions): Long {
     startLog
     val base = options.credentialsFunction?.let(CredentialsFunctions::newOptions)
     try {
-        return callUniffi { connectClient(url, options.settings.copy(baseOptions = base)) }
+        return awaitUniffi { connectClient(url, options.settings.copy(baseOptions = base)) }
     } finally {
         if (base != null) Native.fencelock_client_options_free(base)
     }
@@ -262,7 +262,7 @@ public open class Client internal constructor(internal val handle: Long, interna
      * as the result may be out of date when it arrives.
      */
     @JvmSynthetic
-    public suspend fun inspect(name: String): Inspection = callUniffi { inspectLock(handle, name) }.toInspection()
+    public suspend fun inspect(name: String): Inspection = awaitUniffi { inspectLock(handle, name) }.toInspection()
 
     /** Inspects as [inspect], and blocks the thread. */
     @JvmName("inspect")
@@ -280,7 +280,7 @@ public open class Client internal constructor(internal val handle: Long, interna
      */
     @JvmSynthetic
     public suspend fun list(pattern: String = "*", limit: Int = 1000): List<Inspection> =
-        callUniffi { listLocks(handle, pattern, limit.toLong()) }.map { it.toInspection() }
+        awaitUniffi { listLocks(handle, pattern, limit.toLong()) }.map { it.toInspection() }
 
     /** Lists as [list], and blocks the thread. */
     @JvmName("list")
@@ -295,7 +295,7 @@ public open class Client internal constructor(internal val handle: Long, interna
      * holder's late writes.
      */
     @JvmSynthetic
-    public suspend fun forceRelease(name: String): Boolean = callUniffi { forceReleaseLock(handle, name) }
+    public suspend fun forceRelease(name: String): Boolean = awaitUniffi { forceReleaseLock(handle, name) }
 
     /** Does the same as [forceRelease], and blocks the thread. */
     @JvmName("forceRelease")

@@ -5,7 +5,10 @@ import io.github.fencelock.generated.ErrorDetails
 import io.github.fencelock.generated.takeError
 import java.nio.charset.CharacterCodingException
 
-/** The base of every exception of fencelock. The message says what happened, to which lock, and what to do. */
+/**
+ * The base of every exception of fencelock. The message says what happened, to which lock, and what to do. A test can
+ * construct each subclass from a message.
+ */
 public sealed class FencelockException(
     message: String,
     /** The numeric code of this kind of error, which is the same in every language. */
@@ -25,7 +28,7 @@ public sealed class FencelockException(
 }
 
 /** The timeout expired while another client still held the lock. */
-public class AcquireTimeoutException internal constructor(message: String) : FencelockException(message, 1) {
+public class AcquireTimeoutException(message: String) : FencelockException(message, 1) {
     /**
      * The lock's holder at the timeout; the first holder if there were several. Null if the lock had just become free,
      * or the server did not name the holder within 200 ms. Java's serialization keeps only the message's label.
@@ -36,20 +39,20 @@ public class AcquireTimeoutException internal constructor(message: String) : Fen
 }
 
 /** The caller holds this lock already, and would wait for itself. */
-public class WouldDeadlockException internal constructor(message: String) : FencelockException(message, 2)
+public class WouldDeadlockException(message: String) : FencelockException(message, 2)
 
 /** There is nothing to release, as the lease was released before. */
-public class NotHeldException internal constructor(message: String) : FencelockException(message, 3)
+public class NotHeldException(message: String) : FencelockException(message, 3)
 
 /** The lease ended while it was in use. */
-public class LockLostException internal constructor(
+public class LockLostException @JvmOverloads constructor(
     message: String,
     /** Why the lease was lost. */
-    public val reason: LossReason,
+    public val reason: LossReason = LossReason.EXPIRED,
 ) : FencelockException(message, 4)
 
 /** The server can't be reached, or can't serve at the moment. */
-public class UnavailableException internal constructor(message: String) : FencelockException(message, 5) {
+public class UnavailableException(message: String) : FencelockException(message, 5) {
     /** Whether Redis has refused the call because it is at its `maxmemory`. */
     @get:JvmSynthetic
     @set:JvmSynthetic
@@ -69,29 +72,29 @@ public fun UnavailableException.withFullServerText(text: String): UnavailableExc
 }
 
 /** The server refused the password, the user or a command. */
-public class DeniedException internal constructor(message: String) : FencelockException(message, 6)
+public class DeniedException(message: String) : FencelockException(message, 6)
 
 /** The caller cancelled the wait. An interrupt throws an [InterruptedException] instead. */
-public class AcquireCancelledException internal constructor(message: String) : FencelockException(message, 7)
+public class AcquireCancelledException(message: String) : FencelockException(message, 7)
 
 /** The client was closed. */
-public class ClosedException internal constructor(message: String) : FencelockException(message, 8)
+public class ClosedException(message: String) : FencelockException(message, 8)
 
 /** An argument, an option or the URL is wrong, or conflicts with what the server has. */
-public class InvalidArgumentException internal constructor(message: String) : FencelockException(message, 9)
+public class InvalidArgumentException(message: String) : FencelockException(message, 9)
 
 /** This server, or this machine, lacks the requested feature. */
-public class UnsupportedException internal constructor(message: String) : FencelockException(message, 10)
+public class UnsupportedException(message: String) : FencelockException(message, 10)
 
 /** The server responded with an error. */
-public class BackendException internal constructor(message: String) : FencelockException(message, 11) {
+public class BackendException(message: String) : FencelockException(message, 11) {
     /** The replies of all commands, with the text of each failure; empty unless a command of [Fenced] has failed. */
     public var replies: List<Any?> = emptyList()
         internal set
 }
 
 /** A bug in fencelock. */
-public class InternalException internal constructor(message: String) : FencelockException(message, 12)
+public class InternalException(message: String) : FencelockException(message, 12)
 
 /** Why a lease was lost. */
 public enum class LossReason {
@@ -137,7 +140,7 @@ internal fun ErrorDetails.toException(): FencelockException {
 /** The constructors of the exceptions, in the order of their codes, which start at 1. */
 private val EXCEPTION_CONSTRUCTORS: List<(String) -> FencelockException> = listOf(
     ::AcquireTimeoutException, ::WouldDeadlockException, ::NotHeldException,
-    { LockLostException(it, LossReason.EXPIRED) },
+    { LockLostException(it) },
     ::UnavailableException, ::DeniedException, ::AcquireCancelledException, ::ClosedException,
     ::InvalidArgumentException, ::UnsupportedException, ::BackendException, ::InternalException,
 )
@@ -160,6 +163,9 @@ internal inline fun <T> callUniffi(call: () -> T): T = try {
 } catch (_: CharacterCodingException) {
     throw loneSurrogateError("a text")
 }
+
+/** As [callUniffi], for a call that suspends. */
+internal suspend inline fun <T> awaitUniffi(call: () -> T): T = tracingCallers { callUniffi(call) }
 
 /** Encodes a string for the C library. It rejects a lone surrogate, whose replacement would name another lock. */
 internal fun utf8(text: String, what: String): ByteArray = try {

@@ -2,8 +2,6 @@ package io.github.fencelock
 
 import io.github.fencelock.clients.ScriptCall
 import io.github.fencelock.clients.ScriptSender
-import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.withContext
 
 /** Room for the lock's keys in a packed call. A long name needs more, and then a second call of the C library. */
 private const val ROOM_FOR_LOCK_KEYS = 512
@@ -41,8 +39,7 @@ public class Fenced internal constructor(
 
     /** Runs the commands as [runBlocking]. A cancellation takes effect when the Redis client has returned. */
     @JvmSynthetic
-    public suspend fun run(vararg commands: List<*>): List<Any?> =
-        withContext(Dispatchers.IO) { runBlocking(*commands) }
+    public suspend fun run(vararg commands: List<*>): List<Any?> = onIoThread { runBlocking(*commands) }
 
     /**
      * Runs all commands and returns their replies, or runs none. A command is a list of words: strings, `byte[]` and

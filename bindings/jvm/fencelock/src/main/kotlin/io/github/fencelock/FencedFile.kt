@@ -1,7 +1,5 @@
 package io.github.fencelock
 
-import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.withContext
 import java.lang.ref.Reference
 import java.nio.file.FileSystems
 import java.nio.file.Path
@@ -37,7 +35,7 @@ public class FencedFile private constructor(private val handle: Long) {
 
     /** Returns the file's content; null if the file does not exist. */
     @JvmSynthetic
-    public suspend fun read(): ByteArray? = withContext(Dispatchers.IO) { readBlocking().orElse(null) }
+    public suspend fun read(): ByteArray? = onIoThread { readBlocking().orElse(null) }
 
     /** Returns the file's content; empty if the file does not exist. */
     @JvmName("read")
@@ -49,7 +47,7 @@ public class FencedFile private constructor(private val handle: Long) {
 
     /** Replaces the file as [replaceBlocking]. */
     @JvmSynthetic
-    public suspend fun replace(content: ByteArray): Unit = withContext(Dispatchers.IO) { replaceBlocking(content) }
+    public suspend fun replace(content: ByteArray): Unit = onIoThread { replaceBlocking(content) }
 
     /** Replaces the file with a text, in UTF-8. */
     @JvmSynthetic
@@ -78,13 +76,11 @@ public class FencedFile private constructor(private val handle: Long) {
     public companion object {
         /** Opens the file under a lease as the constructor does, without blocking the coroutine's thread. */
         @JvmSynthetic
-        public suspend fun open(path: Path, lease: Lease): FencedFile =
-            withContext(Dispatchers.IO) { FencedFile(path, lease) }
+        public suspend fun open(path: Path, lease: Lease): FencedFile = onIoThread { FencedFile(path, lease) }
 
         /** Opens the file under a fencing token as the constructor does, without blocking the coroutine's thread. */
         @JvmSynthetic
-        public suspend fun open(path: Path, fence: Long): FencedFile =
-            withContext(Dispatchers.IO) { FencedFile(path, fence) }
+        public suspend fun open(path: Path, fence: Long): FencedFile = onIoThread { FencedFile(path, fence) }
     }
 }
 

@@ -27,7 +27,7 @@ public class LeaderWatch internal constructor(private val client: Client, privat
     internal suspend fun changed(): Holder? = record(awaitLeader())
 
     private suspend fun awaitLeader(): Holder? =
-        callUniffi { awaitChange(client.handle, name, known) }.holders.firstOrNull()?.let(::Holder)
+        awaitUniffi { awaitChange(client.handle, name, known) }.holders.firstOrNull()?.let(::Holder)
 
     private fun record(leader: Holder?): Holder? = leader.also { known = it?.id.orEmpty() }
 }

@@ -107,7 +107,7 @@ public class Lease internal constructor(
 
     /** Releases the lock, and suspends until the server responds. The errors are those of [releaseBlocking]. */
     @JvmSynthetic
-    public suspend fun release(): Unit = awaitRelease(beginRelease(false))
+    public suspend fun release(): Unit = tracingCallers { awaitRelease(beginRelease(false)) }
 
     /** As [close], for the end of `withLock`. */
     internal suspend fun leave(): Unit = endScope { awaitRelease(beginRelease(false, isScopeEnd = true)) }
@@ -175,7 +175,7 @@ public class Lease internal constructor(
     @JvmSynthetic
     public suspend fun detach(keep: KotlinDuration? = null): String =
         // A cancellation must reach only a copy, as the future itself frees the native text.
-        beginDetach(keep?.toJavaDuration()).copy().await().getOrThrow()
+        tracingCallers { beginDetach(keep?.toJavaDuration()).copy().await().getOrThrow() }
 
     /**
      * Ends the lease in this process, and returns a text by which another process takes it over: `Client.adopt`. The
@@ -190,7 +190,8 @@ public class Lease internal constructor(
      */
     @JvmOverloads
     @JvmName("detach")
-    public fun detachBlocking(keep: Duration? = null): String = beginDetach(keep).join().getOrThrow()
+    public fun detachBlocking(keep: Duration? = null): String =
+        beginDetach(keep).join().getOrElse { throw it.withCallerFrames() }
 
     private fun beginDetach(keep: Duration?): CompletableFuture<Result<String>> {
         val (callId, text) = client.events.nextCallId() to LongArray(1)
@@ -275,11 +276,11 @@ public class Lease internal constructor(
     }
 
     private suspend fun awaitRelease(callId: Long?) {
-        if (callId != null) client.events.outcome(callId).await().failure?.let { throw it }
+        if (callId != null) client.events.outcome(callId).await().failure?.let { throw it.withCallerFrames() }
     }
 
     private fun awaitReleaseBlocking(callId: Long?) {
-        if (callId != null) client.events.outcome(callId).join().failure?.let { throw it }
+        if (callId != null) client.events.outcome(callId).join().failure?.let { throw it.withCallerFrames() }
     }
 
     /**

@@ -224,9 +224,9 @@ public class Lock private constructor(
      */
     @JvmSynthetic
     public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Lease =
-        awaitSuspending(if (timeout.isInfinite()) FOREVER else millis(timeout.toJavaDuration()))
+        tracingCallers { awaitSuspending(if (timeout.isInfinite()) FOREVER else millis(timeout.toJavaDuration())) }
 
-    internal suspend fun acquire(timeout: Duration): Lease = awaitSuspending(millis(timeout))
+    internal suspend fun acquire(timeout: Duration): Lease = tracingCallers { awaitSuspending(millis(timeout)) }
 
     private suspend fun awaitSuspending(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, false)) { outcome ->
         suspendCancellableCoroutine<Unit> { caller -> outcome.whenComplete { _, _ -> caller.resume(Unit) } }
@@ -234,10 +234,12 @@ public class Lock private constructor(
 
     /** Acquires the lock if it is free at this moment. Returns null if another client holds it or waits for it. */
     @JvmSynthetic
-    public suspend fun tryAcquire(): Lease? = try {
-        awaitSuspending(TRY)
-    } catch (_: AcquireTimeoutException) {
-        null
+    public suspend fun tryAcquire(): Lease? = tracingCallers {
+        try {
+            awaitSuspending(TRY)
+        } catch (_: AcquireTimeoutException) {
+            null
+        }
     }
 
     /**
@@ -386,7 +388,7 @@ public class Lock private constructor(
         val outcome = pending.outcome.join()
         if (outcome.failure != null) {
             pending.span?.failed(outcome.failure)
-            throw outcome.failure
+            throw outcome.failure.withCallerFrames()
         }
         return Lease(client, name, outcome.lease, outcome.fence).also { pending.span?.acquired(it) }
     }

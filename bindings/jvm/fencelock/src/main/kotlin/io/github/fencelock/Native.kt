@@ -260,7 +260,7 @@ internal fun <T> callBlocking(call: () -> T): T {
     return try {
         CompletableFuture.supplyAsync(call, callbackPool).join()
     } catch (failed: CompletionException) {
-        throw failed.cause ?: failed
+        throw failed.cause?.withCallerFrames() ?: failed
     }
 }
 
@@ -269,7 +269,7 @@ internal fun <T> callBlocking(call: () -> T): T {
 internal fun <T> uninterruptibly(call: suspend () -> T): T = try {
     GlobalScope.future(callbackPool.asCoroutineDispatcher()) { call() }.join()
 } catch (failed: CompletionException) {
-    throw failed.cause ?: failed
+    throw failed.cause?.withCallerFrames() ?: failed
 }
 
 internal fun interface LogCallback : Callback {

@@ -94,7 +94,7 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     override fun close() {
         // A single release is faster on the thread's own connection.
         if (size == 1) return leases[0].close()
-        val failures = beginClose().mapNotNull { it.join() }
+        val failures = beginClose().mapNotNull { it.join()?.withCallerFrames() }
         endScope { throw failures.find { it is LockLostException } ?: failures.firstOrNull() ?: return }
     }
 

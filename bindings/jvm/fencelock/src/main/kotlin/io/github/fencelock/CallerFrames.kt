@@ -1,0 +1,27 @@
+package io.github.fencelock
+
+import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.withContext
+import kotlin.coroutines.intrinsics.suspendCoroutineUninterceptedOrReturn
+import kotlin.coroutines.jvm.internal.CoroutineStackFrame
+
+/** Gives an exception that another thread has made the stack trace of this thread, which shows the program's call. */
+internal fun <E : Throwable> E.withCallerFrames(): E = apply { if (this is FencelockException) fillInStackTrace() }
+
+/** Runs a suspending call, and adds the coroutine's callers to the stack trace of its exception. */
+internal suspend inline fun <T> tracingCallers(call: () -> T): T = try {
+    call()
+} catch (failed: FencelockException) {
+    failed.addCoroutineFrames()
+    throw failed
+}
+
+/** A resumed coroutine has only its innermost function on the thread's stack. Its continuations know the others. */
+internal suspend fun FencelockException.addCoroutineFrames() {
+    val caller = suspendCoroutineUninterceptedOrReturn<CoroutineStackFrame?> { it as? CoroutineStackFrame }
+    val frames = generateSequence(caller) { it.callerFrame }.mapNotNull { it.getStackTraceElement() }
+    stackTrace = (frames + stackTrace).toList().toTypedArray()
+}
+
+/** Runs a blocking call for a coroutine, on a thread that may block. */
+internal suspend fun <T> onIoThread(call: () -> T): T = tracingCallers { withContext(Dispatchers.IO) { call() } }
