@@ -8,6 +8,7 @@ require "fencelock"
 require "uri"
 
 Cancelled = Class.new(StandardError)
+BodyFailed = Class.new(StandardError)
 
 # This is Linux's CLOCK_BOOTTIME. A Ruby that was built for an old system has no name for it.
 BOOTTIME = 7
@@ -61,6 +62,7 @@ end
 class Request
   CLIENTS = {}
   LEASES = {}
+  SETS = {}
   WATCHES = {}
   FILES = {}
   THREADS = {}
@@ -85,20 +87,24 @@ class Request
 
   def holder_fields(error) = error.respond_to?(:holder) ? error.holder.to_h.slice(:label, :fence) : {}
 
+  def fields_for_set(error) = @args[:set] ? {lock: error.lock, cause: digit(error.cause.is_a?(BodyFailed))}.compact : {}
+
   def outcome
     "ok #{Thread.handle_interrupt(Cancelled => :immediate) { public_send(@op) }}".strip
   rescue Fencelock::Error => e
     loss = e.reason ? {loss: e.reason} : {}
     about = {code: e.code, message: e.message, **loss, retryable: digit(e.retryable?), ambiguous: digit(e.ambiguous?)}
-    "err #{kind(e)} #{fields(about.merge(holder_fields(e)))}"
+    "err #{kind(e)} #{fields(about.merge(holder_fields(e), fields_for_set(e)))}"
   rescue Cancelled
     "err cancelled"
+  rescue BodyFailed
+    "err usage message=failed"
   rescue StandardError => e
     "err usage #{fields(message: e.inspect)}"
   end
 
   def hello
-    "name=ruby can=apart,cancel,discard,fork,release_twice"
+    "name=ruby can=apart,cancel,discard,each_loss,fork,release_twice"
   end
 
   def connect
@@ -128,6 +134,23 @@ class Request
     locks = Array.new(Integer(@args[:n])) { |at| client.lock("#{@args[:name]}#{at}", ttl: seconds(:ttl)) }
     client.lock_all(locks).synchronize { nil }
   end
+
+  def set_scope
+    number = @args[:set]
+    locks = @args[:names].split(",").map { |name| client.lock(name, ttl: seconds(:ttl)) }
+    client.lock_all(locks).with_locks do |leases|
+      SETS[number] = leases
+      leases.each_with_index { |lease, at| LEASES["#{number}.#{at}"] = lease }
+      leases.on_lost { |reason, lock| say "! set_lost #{fields(set: number, lock:, reason:)}" }
+      JOBS[number] = Thread::Queue.new
+      say "! working lease=#{number} fence=#{leases.first.fence}"
+      raise BodyFailed if JOBS[number].pop
+    end
+  end
+
+  def check_set = set.check && nil
+
+  def release_set = set.release && nil
 
   def once
     number = @args[:lease]
@@ -167,8 +190,8 @@ class Request
     require "rubygems"
     require "redis"
     redis = Redis.new(url: @args[:url])
-    data = if @args.key?(:lease)
-             Fencelock.fenced(redis, lease, mark: @args[:mark])
+    data = if @args.key?(:lease) || @args.key?(:set)
+             Fencelock.fenced(redis, @args.key?(:set) ? set : lease, mark: @args[:mark])
            else
              Fencelock.fenced(redis, name: @args[:name], fence: @args[:fence].to_i, mark: @args[:mark])
            end
@@ -278,6 +301,8 @@ class Request
   def client = CLIENTS.fetch(@args[:client])
 
   def lease = LEASES.fetch(@args[:lease])
+
+  def set = SETS.fetch(@args[:set])
 
   def file = FILES.fetch(@args[:file])
 

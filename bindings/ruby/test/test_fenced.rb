@@ -63,6 +63,18 @@ class TestFenced < Minitest::Test
 
   def test_redis_rb_does_not_resend = assert_sends_once(Redis.new(**sender_options), Redis::BaseConnectionError)
 
+  def test_a_set_or_an_array_of_leases
+    leases = @client.lock_all(%w[a b].map { @client.lock(key(_1), ttl: 600) }).acquire
+    writers = [leases, leases.to_a].map { Fencelock.fenced(redis, _1) }
+    assert_equal [[1], [2]], (writers.map { _1.run(["INCR", key]) })
+    redis.del(key("b"))
+    writers.each do |data|
+      assert_equal key("b"), assert_raises(Fencelock::LockLostError) { data.run(["DEL", key]) }.lock
+    end
+    assert_equal "2", redis.get(key)
+    assert_invalid(/one holder/) { Fencelock.fenced(redis, []) }
+  end
+
   def test_errors_of_the_client_pass_through
     data = Fencelock.fenced(Redis.new(url: Servers::NOWHERE), @lease)
     assert_raises(Redis::CannotConnectError) { data.run(["GET", key]) }

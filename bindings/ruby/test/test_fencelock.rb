@@ -41,7 +41,7 @@ class TestFencelock < Minitest::Test
   end
 
   def test_the_examples_of_the_api_documentation_work
-    %w[client lock lease].each do |name|
+    %w[client lock lease leases].each do |name|
       comment = File.read("#{__dir__}/../lib/fencelock/#{name}.rb")[/# @example\n((?: *#.*\n)+)/, 1]
       scope = binding.tap { _1.local_variable_set(:client, @client) }
       assert_output(/\Awriting with fencing token \d+\n\z/) { scope.eval(comment.gsub(/^ *#/, ""), "#{name}.rb") }
@@ -101,6 +101,20 @@ class TestFencelock < Minitest::Test
       disable_polling(client.events)
       leases.each(&:release)
       assert_empty client.inspect_lock("a39").holders
+      client.close
+    end
+  end
+
+  def test_an_interrupted_release_on_postgresql_leaves_no_call_behind
+    IO.popen([ENV.fetch("FENCELOCK_TESTSERVER"), "postgres"], "r+") do |server|
+      client = Fencelock.connect(server.gets.chomp)
+      held = [client.lock("a").acquire, client.lock_all("b", "c").acquire]
+      calls = []
+      client.events.define_singleton_method(:await) { |call| (calls << call) && raise(Timeout::Error) }
+      held.each { |leases| assert_raises(Timeout::Error) { leases.release } }
+      calls.each(&:wait)
+      sleep 0.001 until client.events.instance_variable_get(:@calls).empty?
+      assert_empty client.list
       client.close
     end
   end

@@ -117,6 +117,9 @@ class TestMeasurements < Minitest::Test
     end
     assert_raises(Fencelock::LockLostError) { lock.synchronize { @client.force_release("a") } }
     assert_equal "a", with_timeout { received.pop }[:lock]
+    both = @client.lock_all(lock, lock("b"))
+    assert_raises(Fencelock::LockLostError) { both.synchronize { @client.force_release("b") } }
+    assert_equal "b", with_timeout { received.pop }[:lock]
     assert_empty received
   end
 

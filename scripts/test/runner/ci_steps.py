@@ -215,7 +215,7 @@ _LANGUAGES = [
     script("jvm-api", "scripts/lint/api.sh jvm", "setup-pytest build-jvm"),
     ruby("fencelock", name="ruby"),
     *(ruby(file) for file in ("sidekiq", "railtie", "active_job", "advisory_locks")),
-    *(ruby(file) for file in ("measurements", "handover", "job_lock")),
+    *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases")),
     *(ruby(file, "newer-gems") for file in (*RUBY_NEWER, "advisory_rollout")),
     ruby("job_transactions", "newer-rails newer-gems"),
     # The gem has other code for redis-rb 4, which Debian has.

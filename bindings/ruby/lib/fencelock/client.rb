@@ -23,6 +23,7 @@ module Fencelock
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be
   # reached, and {DeniedError} if the server refuses the password.
   def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, **options)
+    refuse_block("connect", "use the client that it returns") if block_given?
     url, options = RedisClients.resolve(url, options)
     start_log unless @log_pid == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
@@ -119,7 +120,10 @@ module Fencelock
     #   round trip instead of two. A loss that only the response shows is then logged, not raised. Default true.
     # - `outlast_outage`: whether a wait without a timeout goes on through an outage of any length. Default false: it
     #   raises {UnavailableError} after 30 s without the server.
-    def lock(name, **options) = Lock.new(self, name, Options.shared(options))
+    def lock(name, **options)
+      Fencelock.refuse_block("lock", "use lock(name).synchronize { … }") if block_given?
+      Lock.new(self, name, Options.shared(options))
+    end
 
     # Takes over the lease that {Lease#detach} has turned into this text. The new lease has a greater fencing token, so
     # a text works only once. No waiter gets the lock in between. The options are those of {#lock}.
@@ -136,15 +140,22 @@ module Fencelock
       block ? lock.synchronize(&block) : lock.acquire
     end
 
-    # Combines 1 to 100 different locks into {Locks}, which are acquired together: all of them, or none. They may belong
-    # to other clients. Callers can't deadlock, in whatever order they name the locks.
+    # Combines 1 to 10,000 different locks into {Locks}, which are acquired together: all of them, or none. Give locks,
+    # which may belong to other clients, or names, which get the default options, or arrays of these. Remove duplicates
+    # by `uniq`. Callers can't deadlock, in whatever order they name the locks.
     #
-    #   client.lock_all(from, to).synchronize { |x, y| move(x.fence, y.fence) }
-    def lock_all(*locks) = Locks.new(locks.flatten)
+    #   client.lock_all("from", "to").synchronize { |x, y| move(x.fence, y.fence) }
+    def lock_all(*locks)
+      Fencelock.refuse_block("lock_all", "use lock_all(…).with_locks { |leases| … }") if block_given?
+      Locks.new(locks.flatten.map { |item| to_lock(item) })
+    end
 
     # Returns an {Election}, in which the holder of the lock with this name is the leader. `label` is a text about this
     # candidate that {Election#leader} shows. The other options are those of {#lock}.
-    def election(name, label: "", **options) = Election.new(self, lock(name, label:, **options))
+    def election(name, label: "", **options)
+      Fencelock.refuse_block("election", "use election(name).campaign { … }") if block_given?
+      Election.new(self, lock(name, label:, **options))
+    end
 
     # Runs the block, a job, on only one host for each tick. A tick is a string that is the same on all hosts, such as
     # the scheduled time of the run. Returns whether the job ran here.
@@ -250,6 +261,14 @@ module Fencelock
     def inspect = "#<Fencelock::Client>"
 
     private
+
+    def to_lock(item)
+      case item
+      when Lock then item
+      when String, Symbol, Integer then lock(item)
+      else raise Fencelock.invalid("lock_all was given a #{item.class}; give locks or names, or arrays of them")
+      end
+    end
 
     def inspection(seen)
       holders = seen.holders.map { |holder| Holder.of(holder) }

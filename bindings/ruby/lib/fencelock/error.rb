@@ -182,6 +182,10 @@ module Fencelock
     raise invalid("the fence is #{number}; pass the fencing token of a lease")
   end
 
+  # Refuses a block that a call would skip in silence.
+  # @api private
+  def self.refuse_block(call, advice) = raise(ArgumentError, "#{call} takes no block; #{advice}")
+
   # @api private
   def self.invalid(reason) = error(InvalidArgumentError, reason)
 

@@ -10,6 +10,8 @@ module Fencelock
     attr_reader :fence
     # The error; nil after a success.
     attr_reader :failure
+    # Whether the caller has this object, so that {Events} forgets it when it is complete.
+    attr_accessor :claimed
 
     def initialize
       @done = Thread::Queue.new
@@ -67,26 +69,40 @@ module Fencelock
       @mutex.synchronize { @calls[number] ||= Call.new }
     end
 
+    # As {#call}, and forgets the call once it is complete. So nothing is left if a Timeout ends the caller's wait.
+    def claim(number)
+      call(number).tap do |call|
+        call.claimed = true
+        forget(number) if call.completed?
+      end
+    end
+
     # Registers the object whose `lost` method receives the loss event with this number.
     def on_lost(number, lease)
       @mutex.synchronize { @losses[number] = lease }
     end
 
-    # Waits until a call is complete, and returns and forgets it. It reads events itself, because at exit the event
-    # thread may end before a thread that releases a lock.
-    def await_call(number)
-      call = call(number)
+    # Registers a {LossWatch}, which receives each loss event with this number until {#forget}.
+    def on_each_lost(number, watch)
+      @mutex.synchronize { @set_watches[number] = watch }
+    end
+
+    # Waits until the call with this number is complete, and returns and forgets it.
+    def await_call(number) = await(claim(number))
+
+    # Waits until a claimed call is complete, and returns it. It reads events itself, because at exit the event thread
+    # may end before a thread that releases a lock.
+    def await(call)
       while dispatch_events && !call.completed?
         # If the event thread reads the event first, the descriptor won't become readable, so wait for the call then.
         @thread&.alive? && @thread != Thread.current ? call.wait_for(0.05) : @readable.wait_readable(0.05)
       end
-      forget(number)
       call
     end
 
     # Ignores later events of a call or a lease.
     def forget(number)
-      @mutex.synchronize { @calls.delete(number) || @losses.delete(number) }
+      @mutex.synchronize { @calls.delete(number) || @losses.delete(number) || @set_watches.delete(number) }
     end
 
     # Dispatches the events that have arrived. Returns false if the client was closed and has no more events.
@@ -113,6 +129,7 @@ module Fencelock
       Measurements.ensure_collector
       @calls = {}
       @losses = {}
+      @set_watches = {}
       # The thread waits in Ruby for this descriptor, as Ruby can't kill a thread that blocks in a C function.
       @readable = IO.for_fd(Native.query(:fencelock_client_fd, @client, :int32), autoclose: false)
       # The thread may be killed only while it waits, as each event that it has read must be dispatched.
@@ -128,10 +145,14 @@ module Fencelock
 
     def dispatch(event)
       failure = event[:status].zero? ? nil : Error.of(FencelockCalls.take_error(event[:error]))
+      number = event[:call]
       if event[:kind] == LOST
-        forget(event[:call])&.lost(failure.reason)
+        watch = @mutex.synchronize { @set_watches[number] }
+        watch ? watch.lost(failure.reason, failure.lock) : forget(number)&.lost(failure.reason)
       else
-        call(event[:call]).complete(event[:lease], event[:fence], failure)
+        call = call(number)
+        call.complete(event[:lease], event[:fence], failure)
+        forget(number) if call.claimed
       end
     end
   end

@@ -9,13 +9,19 @@ module Fencelock
   # `redis` is the program's own client of redis-rb or redis-client, also for a cluster, or a `ConnectionPool` of them.
   # Give a `lease`, or else the lock's `name`, including the client's prefix, and the `fence`.
   #
+  # With {Leases} or an array of leases, the commands run only while all of them hold. {Fenced#run} raises
+  # {UnsupportedError} for more than 500 locks, for locks in several slots or on several servers, and with a `mark`.
+  #
   # By default, the data must be on the lock's server, in a cluster in its slot, and the commands run while the lease
   # holds. `mark` names a key beside the data, which may then be in any Redis, with the lock on any backend. The
   # commands then run unless a greater fencing token has used that key.
   #
   # Raises {InvalidArgumentError} for a pipeline, a transaction, and a client that adds a prefix to keys or uses
   # replicas.
-  def self.fenced(redis, lease = nil, name: nil, fence: nil, mark: nil) = Fenced.new(redis, lease, name, fence, mark)
+  def self.fenced(redis, lease = nil, name: nil, fence: nil, mark: nil)
+    refuse_block("fenced", "call run on the object that it returns") if block_given?
+    Fenced.new(redis, lease, name, fence, mark)
+  end
 
   # Redis commands that only the holder of a lock can run. {Fencelock.fenced} creates it. Threads can share it if they
   # can share its Redis client.
@@ -33,8 +39,9 @@ module Fencelock
 
     # @api private
     def initialize(redis, lease, name, fence, mark)
+      lease = to_lease_set(lease) if lease.is_a?(Array)
       case [lease, name, fence]
-      in [Lease, nil, nil] then @fence = 0
+      in [Lease | LeaseSet, nil, nil] then @fence = 0
       in [nil, String | Symbol | Integer, Integer] then @fence = Fencelock.fence(fence)
       else raise Fencelock.invalid("fenced commands need one holder; give either a lease, or name: and fence:")
       end
@@ -73,6 +80,12 @@ module Fencelock
 
     private
 
+    def to_lease_set(leases)
+      return leases.lease_set if leases.is_a?(Leases)
+
+      leases.any? && leases.all?(Lease) ? LeaseSet.new(leases) : leases
+    end
+
     # Returns the C arguments that name the holder: a lease's handle, or else the lock's name.
     def holder(handle) = handle ? [handle, nil, 0] : [0, @name, @name.bytesize]
 
@@ -85,7 +98,8 @@ module Fencelock
     end
 
     def check(status, replies)
-      failure = status.negative? ? replies[-status - 1].to_s : ""
+      # After a refusal, the first reply tells which lock of a set is lost.
+      failure = replies[[-status - 1, 0].max].to_s
       # Another thread may have released the lease meanwhile.
       Native.checked(:fencelock_fenced_check, *holder(@lease&.handle&.nonzero?), status, failure, failure.bytesize)
     rescue BackendError => e

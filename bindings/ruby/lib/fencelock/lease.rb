@@ -183,26 +183,36 @@ module Fencelock
     # @api private
     def raise_loss = (check if @handle_box.first && lost_reason)
 
-    # Starts {#leave} without blocking. Returns a lambda that waits for its end, and returns its error or nil.
-    # @api private
-    def begin_leave
-      number = begin_release(:fencelock_leave_or_begin, 0)
-      -> { number && note_failure(@client.events.await_call(number).failure) }
-    rescue Error => e
-      note_failure(e)
-      -> { e }
-    end
-
     # Releases the lock without waiting for the server's response. It does nothing if the lease was released.
     # @api private
     def release_nowait
-      handle = @handle_box.pop or return
-      reason = @loss_report && Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32))
-      Native.fencelock_lease_free(handle)
-      @loss_report&.finish(reason)
+      return unless @handle_box.first
+
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        handle = @handle_box.pop or return
+        reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32))
+        Native.fencelock_lease_free(handle)
+        ObjectSpace.undefine_finalizer(self) unless frozen?
+        @lost_reason = reason if reason && !frozen?
+        stop_watching(reason)
+      end
+    end
+
+    # Whether the program has released or detached the lease.
+    # @api private
+    def ended? = !held? && !(@handle_box.first && lost_reason)
+
+    # Calls the block once the lease has {#ended?}. It replaces an earlier block.
+    # @api private
+    def on_end(&block)
+      @end_callback = [block]
+      @end_callback.pop&.call if ended?
     end
 
     def inspect = "#<Fencelock::Lease #{@name.inspect} fence=#{@fence}>"
+
+    # @api private
+    def events = @client.events
 
     # The native handle; 0 after a release, which the library refuses.
     # @api private
@@ -216,21 +226,17 @@ module Fencelock
 
     def call_native(function, *arguments) = Native.checked(function, live_handle, *arguments)
 
-    def stop_watching
+    def stop_watching(unreported_loss = nil)
       @client.events.forget(@watch) if @watch
-      @loss_report&.finish(nil)
+      @loss_report&.finish(unreported_loss)
+      @end_callback&.pop&.call
     end
 
     def released_before = Error.of(FencelockCalls.released_before(@name))
 
-    def note_failure(failure)
-      @loss_report&.finish(failure.reason) if failure.is_a?(LockLostError)
-      failure
-    end
-
     def finish(function)
-      number = begin_release(function, 1) or return
-      failure = @client.events.await_call(number).failure
+      call = begin_release(function) or return
+      failure = @client.events.await(call).failure
       raise failure if failure
     rescue LockLostError => e
       @loss_report&.finish(e.reason)
@@ -243,8 +249,8 @@ module Fencelock
       nil
     end
 
-    # Starts a release. Returns the number of the call to wait for, or nil if the release is already complete.
-    def begin_release(function, may_block)
+    # Starts a release. Returns the call to wait for, or nil if the release is already complete.
+    def begin_release(function)
       # An asynchronous exception must not arrive between taking the handle and freeing it.
       Thread.handle_interrupt(UNINTERRUPTED) do
         raise released_before unless @handle_box.first
@@ -256,12 +262,12 @@ module Fencelock
         ObjectSpace.undefine_finalizer(self) unless frozen?
         stop_watching
         results = Native.results
-        status = Native.public_send(function, handle, may_block, number, results.done, results.error)
+        status = Native.public_send(function, handle, 1, number, results.done, results.error)
         @lost_reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?
         Native.fencelock_lease_free(handle)
         raise Fencelock.take_error(results.error) unless status.zero?
 
-        results.done.read_int32.zero? ? number : nil
+        @client.events.claim(number) if results.done.read_int32.zero?
       end
     end
   end

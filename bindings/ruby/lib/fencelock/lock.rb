@@ -139,7 +139,7 @@ module Fencelock
     def configured(&) = Lock.new(@client, @name, @options.configured(&))
 
     def acquire_lease(timeout)
-      raise ArgumentError, "acquire takes no block; use synchronize, which also releases the lock" if block_given?
+      Fencelock.refuse_block("acquire", "use synchronize, which also releases the lock") if block_given?
 
       leases = []
       acquire_into(leases, timeout)

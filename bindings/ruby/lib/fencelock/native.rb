@@ -66,6 +66,9 @@ module Fencelock
     attach_function :fencelock_lease_lost_reason, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_check, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_watch, %i[uint64 uint64 pointer], :int32
+    attach_function :fencelock_lease_watch_each, %i[uint64 uint64 pointer], :int32
+    attach_function :fencelock_lease_join, %i[buffer_in size_t pointer pointer], :int32
+    attach_function :fencelock_release_nowait, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_owner_token, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_abandon, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_free, %i[uint64], :int32

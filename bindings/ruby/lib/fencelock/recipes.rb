@@ -1,66 +1,6 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Up to 10,000 locks that are held together: all or none. {Client#lock_all} makes it.
-  class Locks
-    # @api private
-    def initialize(locks)
-      unless !locks.empty? && locks.all?(Lock)
-        raise Fencelock.invalid("lock_all was given #{locks.inspect}; give locks, at least one")
-      end
-
-      @locks = locks
-      @first = locks.first.combined_with(locks.drop(1))
-    end
-
-    # Acquires all locks, runs the block with the leases, and always releases the locks. The leases are in the order of
-    # the locks. Returns the block's result.
-    #
-    # `timeout` is the longest wait for all locks together, in seconds. The errors are those of {Lock#synchronize}. They
-    # name the lock that was unavailable, and no lock is held afterwards.
-    def synchronize(timeout: nil)
-      leases = []
-      @first.acquire_into(leases, timeout)
-      collect_other_leases(leases.first, leases)
-      result = Fencelock.checking_early_exit(leases) { yield(*leases) }
-      leave_all(leases)
-      result
-    ensure
-      # This only releases if the block was left early.
-      Thread.handle_interrupt(UNINTERRUPTED) { in_release_order(leases).each(&:release_nowait) } if leases
-    end
-
-    # Acquires all locks, and waits in the queue of each that is taken. Returns the leases, and the caller must release
-    # each. `timeout` and the errors are those of {#synchronize}.
-    def acquire(timeout: nil) = all_leases(@first.acquire(timeout:))
-
-    # Acquires all locks if they are free at this moment. Returns their leases; nil if one is taken.
-    def try_acquire = @first.try_acquire&.then { |first| all_leases(first) }
-
-    def inspect = "#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>"
-
-    private
-
-    # Sends the releases together, and raises only after the last response. No other error may hide a loss.
-    def leave_all(leases)
-      waits = in_release_order(leases).to_h { |lease| [lease, lease.begin_leave] }
-      failures = leases.filter_map { |lease| waits[lease].call }
-      Fencelock.ending_scope { raise failures.grep(LockLostError).first || failures.first } unless failures.empty?
-    end
-
-    # A waiting set queues at its first name. If that comes last, it finds the others free.
-    def in_release_order(leases) = leases.sort_by(&:name).reverse
-
-    def all_leases(first) = [first].tap { |leases| collect_other_leases(first, leases) }
-
-    # Appends the leases of the other locks to `leases`, where the caller's `ensure` finds them.
-    def collect_other_leases(first, leases)
-      Thread.handle_interrupt(Object => :never) do
-        @locks.drop(1).each { |lock| leases << first.next(lock.name) }
-      end
-    end
-  end
-
   # Elects one leader among its candidates: the holder of a lock. {Client#election} creates it.
   class Election
     # @api private

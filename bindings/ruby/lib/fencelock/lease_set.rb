@@ -1,0 +1,114 @@
+# frozen_string_literal: true
+
+module Fencelock
+  # The C library's handle for several leases. It is apart from {Leases}, as a program may copy or freeze that array.
+  #
+  # The handle outlives the release, so that it still knows the first loss. Freeing it releases nothing.
+  # @api private
+  class LeaseSet
+    attr_reader :members, :handle
+
+    def self.finalizer(handle) = proc { Native.fencelock_lease_free(handle) unless Fencelock.ending? }
+
+    def initialize(members)
+      @members = members.dup.freeze
+      # The set's events come from the client of its first lease.
+      @events = members.first.events
+      @watches = []
+      @handle = Native.output(:fencelock_lease_join, members.map(&:live_handle).pack("Q*"), members.size)
+      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle))
+    end
+
+    def live_handle = @handle
+
+    def name = @members.first.name
+
+    def fence = @members.first.fence
+
+    def held? = Native.query(:fencelock_lease_is_held, @handle, :int32) != 0
+
+    def remaining = Native.query(:fencelock_lease_remaining_ms, @handle) / 1000.0
+
+    def lost_reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, @handle, :int32))
+
+    def check = Native.checked(:fencelock_lease_check, @handle)
+
+    def raise_loss = (check if lost_reason)
+
+    def watch(block)
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        number = @events.number
+        @events.on_each_lost(number, LossWatch.new(self, block))
+        @watches << number
+        Native.checked(:fencelock_lease_watch_each, @handle, number)
+        stop_watching_after(0)
+      end
+    end
+
+    def release = finish(:fencelock_release_or_begin)
+
+    def leave = Fencelock.ending_scope { finish(:fencelock_leave_or_begin) }
+
+    def release_nowait
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        Native.fencelock_release_nowait(@handle, nil) unless @has_begun_release
+        free_members
+      end
+    end
+
+    private
+
+    # Ends the watches once the program has released each member from this index on by itself. They would otherwise
+    # keep the set for ever.
+    def stop_watching_after(index)
+      index += 1 while @members[index]&.ended?
+      return stop_watching if index == @members.size
+
+      @members[index].on_end { stop_watching_after(index + 1) }
+    end
+
+    def stop_watching
+      while (number = @watches.pop)
+        @events.forget(number)
+      end
+    end
+
+    def finish(function)
+      call = begin_release(function)
+      failure = call && @events.await(call).failure
+      raise failure if failure
+    rescue ThreadError
+      raise if @has_begun_release
+
+      # A Signal.trap handler can't lock a mutex, so another thread releases the locks.
+      is_handed_on = true
+      Thread.new { release }
+      nil
+    ensure
+      # This comes last, as the members learn of the losses that the release finds.
+      Thread.handle_interrupt(UNINTERRUPTED) { free_members } if @has_begun_release && !is_handed_on
+    end
+
+    # Returns the call to wait for, or nil if the release is already complete.
+    def begin_release(function)
+      Thread.handle_interrupt(UNINTERRUPTED) do
+        # This may raise ThreadError, so it comes first: the leases are then still held.
+        number = @events.number
+        @has_begun_release = true
+        stop_watching
+        results = Native.results
+        status = Native.public_send(function, @handle, 1, number, results.done, results.error)
+        raise Fencelock.take_error(results.error) unless status.zero?
+
+        @events.claim(number) if results.done.read_int32.zero?
+      end
+    end
+
+    # Frees the handles and the callbacks of the members. It sends nothing, as the set's release has ended them.
+    def free_members
+      stop_watching
+      @members.each(&:release_nowait)
+    end
+  end
+  private_constant :LeaseSet
+end
