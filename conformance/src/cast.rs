@@ -94,14 +94,21 @@ pub const fn languages(
         Language {
             name: "jvm",
             program: || java("jvm", "Driver"),
-            capabilities: &["apart", "cancel", "discard", "exact_cancel", "release_twice"],
+            capabilities: &[
+                "apart",
+                "cancel",
+                "discard",
+                "each_loss",
+                "exact_cancel",
+                "release_twice",
+            ],
             setup_hint: "run `make setup`, which builds it with Maven",
             is_wasm: false,
         },
         Language {
             name: "ruby",
             program: ruby,
-            capabilities: &["apart", "cancel", "discard", "fork", "release_twice"],
+            capabilities: &["apart", "cancel", "discard", "each_loss", "fork", "release_twice"],
             setup_hint: "run `make setup`, which builds its native library",
             is_wasm: false,
         },

@@ -26,6 +26,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
@@ -38,6 +39,7 @@ import java.util.concurrent.ConcurrentHashMap;
 final class Driver {
   private static final Map<String, Client> CLIENTS = new ConcurrentHashMap<>();
   private static final Map<String, Lease> LEASES = new ConcurrentHashMap<>();
+  private static final Map<String, Leases> SETS = new ConcurrentHashMap<>();
   private static final Map<String, Thread> THREADS = new ConcurrentHashMap<>();
   private static final Map<String, LeaderWatch> WATCHES = new ConcurrentHashMap<>();
   private static final Map<String, FencedFile> FILES = new ConcurrentHashMap<>();
@@ -47,6 +49,11 @@ final class Driver {
   private final String number;
   private final String op;
   private final Map<String, String> args = new HashMap<>();
+
+  /** The error of a scope's own body. */
+  private static final class BodyFailed extends RuntimeException {
+    private static final long serialVersionUID = 1;
+  }
 
   private Driver(String line) {
     String[] words = line.split(" ");
@@ -90,7 +97,9 @@ final class Driver {
     try {
       response = "ok " + execute();
     } catch (FencelockException error) {
-      response = errorResponse(error);
+      response = errorResponse(error) + (args.containsKey("set") ? fieldsForSet(error) : "");
+    } catch (BodyFailed failed) {
+      response = "err usage message=failed";
     } catch (InterruptedException interrupted) {
       response = "err cancelled";
     } catch (Exception error) {
@@ -127,6 +136,11 @@ final class Driver {
         digit(error.isAmbiguous()));
   }
 
+  private static String fieldsForSet(FencelockException error) {
+    String lock = error.getLock() == null ? "" : " lock=" + encode(error.getLock());
+    return lock + " cause=" + digit(error.getCause() instanceof BodyFailed);
+  }
+
   private static int digit(boolean is) {
     return is ? 1 : 0;
   }
@@ -141,6 +155,11 @@ final class Driver {
 
   private Lease lease() {
     return LEASES.get(args.get("lease"));
+  }
+
+  /** Returns the request's set; null if it names none. */
+  private Leases set() {
+    return SETS.get(args.getOrDefault("set", ""));
   }
 
   private Lock lock() {
@@ -219,6 +238,25 @@ final class Driver {
     client().lockAll(locks).acquire().close();
   }
 
+  private void setScope() throws InterruptedException {
+    String name = args.get("set");
+    List<Lock> locks = Arrays.stream(args.get("names").split(",")).map(client()::lock).map(this::withOptions).toList();
+    try (Leases leases = client().lockAll(locks).acquire()) {
+      SETS.put(name, leases);
+      for (int at = 0; at < leases.size(); at++) {
+        LEASES.put(name + "." + at, leases.get(at));
+      }
+      leases.onLostLock((reason, lock) -> writeLine(String.format(
+          "! set_lost set=%s lock=%s reason=%s", name, encode(lock), reason.name().toLowerCase(Locale.ROOT))));
+      CompletableFuture<Boolean> end = new CompletableFuture<>();
+      JOBS.put(name, end);
+      writeLine(String.format("! working lease=%s fence=%d", name, leases.get(0).getFence()));
+      if (end.join()) {
+        throw new BodyFailed();
+      }
+    }
+  }
+
   private String once() throws Exception {
     String name = args.get("lease");
     Job job =
@@ -264,7 +302,7 @@ final class Driver {
     long at = Clock.bootNanos();
     switch (op) {
       case "hello":
-        return "name=jvm can=apart,cancel,discard,exact_cancel,release_twice";
+        return "name=jvm can=apart,cancel,discard,each_loss,exact_cancel,release_twice";
       case "connect":
         CLIENTS.put(args.get("client"), Fencelock.connect(args.get("url"), clientOptions()));
         return "";
@@ -326,9 +364,18 @@ final class Driver {
     }
   }
 
-  /** Runs the operations that build on a lease: adoption, elections and fenced writes. */
+  /** Runs the operations that build on a lease: sets, adoption, elections and fenced writes. */
   private String executeRecipe(long at) throws InterruptedException {
     switch (op) {
+      case "set_scope":
+        setScope();
+        return "";
+      case "check_set":
+        set().check();
+        return "";
+      case "release_set":
+        set().release();
+        return "";
       case "detach":
         return "at=" + at + " text=" + encode(lease().detach(args.containsKey("keep") ? millis("keep", 0) : null));
       case "adopt":
@@ -341,7 +388,7 @@ final class Driver {
       case "changed":
         return WATCHES.get(args.get("watch")).next().map(Driver::leaderFields).orElse("leads=0");
       case "fenced":
-        return "replies=" + encode(FencedCommands.run(args, args.containsKey("lease") ? lease() : null));
+        return "replies=" + encode(FencedCommands.run(args, args.containsKey("lease") ? lease() : null, set()));
       case "open_file":
         FILES.put(args.get("file"), openFile(Path.of(args.get("path"))));
         return "";

@@ -1,6 +1,7 @@
 import io.github.fencelock.Fenced;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.Lease;
+import io.github.fencelock.Leases;
 import java.net.URI;
 import java.util.Arrays;
 import java.util.List;
@@ -15,16 +16,16 @@ final class FencedCommands {
 
   private FencedCommands() {}
 
-  /** Runs the request's commands under the lease, or without one under its name and fence. Returns the replies. */
-  static String run(Map<String, String> args, Lease lease) {
+  /** Runs the request's commands under the lease or the set, or else under its name and fence. Returns the replies. */
+  static String run(Map<String, String> args, Lease lease, Leases set) {
     // Without this, SLF4J warns that Jedis has no logger.
     System.setProperty("slf4j.internal.verbosity", "ERROR");
     List<?>[] commands = Arrays.stream(args.get("commands").split(";", -1))
         .map(command -> command.isEmpty() ? List.of() : List.of(command.split(",", -1)))
         .toArray(List<?>[]::new);
     try (JedisPooled redis = new JedisPooled(URI.create(args.get("url")), TIMEOUT_MS)) {
-      Fenced data = lease != null
-          ? Fencelock.fenced(redis, lease)
+      Fenced data = set != null ? Fencelock.fenced(redis, set)
+          : lease != null ? Fencelock.fenced(redis, lease)
           : Fencelock.fenced(redis, args.get("name"), Long.parseLong(args.get("fence")));
       data = args.containsKey("mark") ? data.mark(args.get("mark")) : data;
       return data.run(commands).stream().map(reply -> Objects.toString(reply, "nil")).collect(Collectors.joining(","));

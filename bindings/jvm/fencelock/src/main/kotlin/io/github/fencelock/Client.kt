@@ -90,7 +90,16 @@ public object Fencelock {
      * @throws InvalidArgumentException for any other object, such as a pipeline, and for a client that changes keys
      */
     @JvmStatic
-    public fun fenced(redis: Any?, lease: Lease): Fenced = Fenced(senderOf(redis), lease, lease.name, lease.fence)
+    public fun fenced(redis: Any?, lease: Lease): Fenced =
+        Fenced(senderOf(redis), lease::handle, lease.name, lease.fence)
+
+    /**
+     * As the other `fenced`, for commands that Redis runs only while all of these leases hold. [Fenced.run] throws an
+     * [UnsupportedException] for more than 500 locks, for locks in several slots or on several servers, and with a mark.
+     */
+    @JvmStatic
+    public fun fenced(redis: Any?, leases: Leases): Fenced =
+        Fenced(senderOf(redis), leases::handle, leases[0].name, leases[0].fence)
 
     /** As the other `fenced`, for a process that was only told the lock's name, with its prefix, and the token. */
     @JvmStatic
@@ -207,13 +216,32 @@ public open class Client internal constructor(internal val handle: Long, interna
     ): Lock = lock(name, ttl, renew, maxHold, minReplicas, shared, slots, linger, label, group = null)
 
     /**
-     * Combines 1 to 100 different locks, which are then acquired together: all of them, or none. They may belong to
+     * Combines 1 to 10,000 different locks, which are then acquired together: all of them, or none. They may belong to
      * other clients. Callers can't deadlock, in whatever order they name the locks.
      */
-    public fun lockAll(vararg locks: Lock): Locks = Locks(locks.toList())
+    public fun lockAll(vararg locks: Lock): Locks = Locks(locks.asList())
 
-    /** Combines a list of locks, as the other `lockAll` does. */
+    /** Combines a list of locks, as the other `lockAll` does. Later changes of the list have no effect. */
     public fun lockAll(locks: List<Lock>): Locks = Locks(locks)
+
+    /** Combines the locks with these names and the default options. */
+    public fun lockAll(vararg names: String): Locks = Locks(names.map { lock(it) })
+
+    /**
+     * Combines names, which get the default options, or locks. A `Set` of names has no duplicates, which are refused.
+     *
+     * @throws InvalidArgumentException for an element that is neither a `String` nor a [Lock]
+     */
+    public fun lockAll(names: Collection<*>): Locks = Locks(names.map(::toLock))
+
+    /** Always throws an [InvalidArgumentException]. Without this overload, a call without locks would be ambiguous. */
+    public fun lockAll(): Locks = Locks(emptyList())
+
+    private fun toLock(item: Any?): Lock = when (item) {
+        is Lock -> item
+        is String -> lock(item)
+        else -> throw InvalidArgumentException("lockAll was given a ${item?.javaClass?.name}; give strings or locks")
+    }
 
     /** Takes over a lease as [adoptBlocking]. A cancelled call releases the lock if it has already got it. */
     @JvmSynthetic

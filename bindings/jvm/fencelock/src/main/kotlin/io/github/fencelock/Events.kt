@@ -2,8 +2,12 @@ package io.github.fencelock
 
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ConcurrentHashMap
+import java.util.concurrent.Executor
 import java.util.concurrent.ExecutorService
 import java.util.concurrent.Executors
+import java.util.concurrent.LinkedBlockingQueue
+import java.util.concurrent.ThreadPoolExecutor
+import java.util.concurrent.TimeUnit
 import java.util.concurrent.atomic.AtomicLong
 
 private const val EVENT_LOST = 3
@@ -13,9 +17,13 @@ private const val STATUS_CLOSED = 8
  * Runs the application's callbacks. It is a separate pool, as all threads of a shared one could be waiting for a
  * callback. Its threads have the context class loader of the first thread that connects.
  */
-internal val callbackPool: ExecutorService = Executors.newCachedThreadPool { work ->
-    Thread(work, "fencelock-callback").apply { isDaemon = true }
-}
+internal val callbackPool: ExecutorService = Executors.newCachedThreadPool(::newCallbackThread)
+
+/** Runs callbacks one after another, as a restart of the server can lose 10,000 leases. It needs no shutdown. */
+internal fun newSerialExecutor(): Executor =
+    ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS, LinkedBlockingQueue(), ::newCallbackThread)
+
+private fun newCallbackThread(work: Runnable) = Thread(work, "fencelock-callback").apply { isDaemon = true }
 
 /** The result of an acquire or a release. `lease` is the granted lease's handle, or 0; `failure` is null on success. */
 internal class Outcome(val lease: Long, val fence: Long, val failure: FencelockException?)
@@ -41,6 +49,9 @@ internal class Events(private val client: Long) {
     /** The pending calls by their IDs. The caller or the event adds the entry, whichever comes first. */
     private val calls = ConcurrentHashMap<Long, CompletableFuture<Outcome>>()
 
+    /** The listeners of sets, by the IDs of their calls. Each can get many events. */
+    private val setWatches = ConcurrentHashMap<Long, (LockLostException) -> Unit>()
+
     fun start() {
         val thread = Thread(::dispatchEvents, "fencelock-events")
         thread.isDaemon = true
@@ -55,9 +66,14 @@ internal class Events(private val client: Long) {
             call.whenComplete { _, _ -> calls.remove(callId) }
         }
 
+    /** Passes each loss of this call to a listener, until [forget]. It runs on the event thread, and must not block. */
+    fun watchEach(callId: Long, listener: (LockLostException) -> Unit) {
+        setWatches[callId] = listener
+    }
+
     /** Ignores a later event of this call. */
     fun forget(callId: Long) {
-        calls.remove(callId)
+        calls.remove(callId) ?: setWatches.remove(callId)
     }
 
     private fun dispatchEvents() {
@@ -67,6 +83,7 @@ internal class Events(private val client: Long) {
             status = Native.fencelock_wait_event(client, FOREVER, event.numbers, error)
             if (status != 0 || event.kind == 0) continue
             val outcome = event.read()
+            if (outcome.failure is LockLostException) setWatches[event.call]?.invoke(outcome.failure)
             // A loss is dropped if its lease is no longer watched.
             val call =
                 if (event.kind == EVENT_LOST) {

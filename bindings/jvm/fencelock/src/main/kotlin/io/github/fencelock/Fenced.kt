@@ -2,6 +2,8 @@ package io.github.fencelock
 
 import io.github.fencelock.clients.ScriptCall
 import io.github.fencelock.clients.ScriptSender
+import io.github.fencelock.generated.releasedBefore
+import java.lang.ref.Reference
 
 /** Room for the lock's keys in a packed call. A long name needs more, and then a second call of the C library. */
 private const val ROOM_FOR_LOCK_KEYS = 512
@@ -16,7 +18,8 @@ private const val ROOM_FOR_LOCK_KEYS = 512
  */
 public class Fenced internal constructor(
     private val sender: ScriptSender,
-    private val lease: Lease?,
+    /** Returns the native handle of the lease or the set, or 0 after a lease's release. Null without a lease. */
+    private val lease: (() -> Long)?,
     private val name: String,
     private val fence: Long,
     private val mark: ByteArray? = null,
@@ -66,14 +69,17 @@ public class Fenced internal constructor(
         val size = longArrayOf(2L * commands.size + ROOM_FOR_LOCK_KEYS)
         while (true) {
             val call = ByteArray(Math.toIntExact(size[0]))
-            val build = { handle: Long, error: LongArray ->
-                val given = nameBytes.takeIf { handle == 0L }
-                Native.fencelock_fenced_call_packed(
-                    handle, given, sizeOf(given), if (handle == 0L) fence else 0L, mark, sizeOf(mark),
-                    commands, sizeOf(commands), call, sizeOf(call), size, error,
-                )
-            }
-            if (lease != null) lease.callNative(build) else LongArray(1).let { checkStatus(build(0, it), it) }
+            val handle = lease?.invoke() ?: 0L
+            if (lease != null && handle == 0L) throw releasedBefore(name).toException()
+            val given = nameBytes.takeIf { handle == 0L }
+            val error = LongArray(1)
+            val status = Native.fencelock_fenced_call_packed(
+                handle, given, sizeOf(given), if (handle == 0L) fence else 0L, mark, sizeOf(mark),
+                commands, sizeOf(commands), call, sizeOf(call), size, error,
+            )
+            // The handle must not be freed before this point.
+            Reference.reachabilityFence(this)
+            checkStatus(status, error)
             if (size[0] <= call.size) return unpackCall(call)
         }
     }
@@ -87,10 +93,13 @@ public class Fenced internal constructor(
 
     /** Throws for a refused token or a failed command. After a refusal, the engine checks whether the lease is lost. */
     private fun throwFailure(status: Long, replies: List<Any?>): Nothing {
-        val text = replies.getOrNull((-status - 1).toInt()).let { (it as? String)?.toByteArray() ?: it as? ByteArray }
-        val (handle, error) = (lease?.handle ?: 0L) to LongArray(1)
+        // After a refusal, the first reply tells which lock of a set is lost.
+        val failure = replies.getOrNull(maxOf(-status - 1, 0).toInt())
+        val text = failure as? ByteArray ?: failure?.toString()?.toByteArray()
+        val (handle, error) = (lease?.invoke() ?: 0L) to LongArray(1)
         val given = nameBytes.takeIf { handle == 0L }
         Native.fencelock_fenced_check(handle, given, sizeOf(given), status, text, sizeOf(text), error)
+        Reference.reachabilityFence(this)
         throw takeException(error).also { if (it is BackendException) it.replies = replies }
     }
 

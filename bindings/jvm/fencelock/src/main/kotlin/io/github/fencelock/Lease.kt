@@ -47,8 +47,11 @@ public class Lease internal constructor(
 
     private val state = LeaseState(handle)
     private val cleanable = cleaner.register(this, state)
-    private val lossListeners = CopyOnWriteArrayList<(LossReason) -> Unit>()
+    private val lossListeners = CopyOnWriteArrayList<(LockLostException) -> Unit>()
     private val isWatched = AtomicBoolean()
+
+    @Volatile
+    private var endListener: (() -> Unit)? = null
 
     /** How many replicas had the lock when it was granted; 0 without `minReplicas`. */
     public val replicas: Int
@@ -60,6 +63,8 @@ public class Lease internal constructor(
 
     /** The native handle; 0 after a release. */
     internal val handle: Long get() = state.handle
+
+    internal val events: Events get() = client.events
 
     /** Whether the job had already finished for the tick of this lease. */
     internal val isDone: Boolean
@@ -103,7 +108,7 @@ public class Lease internal constructor(
      * After a release, it is never called. The callback keeps the lease from being garbage-collected.
      */
     public fun onLost(call: Consumer<LossReason>): Unit =
-        addLossListener { reason -> callbackPool.execute { call.accept(reason) } }
+        addLossListener { lost -> callbackPool.execute { call.accept(lost.reason) } }
 
     /** Releases the lock, and suspends until the server responds. The errors are those of [releaseBlocking]. */
     @JvmSynthetic
@@ -141,13 +146,6 @@ public class Lease internal constructor(
      */
     override fun close() {
         if (state.handle != 0L) endScope { awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true)) }
-    }
-
-    /** Starts [close] without blocking. The future's value is the error of the release, or null. */
-    internal fun beginClose(): CompletableFuture<Throwable?> {
-        val begun = runCatching { if (state.handle == 0L) null else beginRelease(false, isScopeEnd = true) }
-        val callId = begun.getOrNull() ?: return CompletableFuture.completedFuture(begun.exceptionOrNull())
-        return client.events.outcome(callId).thenApply { it.failure }
     }
 
     /**
@@ -248,7 +246,7 @@ public class Lease internal constructor(
         callBlocking { callNative { handle, error -> Native.fencelock_lease_mark_done(handle, error) } }
 
     /** Like [onLost], but the listener runs on the event thread, so it must not block. */
-    internal fun addLossListener(call: (LossReason) -> Unit) {
+    internal fun addLossListener(call: (LockLostException) -> Unit) {
         lossListeners += call
         if (!isWatched.compareAndSet(false, true)) return
         // The pending call refers to this lease from here on, so the lease can't be garbage-collected.
@@ -259,14 +257,31 @@ public class Lease internal constructor(
     }
 
     private fun notifyLoss(failure: FencelockException?) {
-        val reason = (failure as? LockLostException)?.reason ?: return
-        lossListeners.forEach { it(reason) }
+        if (failure is LockLostException) lossListeners.forEach { it(failure) }
     }
 
     /** Releases the lock without waiting for the server's response. */
     internal fun releaseNoWait() {
         Native.fencelock_lease_free(state.take())
+        cleanUp()
+    }
+
+    /** Frees a lease that its set has released. */
+    internal fun free(mayBeLost: Boolean) {
+        if (mayBeLost) state.lost = lostReason
+        client.events.forget(state.watch)
+        releaseNoWait()
+    }
+
+    /** Calls a function once the program has ended this lease. It replaces an earlier function. */
+    internal fun onEnd(call: () -> Unit) {
+        endListener = call
+        if (state.handle == 0L) call()
+    }
+
+    private fun cleanUp() {
         cleanable.clean()
+        endListener?.also { endListener = null }?.invoke()
     }
 
     internal fun callNative(call: (Long, LongArray) -> Int) {
@@ -291,17 +306,11 @@ public class Lease internal constructor(
         val (handle, callId) = state.take() to client.events.nextCallId()
         if (handle == 0L) throw releasedBefore(name).toException()
         val (done, error) = IntArray(1) to LongArray(1)
-        val blocks = if (mayBlock) 1 else 0
-        val status =
-            if (isScopeEnd) {
-                Native.fencelock_leave_or_begin(handle, blocks, callId, done, error)
-            } else {
-                Native.fencelock_release_or_begin(handle, blocks, callId, done, error)
-            }
+        val status = Native.releaseOrBegin(handle, mayBlock, isScopeEnd, callId, done, error)
         client.events.forget(state.watch)
         if (status != 0) state.lost = lostReasonOf(handle)
         Native.fencelock_lease_free(handle)
-        cleanable.clean()
+        cleanUp()
         checkStatus(status, error)
         return if (done[0] != 0) null else callId
     }

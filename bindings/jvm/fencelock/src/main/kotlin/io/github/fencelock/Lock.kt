@@ -1,18 +1,11 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.LockOptions
-import kotlinx.coroutines.NonCancellable
-import kotlinx.coroutines.cancel
-import kotlinx.coroutines.coroutineScope
-import kotlinx.coroutines.currentCoroutineContext
-import kotlinx.coroutines.isActive
 import kotlinx.coroutines.suspendCancellableCoroutine
-import kotlinx.coroutines.withContext
 import java.lang.ref.Reference
 import java.time.Duration
 import java.util.Optional
 import java.util.concurrent.CompletableFuture
-import kotlin.coroutines.cancellation.CancellationException
 import kotlin.coroutines.resume
 import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
@@ -253,30 +246,8 @@ public class Lock private constructor(
     ): T = runWithLease(acquire(timeout), action)
 
     /** Runs an action under a lease, and releases the lease. */
-    internal suspend fun <T> runWithLease(lease: Lease, action: suspend (Lease) -> T): T {
-        var failure: Throwable? = null
-        try {
-            return coroutineScope {
-                lease.addLossListener { cancel("the lock was lost") }
-                action(lease)
-            }
-        } catch (thrown: Throwable) {
-            failure = thrown
-            // If a loss cancelled the action, throw the loss here. The release would not report it for a `once` job
-            // that is already marked as done.
-            val isOwnCancel = thrown is CancellationException && currentCoroutineContext().isActive
-            if (isOwnCancel && lease.lostReason != null) lease.check()
-            throw thrown
-        } finally {
-            val shouldReportLoss =
-                failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
-            try {
-                withContext(NonCancellable) { lease.leave() }
-            } catch (lost: LockLostException) {
-                if (shouldReportLoss) throw lost
-            }
-        }
-    }
+    internal suspend fun <T> runWithLease(lease: Lease, action: suspend (Lease) -> T): T =
+        runScope(lease::addLossListener, lease::leave) { action(lease) }
 
     /**
      * Acquires the lock, and waits in the queue without limit if it is taken. An interrupt ends the wait, and leaves

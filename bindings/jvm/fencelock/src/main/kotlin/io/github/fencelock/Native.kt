@@ -75,6 +75,24 @@ internal object Native {
         error: LongArray,
     ): Int
 
+    /** Starts a release. `isScopeEnd` is true at the end of a scope, where `confirmRelease` applies. */
+    fun releaseOrBegin(
+        lease: Long,
+        mayBlock: Boolean,
+        isScopeEnd: Boolean,
+        call: Long,
+        done: IntArray,
+        error: LongArray,
+    ): Int {
+        val blocks = if (mayBlock) 1 else 0
+        if (isScopeEnd) return fencelock_leave_or_begin(lease, blocks, call, done, error)
+        return fencelock_release_or_begin(lease, blocks, call, done, error)
+    }
+
+    external fun fencelock_lease_join(leases: LongArray, count: Long, set: LongArray, error: LongArray): Int
+
+    external fun fencelock_lease_watch_each(lease: Long, call: Long, error: LongArray): Int
+
     external fun fencelock_lease_replicas(lease: Long, replicas: IntArray, error: LongArray?): Int
 
     external fun fencelock_lease_slot(lease: Long, slot: IntArray, error: LongArray?): Int

@@ -2,111 +2,13 @@ package io.github.fencelock
 
 import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.NonCancellable
-import kotlinx.coroutines.cancel
-import kotlinx.coroutines.coroutineScope
-import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.flow
-import kotlinx.coroutines.future.await
-import kotlinx.coroutines.isActive
 import kotlinx.coroutines.runInterruptible
-import kotlinx.coroutines.withContext
 import java.time.Duration
 import java.util.Optional
-import java.util.concurrent.CompletableFuture
 import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
-
-/**
- * Up to 10,000 locks that are held together: all or none. [Client.lockAll] makes it.
- *
- * In Kotlin, the functions suspend, and those that end in `Blocking` block. In Java, the blocking ones have the names
- * without `Blocking`.
- */
-public class Locks internal constructor(private val locks: List<Lock>) {
-    private val first = locks.firstOrNull()?.combinedWith(locks.drop(1))
-        ?: throw InvalidArgumentException("lockAll was given no locks; give at least one")
-
-    /**
-     * Acquires all locks, and waits in the queue of each that is taken: without limit, or up to the timeout for all
-     * together. Zero makes one attempt. The leases are in the order of the locks. The errors are those of
-     * [Lock.acquire]. They name the lock that was unavailable, and no lock is held afterwards.
-     */
-    @JvmSynthetic
-    public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Leases =
-        collectLeases(first.acquire(timeout))
-
-    /** Acquires all locks if they are free at this moment. Returns null if one is taken. */
-    @JvmSynthetic
-    public suspend fun tryAcquire(): Leases? = first.tryAcquire()?.let(::collectLeases)
-
-    /**
-     * Acquires all locks, runs an action, and always releases the locks. If a lease is lost, the action is cancelled,
-     * and the call fails with [LockLostException].
-     */
-    @JvmSynthetic
-    public suspend fun <T> withLocks(
-        timeout: KotlinDuration = KotlinDuration.INFINITE,
-        action: suspend (List<Lease>) -> T,
-    ): T {
-        val leases = acquire(timeout)
-        val result = runCatching {
-            coroutineScope {
-                leases.forEach { it.addLossListener { cancel("the lock was lost") } }
-                action(leases)
-            }
-        }
-        val failure = result.exceptionOrNull()
-        val shouldReportLoss =
-            failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
-        val errors = withContext(NonCancellable) { leases.beginClose().map { it.await() } }
-        // Throwing for an unconfirmed release would make the caller repeat work that has succeeded.
-        if (shouldReportLoss) errors.findLast { it is LockLostException }?.let { throw it }
-        return result.getOrThrow()
-    }
-
-    /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
-    @JvmName("acquire")
-    @Throws(InterruptedException::class)
-    public fun acquireBlocking(): Leases = collectLeases(first.acquireBlocking())
-
-    /** Acquires all locks, and waits up to the timeout for all together. Zero makes one attempt. */
-    @JvmName("acquire")
-    @Throws(InterruptedException::class)
-    public fun acquireBlocking(timeout: Duration): Leases = collectLeases(first.acquireBlocking(timeout))
-
-    /** Acquires all locks if they are free at this moment. The result is empty if one is taken. */
-    @JvmName("tryAcquire")
-    @Throws(InterruptedException::class)
-    public fun tryAcquireBlocking(): Optional<Leases> = first.tryAcquireBlocking().map(::collectLeases)
-
-    private fun collectLeases(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
-
-    override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
-}
-
-/** The leases of several locks, in the order of the locks. Closing this list releases them together. */
-public class Leases internal constructor(private val leases: List<Lease>) :
-    List<Lease> by leases,
-    AutoCloseable {
-    /** Releases all leases that were not released before. A loss is thrown after the last release. */
-    override fun close() {
-        // A single release is faster on the thread's own connection.
-        if (size == 1) return leases[0].close()
-        val failures = beginClose().mapNotNull { it.join()?.withCallerFrames() }
-        endScope { throw failures.find { it is LockLostException } ?: failures.firstOrNull() ?: return }
-    }
-
-    /** Starts every release, and returns the results of [Lease.beginClose] in the order of the leases. */
-    internal fun beginClose(): List<CompletableFuture<Throwable?>> {
-        // A waiting set queues at its first name. If that comes last, it finds the others free.
-        val releases = leases.sortedByDescending { it.name }.associateWith { it.beginClose() }
-        return leases.map(releases::getValue)
-    }
-
-    override fun toString(): String = leases.toString()
-}
 
 /** Elects one leader among its candidates: the holder of a lock. [Client.election] creates it. */
 public class Election internal constructor(private val client: Client, private val lock: Lock) {

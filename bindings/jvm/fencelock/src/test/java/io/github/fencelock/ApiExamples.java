@@ -33,4 +33,12 @@ final class ApiExamples {
       }
     }
   }
+
+  static void leases(Client client) throws InterruptedException {
+    try (Leases leases = client.lockAll("item-1", "item-2").acquire()) {
+      leases.onLostLock((reason, name) -> System.err.println("lost " + name + ": " + reason));
+      leases.check(); // throws LockLostException after any loss
+      System.out.println("writing with fencing token " + leases.get(0).getFence());
+    }
+  }
 }

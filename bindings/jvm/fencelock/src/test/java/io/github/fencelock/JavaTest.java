@@ -10,6 +10,8 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
+import java.util.TreeSet;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -131,6 +133,24 @@ class JavaTest {
     assertEquals(LossReason.MAX_HOLD, lost.getReason());
     lease.close();
     assertEquals(LossReason.MAX_HOLD, lease.getLostReason());
+  }
+
+  @Test
+  void aSetTakesNamesOrLocks() throws InterruptedException {
+    List<Locks> sets = List.of(
+        client.lockAll("a", "b"),
+        client.lockAll(List.of("a", "b")),
+        client.lockAll(new TreeSet<>(List.of("b", "a", "b"))),
+        client.lockAll(List.of(client.lock("a"), client.lock("b"))));
+    for (Locks set : sets) {
+      try (Leases leases = set.acquire()) {
+        assertEquals(List.of("a", "b"), leases.stream().map(Lease::getName).toList());
+      }
+    }
+    assertThrows(InvalidArgumentException.class, () -> client.lockAll());
+    assertThrows(InvalidArgumentException.class, () -> client.lockAll(List.of()));
+    assertThrows(InvalidArgumentException.class, () -> client.lockAll(List.of(1, 2)));
+    assertThrows(InvalidArgumentException.class, () -> client.lockAll("a", "a").acquire());
   }
 
   @Test

@@ -9,7 +9,7 @@ import java.io.File
 import java.io.PrintStream
 import kotlin.time.Duration.Companion.seconds
 
-/** Runs the examples in the KDoc of [Client], [Lock] and [Lease]. */
+/** Runs the examples in the KDoc of [Client], [Lock], [Lease] and [Leases]. */
 class ApiExamplesTest {
     private suspend fun kotlinExample(client: Client) {
         client.lock("invoice-17", ttl = 30.seconds).withLock(timeout = 5.seconds) { lease ->
@@ -30,13 +30,14 @@ class ApiExamplesTest {
             Fencelock.connectBlocking("memory:").use { client ->
                 ApiExamples.lock(client)
                 ApiExamples.lease(client)
+                ApiExamples.leases(client)
                 runBlocking { kotlinExample(client) }
             }
         } finally {
             System.setOut(stdout)
         }
         val steps = Regex("(\\w+) with fencing token \\d+").findAll(output.toString()).map { it.groupValues[1] }
-        assertEquals(listOf("writing", "writing", "charge", "ship", "writing"), steps.toList())
+        assertEquals(listOf("writing", "writing", "charge", "ship", "writing", "writing"), steps.toList())
     }
 
     @Test
@@ -44,7 +45,7 @@ class ApiExamplesTest {
         val tested = source("test/java/io/github/fencelock/ApiExamples.java") +
             source("test/kotlin/io/github/fencelock/ApiExamplesTest.kt")
         val codeBlock = Regex("```\\w+\n(.*?)```", RegexOption.DOT_MATCHES_ALL)
-        for (name in listOf("Client", "Lock", "Lease")) {
+        for (name in listOf("Client", "Lock", "Lease", "Leases")) {
             val examples = codeBlock.findAll(source("main/kotlin/io/github/fencelock/$name.kt")).toList()
             assertTrue(examples.isNotEmpty(), "$name has no example")
             examples.map { it.groupValues[1] }.forEach { assertTrue(it in tested, "not tested, in $name:\n$it") }

@@ -1,6 +1,5 @@
 package io.github.fencelock.spring.boot;
 
-import io.github.fencelock.FencelockException;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Leases;
 import io.github.fencelock.LockLostException;
@@ -13,7 +12,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
-import java.util.stream.Stream;
 
 /** The locks that one transaction keeps after their methods have returned. */
 final class KeptLocks {
@@ -70,19 +68,9 @@ final class KeptLocks {
       }
     }
     try {
-      // This sends the releases together. The constructor is internal, which only hides it from Kotlin.
-      new Leases(unused).close();
-    } catch (FencelockException failed) {
-      // An exception would make a commit look failed.
-      Stream.concat(Stream.of(failed), Stream.of(failed.getSuppressed())).forEach(KeptLocks::logFailure);
-    }
-  }
-
-  private static void logFailure(Throwable failure) {
-    // The work is committed or undone, and a loss is already logged.
-    if (!(failure instanceof LockLostException)) {
-      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
-          "a lock could not be released after its transaction, and expires: " + failure.getMessage());
+      Leases.closeAll(unused);
+    } catch (LockLostException lost) {
+      // An exception would make a commit look failed. The work is committed or undone, and the loss is already logged.
     }
   }
 }

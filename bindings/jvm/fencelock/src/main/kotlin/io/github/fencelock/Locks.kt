@@ -1,0 +1,65 @@
+package io.github.fencelock
+
+import java.time.Duration
+import java.util.Optional
+import kotlin.time.Duration as KotlinDuration
+
+/**
+ * Up to 10,000 locks that are held together: all or none. [Client.lockAll] makes it.
+ *
+ * In Kotlin, the functions suspend, and those that end in `Blocking` block. In Java, the blocking ones have the names
+ * without `Blocking`.
+ */
+public class Locks internal constructor(given: List<Lock>) {
+    /** A copy, as the program may change its list. */
+    private val locks = given.toList()
+
+    private val first = locks.firstOrNull()?.combinedWith(locks.drop(1))
+        ?: throw InvalidArgumentException("lockAll was given no locks; give at least one")
+
+    /**
+     * Acquires all locks, and waits in the queue of each that is taken: without limit, or up to the timeout for all
+     * together. Zero makes one attempt. The leases are in the order of the locks. The errors are those of
+     * [Lock.acquire]. They name the lock that was unavailable, and no lock is held afterwards.
+     */
+    @JvmSynthetic
+    public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Leases =
+        collectLeases(first.acquire(timeout))
+
+    /** Acquires all locks if they are free at this moment. Returns null if one is taken. */
+    @JvmSynthetic
+    public suspend fun tryAcquire(): Leases? = first.tryAcquire()?.let(::collectLeases)
+
+    /**
+     * Acquires all locks, runs an action, and always releases the locks. If a lease is lost, the action is cancelled,
+     * and the other leases are kept until it has ended. The call then fails with the [LockLostException] of the first
+     * loss, even if the action has released that lease itself.
+     */
+    @JvmSynthetic
+    public suspend fun <T> withLocks(
+        timeout: KotlinDuration = KotlinDuration.INFINITE,
+        action: suspend (Leases) -> T,
+    ): T {
+        val leases = acquire(timeout)
+        return runScope(leases::addLossListener, leases::leave) { action(leases) }
+    }
+
+    /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
+    @JvmName("acquire")
+    @Throws(InterruptedException::class)
+    public fun acquireBlocking(): Leases = collectLeases(first.acquireBlocking())
+
+    /** Acquires all locks, and waits up to the timeout for all together. Zero makes one attempt. */
+    @JvmName("acquire")
+    @Throws(InterruptedException::class)
+    public fun acquireBlocking(timeout: Duration): Leases = collectLeases(first.acquireBlocking(timeout))
+
+    /** Acquires all locks if they are free at this moment. The result is empty if one is taken. */
+    @JvmName("tryAcquire")
+    @Throws(InterruptedException::class)
+    public fun tryAcquireBlocking(): Optional<Leases> = first.tryAcquireBlocking().map(::collectLeases)
+
+    private fun collectLeases(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
+
+    override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
+}
