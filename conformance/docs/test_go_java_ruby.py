@@ -16,6 +16,7 @@ PROGRAMS = [
     "bindings/go/examples/lock/main.go",
     "bindings/go/goredisfencelock/example/main.go",
     "bindings/go/otelfencelock/example/main.go",
+    "bindings/jvm/examples/java/Checkout.java",
     "bindings/jvm/examples/java/FencedWrites.java",
     "bindings/jvm/examples/java/Following.java",
     "bindings/jvm/examples/java/Invoice.java",
@@ -23,6 +24,7 @@ PROGRAMS = [
     "bindings/jvm/examples/java/Passing.java",
     "bindings/jvm/examples/java/Reentrant.java",
     "bindings/jvm/examples/java/Rotating.java",
+    "bindings/ruby/examples/checkout.rb",
     "bindings/ruby/examples/lock.rb",
     "bindings/ruby/examples/metrics.rb",
 ]
