@@ -8,6 +8,7 @@ source "$(dirname "$0")/../common.sh"
 [[ $# != 0 ]] || set -- bindings/ruby/test/test_{fencelock,measurements,handover,leases}.rb scripts/lint/ruby/test_remaining_calls.rb
 # These pass wrong types on purpose, raise exceptions inside RBS's own code, or need a server.
 excluded='names_are_texts|bad_input|cannot_be_read|at_any_step|at_any_moment|release_on_postgresql|slow_release'
+excluded+='|only_the_release'
 # RBS checks an enumerator by reading it to its end, which a watch lacks.
 excluded+='|a_watch'
 # RBS wraps each block, which hides its number of parameters.

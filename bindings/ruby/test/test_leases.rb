@@ -1,7 +1,9 @@
 # frozen_string_literal: true
 
 require_relative "helper"
+require "socket"
 require "stringio"
+require "uri"
 
 # Tests a held set, as far as the scenarios of all languages can't.
 class TestLeases < Minitest::Test
@@ -35,6 +37,18 @@ class TestLeases < Minitest::Test
     assert_equal "a", assert_raises(Fencelock::LockLostError) { leases.release }.lock
     assert_empty @client.list
     assert_equal [:refused, :refused, nil], [leases, leases[0], leases[1]].map(&:lost_reason)
+  end
+
+  def test_each_lease_knows_a_loss_that_only_the_release_has_found
+    IO.popen([ENV.fetch("FENCELOCK_TESTSERVER")], "r+") do |server|
+      url = URI(server.gets.chomp)
+      client = Fencelock.connect(url.to_s)
+      leases = client.lock_all(%w[a b c].map { client.lock(_1, ttl: LONG_TIME) }).acquire
+      TCPSocket.open(url.host, url.port) { |redis| redis.write("DEL a c\r\n") && assert_equal(":2\r\n", redis.gets) }
+      assert_raises(Fencelock::LockLostError) { leases.release }
+      assert_equal [:refused, nil, :refused], leases.map(&:lost_reason)
+      client.close
+    end
   end
 
   def test_a_late_callback_gets_each_loss_even_if_it_raises

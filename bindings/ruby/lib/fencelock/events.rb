@@ -51,6 +51,7 @@ module Fencelock
     def initialize(client)
       @client = client
       @mutex = Mutex.new
+      @reading = Mutex.new
       @last_number = 0
     end
 
@@ -82,7 +83,7 @@ module Fencelock
       @mutex.synchronize { @losses[number] = lease }
     end
 
-    # Registers a {LossWatch}, which receives each loss event with this number until {#forget}.
+    # Registers a callable, which gets the reason and the lock of each loss event with this number, until {#forget}.
     def on_each_lost(number, watch)
       @mutex.synchronize { @set_watches[number] = watch }
     end
@@ -105,16 +106,11 @@ module Fencelock
       @mutex.synchronize { @calls.delete(number) || @losses.delete(number) || @set_watches.delete(number) }
     end
 
-    # Dispatches the events that have arrived. Returns false if the client was closed and has no more events.
+    # Dispatches the events that have arrived, or waits until another thread has. Returns false if the client was closed
+    # and has no more events.
     def dispatch_events
-      results = Native.results
-      while Native.fencelock_wait_event(@client, 0, results.outcome, results.error).zero?
-        return true if results.outcome[:kind].zero?
-
-        dispatch(results.outcome)
-      end
-      Fencelock.take_error(results.error)
-      false
+      # An event that was read must be dispatched, as another caller may wait for it.
+      Thread.handle_interrupt(UNINTERRUPTED) { @reading.synchronize { read_events } }
     end
 
     # Stops the event thread. It must be called before the client is freed.
@@ -143,12 +139,23 @@ module Fencelock
       Thread.handle_interrupt(Object => :immediate) { @readable.wait_readable } while dispatch_events
     end
 
+    def read_events
+      results = Native.results
+      while Native.fencelock_wait_event(@client, 0, results.outcome, results.error).zero?
+        return true if results.outcome[:kind].zero?
+
+        dispatch(results.outcome)
+      end
+      Fencelock.take_error(results.error)
+      false
+    end
+
     def dispatch(event)
       failure = event[:status].zero? ? nil : Error.of(FencelockCalls.take_error(event[:error]))
       number = event[:call]
       if event[:kind] == LOST
         watch = @mutex.synchronize { @set_watches[number] }
-        watch ? watch.lost(failure.reason, failure.lock) : forget(number)&.lost(failure.reason)
+        watch ? watch.call(failure.reason, failure.lock) : forget(number)&.lost(failure.reason)
       else
         call = call(number)
         call.complete(event[:lease], event[:fence], failure)

@@ -184,13 +184,14 @@ module Fencelock
     def raise_loss = (check if @handle_box.first && lost_reason)
 
     # Releases the lock without waiting for the server's response. It does nothing if the lease was released.
+    # `found_loss` is the reason of a loss that the release of its set has found.
     # @api private
-    def release_nowait
+    def release_nowait(found_loss = nil)
       return unless @handle_box.first
 
       Thread.handle_interrupt(UNINTERRUPTED) do
         handle = @handle_box.pop or return
-        reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32))
+        reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32)) || found_loss
         Native.fencelock_lease_free(handle)
         ObjectSpace.undefine_finalizer(self) unless frozen?
         @lost_reason = reason if reason && !frozen?

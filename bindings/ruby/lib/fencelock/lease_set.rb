@@ -107,7 +107,21 @@ module Fencelock
     # Frees the handles and the callbacks of the members. It sends nothing, as the set's release has ended them.
     def free_members
       stop_watching
-      @members.each(&:release_nowait)
+      return if @members.all? { |member| member.handle.zero? }
+
+      losses = lost_reason ? losses_by_name : {}
+      @members.each { |member| member.release_nowait(losses.delete(member.name)) }
+    end
+
+    # Returns the reason of each loss. Only the set knows those that its release has found. A new watch replays them.
+    def losses_by_name
+      losses = {}
+      number = @events.number
+      @events.on_each_lost(number, ->(reason, name) { losses[name] = reason })
+      Native.fencelock_lease_watch_each(@handle, number, nil)
+      @events.dispatch_events
+      @events.forget(number)
+      losses
     end
   end
   private_constant :LeaseSet

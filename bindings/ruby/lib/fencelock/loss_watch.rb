@@ -13,7 +13,7 @@ module Fencelock
     end
 
     # Called on the event thread, which the block must not delay.
-    def lost(reason, name)
+    def call(reason, name)
       @mutex.synchronize do
         @pending << [reason, name]
         # New threads inherit the event thread's mask, which defers interrupts. The block must be interruptible.
