@@ -108,10 +108,15 @@ class TestFencelock < Minitest::Test
   def test_an_interrupted_release_on_postgresql_leaves_no_call_behind
     IO.popen([ENV.fetch("FENCELOCK_TESTSERVER"), "postgres"], "r+") do |server|
       client = Fencelock.connect(server.gets.chomp)
-      held = [client.lock("a").acquire, client.lock_all("b", "c").acquire]
       calls = []
-      client.events.define_singleton_method(:await) { |call| (calls << call) && raise(Timeout::Error) }
-      held.each { |leases| assert_raises(Timeout::Error) { leases.release } }
+      client.events.define_singleton_method(:await) do |call|
+        # An acquire also ends by `await`, when its call is complete.
+        call.completed? ? super(call) : (calls << call) && raise(Timeout::Error)
+      end
+      [client.lock("a"), client.lock_all("b", "c")].each do |locks|
+        # A release that is answered before its caller waits has no wait to interrupt.
+        assert_raises(Timeout::Error) { 100.times { locks.acquire.release } }
+      end
       calls.each(&:wait)
       sleep 0.001 until client.events.instance_variable_get(:@calls).empty?
       assert_empty client.list
