@@ -24,17 +24,17 @@ pub const LANGUAGES: &[Language] = &[
     language(
         "rust-blocking",
         || wine("driver_blocking.exe"),
-        &["apart", "cancel", "drop", "exact_cancel", "read_files", "release_twice"],
+        &["apart", "cancel", "drop", "each_loss", "exact_cancel", "read_files", "release_twice"],
     ),
     language(
         "python-sync",
         || script("python/python.exe", &[], "python_sync.py"),
-        &["apart", "block", "cancel", "discard", "read_files", "release_twice"],
+        &["apart", "block", "cancel", "discard", "each_loss", "read_files", "release_twice"],
     ),
     language(
         "python-aio",
         || script("python/python.exe", &[], "python_aio.py"),
-        &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+        &["block", "cancel", "discard", "each_loss", "exact_cancel", "release_twice"],
     ),
     language(
         "c",
@@ -44,7 +44,7 @@ pub const LANGUAGES: &[Language] = &[
     language(
         "node",
         || script("node/node.exe", &["--expose-gc"], "node.mjs"),
-        &["block", "cancel", "discard", "exact_cancel", "release_twice"],
+        &["block", "cancel", "discard", "ends_at_loss", "exact_cancel", "release_twice"],
     ),
 ];
 
