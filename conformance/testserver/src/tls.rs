@@ -33,8 +33,21 @@ impl Default for Authority {
 impl Authority {
     /// Creates an authority with a new self-signed certificate.
     pub fn new() -> Self {
-        let dir = super::create_dir();
+        Self::with(CertificateParams::default())
+    }
+
+    /// Creates an authority that may only sign for the names of one domain.
+    pub fn limited_to(domain: &str) -> Self {
         let mut params = CertificateParams::default();
+        params.name_constraints = Some(rcgen::NameConstraints {
+            permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName(domain.to_owned())],
+            excluded_subtrees: Vec::new(),
+        });
+        Self::with(params)
+    }
+
+    fn with(mut params: CertificateParams) -> Self {
+        let dir = super::create_dir();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.distinguished_name.push(rcgen::DnType::CommonName, format!("{}", dir.display()));
@@ -60,6 +73,13 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, role);
         self.sign(&[role], &params)
+    }
+
+    /// Issues a certificate with a common name, and these alternative names, which may be none.
+    pub fn issue_with_common_name(&self, name: &str, alternatives: &[&str]) -> Issued {
+        let mut params = unwrap_rcgen(CertificateParams::new(owned(alternatives)));
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        self.sign(alternatives, &params)
     }
 
     /// Issues a certificate that has already expired.

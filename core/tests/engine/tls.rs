@@ -201,6 +201,47 @@ fn a_server_that_cannot_be_trusted_is_refused() {
 }
 
 #[test]
+fn under_a_given_ca_the_common_name_counts_without_alternative_dns_names() {
+    let connect = |authority: &Authority, common_name, alternatives, host| {
+        let issued = authority.issue_with_common_name(common_name, alternatives);
+        let server = TestServer::start_tls(authority, &issued, false);
+        let options = ClientOptions::new().tls_ca(Pem::file(authority.ca())).tls_server_name(host);
+        Client::connect_with(&server.tls_url(), options).map(drop)
+    };
+    let (free, limited) = (Authority::new(), Authority::limited_to("shop.example"));
+    connect(&free, "cache.example", &[], "cache.example").unwrap();
+    connect(&free, "*.shop.example", &["127.0.0.1"], "cache.shop.example").unwrap();
+    connect(&free, "127.0.0.1", &[], "127.0.0.1").unwrap();
+    connect(&limited, "cache.shop.example", &[], "cache.shop.example").unwrap();
+    for refused in [
+        connect(&free, "other.example", &[], "cache.example"),
+        connect(&free, "cache.example", &["other.example"], "cache.example"),
+        connect(&free, "127.0.0.1", &["other.example"], "127.0.0.1"),
+        connect(&limited, "cache.example", &[], "cache.example"),
+    ] {
+        assert_error(&refused.unwrap_err(), ErrorKind::Unavailable, &["not valid for the name"]);
+    }
+}
+
+#[test]
+fn without_the_check_of_the_name_the_ca_and_the_time_are_still_checked() {
+    let stage = Stage::with_certificate(|authority| authority.issue(&["redis.example"]), false);
+    let expired = Stage::with_certificate(|authority| authority.issue_expired(&LOCAL_NAMES), false);
+    for parameter in ["tls_check_hostname=false", "ssl_check_hostname=False", "verifyPeer=CA"] {
+        let connect = |stage: &Stage, options| {
+            Client::connect_with(&format!("{}?{parameter}", stage.server.tls_url()), options)
+        };
+        assert_locks_work(&connect(&stage, stage.trusting()).unwrap());
+        for strange in [expired.trusting(), ClientOptions::new()] {
+            let error = connect(&stage, strange).unwrap_err();
+            assert_error(&error, ErrorKind::Unavailable, &["no trusted CA"]);
+        }
+        let error = connect(&expired, expired.trusting()).unwrap_err();
+        assert_error(&error, ErrorKind::Unavailable, &["expired"]);
+    }
+}
+
+#[test]
 fn tls_server_name_sets_the_expected_name() {
     let stage = Stage::with_certificate(|authority| authority.issue(&["redis.example"]), false);
     assert_error(&stage.refused(stage.trusting()), ErrorKind::Unavailable, &["127.0.0.1"]);

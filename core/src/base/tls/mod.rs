@@ -100,11 +100,17 @@ pub(crate) struct TlsOptions {
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
     pub(crate) server_name: Option<String>,
+    /// Whether the certificate has to be for the server's name. Its CA is checked either way.
+    pub(crate) check_hostname: Option<bool>,
     pub(crate) min_version: Option<TlsVersion>,
     pub(crate) danger_accept_invalid_certs: Option<bool>,
 }
 
 impl TlsOptions {
+    pub(crate) fn checks_name(&self) -> bool {
+        self.check_hostname != Some(false)
+    }
+
     /// Refuses options that contradict each other, and texts that are too large.
     pub(crate) fn check(&self) -> Result<()> {
         for (option, pem) in
@@ -145,6 +151,7 @@ impl TlsOptions {
             cert: one("tls_cert", self.cert, url.cert)?,
             key: one("tls_key", self.key, url.key)?,
             server_name: one("tls_server_name", self.server_name, url.server_name)?,
+            check_hostname: one("tls_check_hostname", self.check_hostname, url.check_hostname)?,
             min_version: one("tls_min_version", self.min_version, url.min_version)?,
             danger_accept_invalid_certs: one(
                 "danger_accept_invalid_certs",

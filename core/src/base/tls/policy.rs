@@ -91,9 +91,9 @@ impl TlsPolicy {
     pub(crate) fn of(options: TlsOptions) -> Self {
         let is_waived = options.danger_accept_invalid_certs == Some(true);
         Self {
+            checks_name: options.checks_name(),
             options,
             trust: if is_waived { Trust::Everybody } else { Trust::AnyGiven },
-            checks_name: true,
             lists: ListFiles::default(),
             max_version: None,
             sends_name: true,

@@ -377,6 +377,14 @@ fn set_tls(tls: &mut TlsOptions, name: &str, value: &str) -> Result<bool> {
         "tls_cert" => tls.cert = Some(Pem::file(value)),
         "tls_key" => tls.key = Some(Pem::file(value)),
         "tls_server_name" => tls.server_name = Some(value.to_owned()),
+        "tls_check_hostname" => {
+            tls.check_hostname = Some(value.parse().map_err(|_| {
+                Error::invalid(
+                    "the URL's tls_check_hostname is not true or false",
+                    "write false to check only the certificate's CA, or leave it out",
+                )
+            })?);
+        }
         "tls_min_version" => tls.min_version = Some(TlsVersion::parse(value)?),
         "danger_accept_invalid_certs" => {
             tls.danger_accept_invalid_certs = Some(match value {

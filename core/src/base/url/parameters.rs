@@ -22,6 +22,7 @@ const OWN_PARAMETERS: &[&str] = &[
     "sentinel_username",
     "tls_ca",
     "tls_cert",
+    "tls_check_hostname",
     "tls_key",
     "tls_min_version",
     "tls_server_name",
@@ -127,8 +128,8 @@ const VERIFICATION_PARAMETERS: &[(&str, &[&str], &[&str])] = &[
         &["required", "cert_required", "2", "optional", "cert_optional", "1"],
         &["none", "cert_none", "0"],
     ),
-    ("sslcheckhostname", TRUE_VALUES, FALSE_VALUES),
-    ("verifypeer", &["full", "true"], &["ca", "none", "false"]),
+    ("sslcheckhostname", TRUE_VALUES, &[]),
+    ("verifypeer", &["full", "true"], &["none", "false"]),
     ("rejectunauthorized", TRUE_VALUES, FALSE_VALUES),
     ("skipverify", FALSE_VALUES, TRUE_VALUES),
     ("insecureskipverify", FALSE_VALUES, TRUE_VALUES),
@@ -165,6 +166,8 @@ pub(super) enum Parameter {
     Checked,
     /// The parameter turns certificate verification off.
     Unchecked,
+    /// The parameter turns only the check of the server's name off.
+    AnyName,
     /// The parameter asks for TLS.
     Encrypted,
 }
@@ -207,6 +210,11 @@ pub(super) fn read(name: &str, value: &str) -> Result<Option<Parameter>> {
         } else {
             Parameter::Encrypted
         }));
+    }
+    if name == "sslcheckhostname" && is_one_of(FALSE_VALUES)
+        || name == "verifypeer" && value == "ca"
+    {
+        return Ok(Some(Parameter::AnyName));
     }
     let Some((known, checked, unchecked)) =
         VERIFICATION_PARAMETERS.iter().find(|(known, ..)| *known == name)
@@ -277,7 +285,8 @@ mod tests {
             ("ssl_cert_reqs", "none", Parameter::Unchecked),
             ("ssl_cert_reqs", "CERT_NONE", Parameter::Unchecked),
             ("ssl_check_hostname", "True", Parameter::Checked),
-            ("ssl_check_hostname", "false", Parameter::Unchecked),
+            ("ssl_check_hostname", "false", Parameter::AnyName),
+            ("verifyPeer", "CA", Parameter::AnyName),
             ("verifyPeer", "NONE", Parameter::Unchecked),
             ("skip_verify", "false", Parameter::Checked),
             ("skip_verify", "true", Parameter::Unchecked),

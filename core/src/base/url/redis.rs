@@ -454,13 +454,7 @@ fn parse_query(
             }
             Some(Parameter::Ignored) => continue,
             Some(about_tls) => {
-                if !scheme.tls {
-                    return Err(Error::invalid(
-                        "the URL has a parameter for TLS, but does not begin with rediss://",
-                        "write rediss://, or leave the parameter out",
-                    ));
-                }
-                parsed.is_unchecked |= about_tls == Parameter::Unchecked;
+                apply_foreign_tls(parsed, scheme, &about_tls)?;
                 continue;
             }
             None => return Err(unknown_parameter(given, &seen)),
@@ -510,6 +504,21 @@ fn parse_query(
             _ if set_tls(&mut parsed.tls, name, &value)? => {}
             _ => return Err(unknown_parameter(given, &seen)),
         }
+    }
+    Ok(())
+}
+
+/// Applies another client's parameter for TLS.
+fn apply_foreign_tls(parsed: &mut RedisUrl, scheme: Scheme, parameter: &Parameter) -> Result<()> {
+    if !scheme.tls {
+        return Err(Error::invalid(
+            "the URL has a parameter for TLS, but does not begin with rediss://",
+            "write rediss://, or leave the parameter out",
+        ));
+    }
+    parsed.is_unchecked |= *parameter == Parameter::Unchecked;
+    if *parameter == Parameter::AnyName {
+        parsed.tls.check_hostname.get_or_insert(false);
     }
     Ok(())
 }

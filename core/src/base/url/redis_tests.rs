@@ -89,12 +89,13 @@ fn tls_schemes_and_options_are_parsed() {
     assert_eq!((url.address, url.tls), (tcp("h", 6379, true), TlsOptions::default()));
     assert_eq!(ok("valkeys://h:7000").address, tcp("h", 7000, true));
     let url = ok("rediss://h?tls_ca=/a%20b&tls_cert=/c&tls_key=/k&tls_server_name=x\
-                  &tls_min_version=1.3&danger_accept_invalid_certs=false");
+                  &tls_check_hostname=false&tls_min_version=1.3&danger_accept_invalid_certs=false");
     let tls = TlsOptions {
         ca: Some(Pem::file("/a b")),
         cert: Some(Pem::file("/c")),
         key: Some(Pem::file("/k")),
         server_name: Some("x".to_owned()),
+        check_hostname: Some(false),
         min_version: Some(TlsVersion::V1_3),
         danger_accept_invalid_certs: Some(false),
     };

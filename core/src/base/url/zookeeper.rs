@@ -172,8 +172,8 @@ fn read_query(query: &str, parsed: &mut ZooKeeperUrl) -> Result<()> {
                 return Err(Error::invalid(
                     format!("the URL's parameter {name:?} is unknown"),
                     "known parameters are prefix, layout, acl, and tls_ca, tls_cert, tls_key, \
-                     tls_server_name, tls_min_version, danger_accept_invalid_certs with \
-                     zookeeper+tls://",
+                     tls_server_name, tls_check_hostname, tls_min_version, \
+                     danger_accept_invalid_certs with zookeeper+tls://",
                 ));
             }
         }

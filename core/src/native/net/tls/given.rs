@@ -1,7 +1,7 @@
 //! Verifies servers by the certificates that the user trusts (`tls_ca`). Usually these are CAs, and
-//! one of them has signed the server's certificate. Two more kinds are in use, and OpenSSL accepts
-//! them, too: the server's own certificate, and certificates without extensions, as
-//! `openssl x509 -req` makes them.
+//! one of them has signed the server's certificate. More kinds are in use, and OpenSSL accepts them,
+//! too: the server's own certificate, certificates with only a common name, and certificates without
+//! extensions, as `openssl x509 -req` makes them.
 
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -11,6 +11,7 @@ use x509_cert::ext::pkix::NameConstraints;
 use x509_cert::ext::pkix::constraints::name::GeneralSubtrees;
 use x509_cert::ext::pkix::name::GeneralName;
 
+use super::names::has_common_name_of;
 use super::verifier::{Policy, Presented, Result};
 use super::x509::Certificate;
 
@@ -19,6 +20,8 @@ use super::x509::Certificate;
 pub(super) struct GivenRoots {
     pub(super) roots: RootCertStore,
     pub(super) certificates: Vec<CertificateDer<'static>>,
+    /// Whether the server's certificate has to be for its name.
+    pub(super) checks_name: bool,
 }
 
 /// Whether a certificate was rejected only for being a CA certificate. That implies that it is within
@@ -76,27 +79,49 @@ impl Policy for GivenRoots {
                     && self.certificates.iter().any(|own| own == leaf) => {}
             verified => verified?,
         }
-        verify_server_name(&parsed, name)
+        match verify_server_name(&parsed, name) {
+            Err(_) if !self.checks_name || self.accepts_common_name(presented) => Ok(()),
+            verified => verified,
+        }
     }
 }
 
 impl GivenRoots {
+    /// Whether the common name of a trusted certificate is the host. webpki applies a CA's name
+    /// constraints only to alternative names, so they are checked here, for each CA that may be in
+    /// the chain.
+    fn accepts_common_name(&self, presented: &Presented<'_>) -> bool {
+        let sent = std::iter::once(presented.leaf).chain(presented.intermediates);
+        let Some(sent) = sent.map(Certificate::read).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        let is_issuer =
+            |ca: &Certificate| sent.iter().any(|one| one.fields.issuer() == ca.fields.subject());
+        let permits = |ca: &Certificate| match presented.name {
+            ServerName::DnsName(_) => permits_host(ca, presented.name),
+            _ => matches!(ca.fields.get_extension::<NameConstraints>(), Ok(None)),
+        };
+        let mut given = self.certificates.iter().filter_map(Certificate::read).filter(is_issuer);
+        sent.first().is_some_and(|leaf| has_common_name_of(leaf, presented.name))
+            && sent.iter().skip(1).all(permits)
+            && given.all(|ca| permits(&ca))
+    }
+
     /// A given certificate must have signed this one directly, and its common name must be the host.
     fn check_version_1(&self, leaf: &Certificate, presented: &Presented<'_>) -> Result<()> {
         let is_issuer = |issuer: Certificate| {
             issuer.fields.subject() == leaf.fields.issuer()
                 && issuer.has_signed(&leaf.signed, presented.algorithms) == Some(true)
-                && permits_host(&issuer, presented.name)
+                && (!self.checks_name || permits_host(&issuer, presented.name))
         };
         if !self.certificates.iter().filter_map(Certificate::read).any(is_issuer) {
             return Err(CertificateError::UnknownIssuer.into());
         }
         leaf.check_time(presented.now)?;
-        let host = presented.name.to_str();
-        match leaf.common_names().last() {
-            Some(name) if name.eq_ignore_ascii_case(host.as_bytes()) => Ok(()),
-            _ => Err(CertificateError::NotValidForName.into()),
+        if self.checks_name && !has_common_name_of(leaf, presented.name) {
+            return Err(CertificateError::NotValidForName.into());
         }
+        Ok(())
     }
 }
 
@@ -134,7 +159,7 @@ mod tests {
         let algorithms = ring::default_provider().signature_verification_algorithms.all;
         let mut roots = RootCertStore::empty();
         roots.add(certificate(given)).unwrap();
-        let given = GivenRoots { roots, certificates: vec![certificate(given)] };
+        let given = GivenRoots { roots, certificates: vec![certificate(given)], checks_name: true };
         let (name, now) = (ServerName::try_from(name).unwrap(), Duration::from_secs(now));
         let now = UnixTime::since_unix_epoch(now);
         given.check(&Presented {

@@ -4,6 +4,7 @@
 mod given;
 mod handshake;
 mod identity;
+mod names;
 mod no_sigpipe;
 mod pem;
 #[cfg(feature = "postgres")]

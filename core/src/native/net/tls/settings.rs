@@ -34,19 +34,21 @@ impl Settings {
         options.check()?;
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
+        let checks_name = options.checks_name();
         let verifier: Arc<dyn ServerCertVerifier> =
             if options.danger_accept_invalid_certs == Some(true) {
                 Arc::new(Verifier(Unchecked, algorithms))
             } else if let Some(ca) = &options.ca {
-                let build = |certificates: Vec<_>| {
-                    Ok(GivenRoots { roots: given_roots(&certificates)?, certificates })
+                let build = move |certificates: Vec<_>| {
+                    Ok(GivenRoots { roots: given_roots(&certificates)?, certificates, checks_name })
                 };
                 Arc::new(Verifier(Rotating::new(ca, build)?, algorithms))
-            } else if !runtime_cas().is_empty() {
+            } else if !runtime_cas().is_empty() || !checks_name {
                 // Node verifies by OpenSSL, so its list may also have a server's own certificate.
+                // And rustls's verifier always checks the name.
                 let certificates = default_certificates()?;
                 let roots = given_roots(&certificates)?;
-                Arc::new(Verifier(GivenRoots { roots, certificates }, algorithms))
+                Arc::new(Verifier(GivenRoots { roots, certificates, checks_name }, algorithms))
             } else {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(default_certificates()?);

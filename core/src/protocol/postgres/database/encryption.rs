@@ -90,6 +90,12 @@ pub(super) fn choose(
 /// agree with libpq's parameters in the URL.
 fn own_options(url: &PostgresUrl, options: &TlsOptions) -> Result<TlsOptions> {
     let tls = options.clone().merge(url.tls.clone())?;
+    if tls.check_hostname.is_some() {
+        return Err(Error::invalid(
+            "tls_check_hostname is not for PostgreSQL, where sslmode decides what is checked",
+            "write sslmode=verify-ca to check only the CA, or verify-full to check the name, too",
+        ));
+    }
     for (ours, own, theirs, path) in [
         ("tls_ca", &tls.ca, "sslrootcert", &url.root_cert),
         ("tls_cert", &tls.cert, "sslcert", &url.cert),

@@ -2,7 +2,6 @@
 //! webpki refuses, and the reverse.
 
 mod chain;
-mod names;
 #[cfg(feature = "model")]
 pub(crate) mod offline;
 mod revocation;
@@ -14,6 +13,7 @@ use rustls::crypto::ring;
 use rustls::{CertificateError, OtherError};
 
 use self::chain::Authorities;
+use super::names;
 use super::rotating::Rotating;
 use super::settings::{Settings, default_certificates, given_roots, versions};
 use super::verifier::{self, Policy, Presented, Rejection, Unchecked, Verifier};

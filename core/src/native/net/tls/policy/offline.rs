@@ -53,7 +53,7 @@ impl Verification<'_> {
         };
         let roots = given_roots(&certificates)?;
         let Rules::OpenSsl { needs_root } = rules else {
-            return Ok(GivenRoots { roots, certificates }.check(&presented)?);
+            return Ok(GivenRoots { roots, certificates, checks_name: true }.check(&presented)?);
         };
         let certificates = certificates.iter().filter_map(Certificate::read).collect();
         let lists =

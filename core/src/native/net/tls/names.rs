@@ -1,15 +1,31 @@
-//! Matches a host against a certificate's names by libpq's rules.
+//! Matches a host against a certificate's names where webpki's rules are too strict.
 
+#[cfg(feature = "postgres")]
 use std::net::IpAddr;
 
 use rustls::pki_types::ServerName;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::native::net::tls::x509::Certificate;
+use super::x509::Certificate;
 
-/// Whether a certificate is for a host. The common name counts only if no alternative name is of
-/// the host's kind, and not if a CA limits names (`is_limited`): webpki does not check it then.
+/// Whether a certificate names a host by its common name. As in OpenSSL, that counts only if no
+/// alternative name is a DNS name. For an IP address, there must be no alternative name at all.
+pub(super) fn has_common_name_of(leaf: &Certificate, host: &ServerName<'_>) -> bool {
+    let Ok(names) = leaf.fields.get_extension::<SubjectAltName>() else { return false };
+    let names = names.map(|(_, names)| names.0).unwrap_or_default();
+    let ServerName::DnsName(host) = host else {
+        let is_address = |name: &[u8]| name.eq_ignore_ascii_case(host.to_str().as_bytes());
+        return names.is_empty() && leaf.common_names().last().is_some_and(is_address);
+    };
+    !names.iter().any(|name| matches!(name, GeneralName::DnsName(_)))
+        && leaf.common_names().last().is_some_and(|name| matches(name, host.as_ref()))
+}
+
+/// Whether a certificate is for a host, by libpq's rules. The common name counts only if no
+/// alternative name is of the host's kind, and not if a CA limits names (`is_limited`): webpki does
+/// not check it then.
+#[cfg(feature = "postgres")]
 pub(super) fn is_valid_for_host(
     leaf: &Certificate,
     host: &ServerName<'_>,
