@@ -31,7 +31,7 @@ fn options() -> BTreeSet<String> {
     let rows = table.split_once("\n}").unwrap().0.lines().filter(|line| line.contains(" => "));
     let names = rows.map(|row| row.split_once(':').unwrap().0.trim().to_owned());
     // In other languages the first two are methods. The rest serve the drop-ins.
-    let excluded = ["adopt", "every", "expiry", "token", "outage", "replaces"];
+    let excluded = ["adopt", "every", "expiry", "token", "outage", "poll_interval", "replaces"];
     names.filter(|name| !excluded.contains(&name.as_str())).collect()
 }
 

@@ -57,7 +57,7 @@ impl Settings {
 #[pymethods]
 impl Lock {
     /// Returns this lock with the options that drop-ins need. An infinite `expiry` means no expiry.
-    #[pyo3(signature = (expiry, token, outage, replaces, /))]
+    #[pyo3(signature = (expiry, token, outage, replaces, poll_interval=None, /))]
     fn for_drop_in(
         &self,
         py: Python<'_>,
@@ -65,12 +65,14 @@ impl Lock {
         token: Option<&[u8]>,
         outage: Option<f64>,
         replaces: Option<String>,
+        poll_interval: Option<f64>,
     ) -> PyResult<Self> {
         let settings = LockSettings {
             expiry: expiry.map(|time| Expiry::from_millis(time * 1000.0)),
             token: token.map(Into::into),
             outage: outage.map(|time| from_seconds(py, time)).transpose()?,
             replaces,
+            poll_interval: poll_interval.map(|time| from_seconds(py, time)).transpose()?,
             ..LockSettings::default()
         };
         let inner = self.inner.clone().settings(&settings);

@@ -230,6 +230,10 @@ lock_options! {
     /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry. A release
     /// also waits up to this long, until the server confirms it or the lease has expired.
     outage: Option<Duration> => Option<Duration> = None;
+    /// The time between a waiter's polls on Redis, where a release may send no message, if that is
+    /// longer than usual. Heartbeats and the poll at the holder's expiry keep their times. It has an
+    /// effect only together with `expiry`, `outage` or `replaces`.
+    poll_interval: Option<Duration> => Option<Duration> = None;
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
     replaces: Option<String> => Option<Arc<str>> = None;

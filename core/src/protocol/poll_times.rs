@@ -3,6 +3,29 @@
 
 use std::time::Duration;
 
+use crate::base::clock::Moment;
+
+/// How long before its time limit a slow waiter polls for the last time, so that the response can
+/// still arrive.
+const LAST_POLL_LEAD: Duration = Duration::from_millis(50);
+
+/// How slowly a drop-in's waiter polls for a release that sends no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PollPace {
+    /// The pause between the attempts of the replaced library.
+    pub(crate) interval: Duration,
+    /// When the wait times out.
+    pub(crate) until: Moment,
+}
+
+impl PollPace {
+    /// Returns the least time until the next such poll. The last pause is shorter, as the replaced
+    /// libraries make their last attempt at the time limit.
+    pub(crate) fn pause(self, now: Moment) -> Duration {
+        self.interval.min(self.until.since(now).saturating_sub(LAST_POLL_LEAD))
+    }
+}
+
 /// Returns the heartbeat window: a waiter counts as dead if its client is silent for this long.
 pub(crate) fn window(ttl: Duration) -> Duration {
     ttl.clamp(Duration::from_secs(3), Duration::from_secs(30))

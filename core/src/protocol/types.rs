@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Restorable;
+use super::poll_times::PollPace;
 use crate::base::clock::Moment;
 use crate::base::detached::Predecessor;
 use crate::base::error::{Error, ErrorKind, LossReason};
@@ -75,6 +76,8 @@ pub struct Claim {
     pub supersedes: Option<Arc<str>>,
     /// The grant of the claim's lease, if the client may have to restore it in a recovery pause.
     pub grant: Option<Arc<Restorable>>,
+    /// Set if the waiter polls more slowly than usual.
+    pub pace: Option<PollPace>,
     /// The claims on further exclusive locks that an attempt requests in the same step, in order.
     /// Any other request ignores them.
     pub followers: Option<Arc<Vec<Arc<Claim>>>>,
@@ -194,6 +197,7 @@ impl Claim {
             is_marker: false,
             supersedes: None,
             grant: None,
+            pace: None,
             followers: None,
         }
     }

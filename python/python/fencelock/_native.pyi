@@ -174,6 +174,7 @@ class Lock:
         token: bytes | None,
         outage: float | None,
         replaces: str | None,
+        poll_interval: float | None = None,
         /,
     ) -> Lock: ...
     def adopting(self, text: str, /) -> Lock: ...

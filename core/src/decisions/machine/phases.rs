@@ -20,6 +20,7 @@ use crate::base::options::{LockOptions, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
+use crate::protocol::poll_times::PollPace;
 use crate::protocol::{Answer, Claim, Fixed, Mode, Obstacle, Released};
 
 /// The pause between two single attempts while the server is unreachable.
@@ -167,8 +168,15 @@ impl Machine {
         let mut claim = Claim { ticket: resumed.ticket, follows_offer: offered.is_some(), ..claim };
         if let Some(phase) = phase {
             self.set_expiry(caller, &mut claim, &lock.options, phase)?;
+            claim.pace = self.poll_pace(caller, &lock.options);
         }
         Ok(claim)
+    }
+
+    fn poll_pace(&self, caller: Caller, options: &LockOptions) -> Option<PollPace> {
+        let interval = options.poll_interval?;
+        let acquire = self.pending_acquires.get(&caller)?;
+        Some(PollPace { interval, until: acquire.wait_limit.until(acquire.since) })
     }
 
     /// Makes a claim request the lock's fixed expiry, or an offer.

@@ -4,6 +4,7 @@ use super::*;
 use crate::base::clock::Moment;
 use crate::base::error::ErrorKind;
 use crate::protocol::Answer;
+use crate::protocol::poll_times::PollPace;
 use crate::protocol::redis::replies::*;
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::slot_of;
@@ -131,7 +132,7 @@ fn a_full_queue_is_an_error_of_its_own() {
 
 fn poll_delay_ms(rank: u64, remaining: i64, foreign: bool) -> u128 {
     let timing = PollTiming { rank, remaining, foreign, mode: PushMode::Channel, jitter: 0.0 };
-    timing.after(Duration::from_secs(9)).as_millis()
+    timing.after(Duration::from_secs(9), Duration::ZERO).as_millis()
 }
 
 #[test]
@@ -157,11 +158,32 @@ fn only_the_head_polls_for_a_foreign_holder() {
 }
 
 #[test]
+fn a_pace_slows_only_the_polls_that_stand_in_for_messages() {
+    let ms = Duration::from_millis;
+    let after = |mode, remaining, interval, time_left| {
+        let now = Moment::from_nanos(1);
+        let pace = PollPace { interval: ms(interval), until: now + ms(time_left) };
+        let timing = PollTiming { rank: 0, remaining, foreign: true, mode, jitter: 0.0 };
+        timing.after(ms(9000), pace.pause(now)).as_millis()
+    };
+    for mode in [PushMode::Channel, PushMode::None] {
+        assert_eq!(after(mode, -1, 700, 60_000), 700);
+        assert_eq!(after(mode, -1, 1, 60_000), 100, "never faster than without a pace");
+        assert_eq!(after(mode, -1, 5000, 60_000), 3000, "the heartbeat");
+        assert_eq!(after(mode, 500, 5000, 60_000), 502, "the holder's expiry");
+        assert_eq!(after(mode, -1, 700, 700), 650, "the last poll precedes the time limit");
+        assert_eq!(after(mode, -1, 700, 49), 100, "no further poll precedes it");
+    }
+    assert_eq!(after(PushMode::Channel, -2, 700, 60_000), 50);
+    assert_eq!(after(PushMode::None, -2, 700, 60_000), 700);
+}
+
+#[test]
 fn the_heartbeat_follows_the_ttl_and_is_jittered() {
     let poll_after = |ttl, jitter| {
         let timing =
             PollTiming { rank: 9, remaining: -1, foreign: false, mode: PushMode::Channel, jitter };
-        timing.after(Duration::from_millis(ttl)).as_millis()
+        timing.after(Duration::from_millis(ttl), Duration::ZERO).as_millis()
     };
     assert_eq!((poll_after(50, 0.0), poll_after(86_400_000, 0.0)), (1000, 10_000));
     assert_eq!(poll_after(3000, 1.0), 900);
@@ -172,7 +194,7 @@ fn without_messages_waiters_near_the_head_poll_more_often() {
     let after = |rank| {
         let timing =
             PollTiming { rank, remaining: 9000, foreign: false, mode: PushMode::None, jitter: 0.0 };
-        timing.after(Duration::from_secs(9)).as_millis()
+        timing.after(Duration::from_secs(9), Duration::ZERO).as_millis()
     };
     assert_eq!([0, 1, 9, 29, 100].map(after), [100, 200, 1000, 3000, 3000]);
 }

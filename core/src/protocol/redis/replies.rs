@@ -67,12 +67,16 @@ pub(super) struct PollTiming {
 }
 
 impl PollTiming {
-    pub(super) fn after(&self, ttl: Duration) -> Duration {
+    /// Returns the time until the next poll. The polls that stand in for a message are at least
+    /// `pause` apart.
+    pub(super) fn after(&self, ttl: Duration, pause: Duration) -> Duration {
         let mut after = heartbeat(ttl, self.jitter);
         let step = Duration::from_millis(50);
         let rank = u32::try_from(self.rank).unwrap_or(u32::MAX);
         if self.remaining == -2 {
-            after = after.min(step.saturating_mul(rank.saturating_add(1)));
+            // With messages, a lock is free only for a moment. Without, it awaits the head's poll.
+            let pause = if self.mode == PushMode::None { pause } else { Duration::ZERO };
+            after = after.min(step.saturating_mul(rank.saturating_add(1)).max(pause));
         }
         if let Ok(remaining) = u64::try_from(self.remaining)
             && let Some(expiry) = at_expiry(Duration::from_millis(remaining), self.rank)
@@ -82,10 +86,10 @@ impl PollTiming {
         let poll = Duration::from_millis(100);
         if self.mode == PushMode::None {
             // No message says that the waiter has come to the head.
-            after = after.min(poll.saturating_mul(rank.saturating_add(1)));
+            after = after.min(poll.saturating_mul(rank.saturating_add(1)).max(pause));
         }
         if rank == 0 && self.foreign {
-            after = after.min(poll);
+            after = after.min(poll.max(pause));
         }
         after
     }
@@ -126,9 +130,10 @@ impl Exchange {
     }
 
     fn queued(&self, claim: &Claim, ticket: Option<u64>, timing: PollTiming) -> Answer {
+        let pause = claim.pace.map_or(Duration::ZERO, |pace| pace.pause(self.now));
         Answer::Queued {
             ticket,
-            poll_at: self.now + timing.after(claim.ttl()),
+            poll_at: self.now + timing.after(claim.ttl(), pause),
             granted_until: self.valid_until(claim.ttl()),
             // Only a foreign holder can lack an expiry: cap_and_read_ttl() in common.lua has just
             // given one to any lease.

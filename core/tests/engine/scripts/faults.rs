@@ -61,6 +61,28 @@ fn without_memory_a_poll_answers_and_counts_as_a_heartbeat() {
 }
 
 #[test]
+fn between_heartbeats_a_poll_for_a_foreign_lock_writes_nothing() {
+    let stage = Stage::new();
+    let _: () = stage.send("SET L theirs");
+    stage.acquire(&polling("b"));
+    let poll = stage.poll_command("b", 30_000, &[&request("b")]);
+    let states = || parse_poll_reply(stage.call(&poll).unwrap()).states;
+    let writes = || stage.calls("pexpire") + stage.calls("hset");
+    // This deadline is so far away that no heartbeat becomes due in a slow run.
+    stage.set_client("b", stage.now_ms() + 3_600_000, 1);
+    let before = writes();
+    assert_eq!(states(), [State::Queued(0)]);
+    assert_eq!(writes(), before);
+    let due = stage.now_ms() + 21_000;
+    stage.set_client("b", due, 1);
+    stage.out_of_memory();
+    assert_eq!(states(), [State::Queued(0)]);
+    assert!(stage.client("b").unwrap().0 >= due + 9000);
+    let _: () = stage.send("DEL L");
+    assert!(matches!(states()[..], [State::Held(_)]));
+}
+
+#[test]
 fn without_memory_nothing_is_granted_and_no_lease_is_lost() {
     let stage = Stage::new();
     stage.acquire(&request("a"));

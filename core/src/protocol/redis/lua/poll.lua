@@ -16,11 +16,23 @@ local client, window = ARGV[1], tonumber(ARGV[2])
 local mine = {}
 for i = 3, #ARGV, 2 do mine[ARGV[i]] = true end
 
--- Start with a write that a full server allows: it then allows the others, too. A refused heartbeat would make
--- live waiters look dead.
-call('PEXPIRE', Q, QUEUE_LIFE)
-call('PEXPIRE', W, QUEUE_LIFE)
-if read_client_entry(client) then record_heartbeat(client, window, 0) end
+-- The first waiter polls a foreign lock between its heartbeats, which are at least 0.3 windows apart. Such a poll
+-- can grant nothing, and writes nothing, as each write goes to the replicas and the AOF.
+local deadline = read_client_entry(client)
+local function is_between_heartbeats()
+  if not deadline or deadline - now <= 0.7 * window then return false end
+  local holder = redis.pcall('GET', L)
+  if type(holder) ~= 'string' or not mine[call('ZRANGE', Q, 0, 0)[1] or ''] then return false end
+  return select(2, cap_and_read_ttl(holder)) == 1
+end
+
+if not is_between_heartbeats() then
+  -- Start with a write that a full server allows: it then allows the others, too. A refused heartbeat would make
+  -- live waiters look dead.
+  call('PEXPIRE', Q, QUEUE_LIFE)
+  call('PEXPIRE', W, QUEUE_LIFE)
+  if deadline then record_heartbeat(client, window, 0) end
+end
 local head = first_live_waiter(8, mine, {})
 local refusal = admit_waiters(mine)
 if refusal then return refusal end
