@@ -1,4 +1,4 @@
-//! Blocking calls. They run without the GIL, and signals can interrupt them in the main thread.
+//! Blocking calls. They run without the GIL, and an exception in their thread ends a wait.
 //!
 //! A thread whose call returns during finalization can't re-enter the interpreter. `PyO3` parks
 //! such a thread, as the interpreter would otherwise terminate it in the middle of Rust's frames.
@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use fencelock::completion::oneshot;
 use fencelock::{Error, ErrorKind, fork_generation};
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::PyDict;
 
 use crate::client::Client;
 use crate::error::{make_exception, to_exception};
@@ -21,12 +23,30 @@ static MAIN_ENDED: AtomicU64 = AtomicU64::new(0);
 
 /// How often a wait is checked after the main thread has ended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time between a thread's checks for an exception, each of which takes the GIL. The
+/// engine polls every 50 ms, so this makes it every second poll.
+const EXCEPTION_INTERVAL: Duration = Duration::from_millis(75);
+
+/// A Python function that does nothing. Python raises an exception that another thread has set
+/// (`PyThreadState_SetAsyncExc`) only while it runs bytecode.
+static EMPTY_FUNCTION: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
 thread_local! {
     /// Whether this is Python's main thread, for a fork generation (0: not known).
     static IS_MAIN_THREAD: Cell<(u64, bool)> = const { Cell::new((0, false)) };
     /// Whether this thread is running signal handlers from within a wait.
     static IN_SIGNAL_HANDLER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Compiles [`EMPTY_FUNCTION`]. The import does so, as a fork could interrupt a later first use.
+pub(crate) fn prepare_waits(py: Python<'_>) -> PyResult<()> {
+    let compile = || py.eval(c"lambda: None", Some(&PyDict::new(py)), None).map(Bound::unbind);
+    EMPTY_FUNCTION.get_or_try_init(py, compile).map(drop)
+}
+
+/// Raises the exception that another thread has set for this one, as a task's time limit does.
+fn raise_pending_exception(py: Python<'_>) -> PyResult<()> {
+    EMPTY_FUNCTION.get(py).map_or(Ok(()), |function| function.call0(py).map(drop))
 }
 
 /// Runs work without the GIL, even during the interpreter's exit. This is for releases and closing.
@@ -62,17 +82,32 @@ pub(crate) fn check_running(py: Python<'_>) -> PyResult<()> {
 /// A callback that a wait polls; returning true cancels the wait.
 pub(crate) type Interrupt<'a> = Option<&'a mut (dyn FnMut() -> bool + Send)>;
 
-/// As [`run_unless_exiting`], for a wait that an exception from a signal handler cancels, as with
-/// Ctrl-C.
+/// As [`run_unless_exiting`], for a wait that an exception cancels: that of a signal handler, as
+/// with Ctrl-C, or one that another thread sets for this one.
 pub(crate) fn run_wait<T: Send>(
     py: Python<'_>,
     work: impl FnOnce(Interrupt<'_>) -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    with_signal_checks(py, |interrupt| run_unless_exiting(py, || work(interrupt)))
+    if is_main_thread(py)? {
+        return with_signal_checks(py, |interrupt| run_unless_exiting(py, || work(interrupt)));
+    }
+    let mut raised = None;
+    let mut checked_at = None::<Instant>;
+    let mut interrupt = || {
+        let is_due = checked_at.is_none_or(|at| at.elapsed() >= EXCEPTION_INTERVAL);
+        if is_due && raised.is_none() && !is_exiting() {
+            raised = Python::try_attach(raise_pending_exception).and_then(Result::err);
+            checked_at = Some(Instant::now());
+        }
+        raised.is_some()
+    };
+    let outcome = run_unless_exiting(py, || work(Some(&mut interrupt)));
+    // A lease that arrived in spite of the exception is dropped, which releases it.
+    raised.map_or(outcome, Err)
 }
 
 /// As [`run_wait`]. After the main thread has ended, `_ending.check_wait` is called with `lock` at
-/// intervals, and its exception ends the wait. Until then, the wait does not need the GIL.
+/// intervals, and its exception ends the wait.
 pub(crate) fn run_checked_wait<T: Send>(
     py: Python<'_>,
     lock: Option<Py<PyAny>>,
@@ -83,7 +118,7 @@ pub(crate) fn run_checked_wait<T: Send>(
         _ => return run_wait(py, work),
     };
     let (mut raised, mut checked_at) = (None, None::<Instant>);
-    let mut interrupt = || {
+    let mut is_stalled = || {
         let is_due = MAIN_ENDED.load(Ordering::Relaxed) == fork_generation()
             && !is_exiting()
             && checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
@@ -96,7 +131,9 @@ pub(crate) fn run_checked_wait<T: Send>(
         }
         raised.is_some()
     };
-    let outcome = run_unless_exiting(py, || work(Some(&mut interrupt)));
+    let outcome = run_wait(py, |mut interrupt| {
+        work(Some(&mut || is_stalled() || interrupt.as_mut().is_some_and(|interrupt| interrupt())))
+    });
     if checked_at.is_some() {
         py.import("fencelock._process._ending")?.call_method0("end_wait")?;
     }
@@ -110,8 +147,8 @@ pub(crate) fn note_main_thread_ended() {
     MAIN_ENDED.store(fork_generation(), Ordering::Relaxed);
 }
 
-/// Runs a call that signal handlers can interrupt. Handlers run only in the main thread, so the
-/// waits of other threads are never interrupted.
+/// Runs a call that signal handlers can interrupt. Handlers run only in the main thread, so
+/// another thread finishes the call, such as a release, before it raises anything.
 pub(crate) fn with_signal_checks<T>(
     py: Python<'_>,
     call: impl FnOnce(Interrupt<'_>) -> PyResult<T>,
@@ -136,7 +173,7 @@ fn handle_signals(py: Python<'_>) -> PyResult<()> {
         py.import("fencelock._scopes._own_waits")?.call_method0("refuse_behind_interrupted")?;
     }
     let before = IN_SIGNAL_HANDLER.replace(true);
-    let result = py.check_signals();
+    let result = py.check_signals().and_then(|()| raise_pending_exception(py));
     IN_SIGNAL_HANDLER.set(before);
     result
 }

@@ -62,6 +62,7 @@ mod _native {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         super::interpreter::reject_subinterpreter()?;
+        super::calls::prepare_waits(module.py())?;
         module.add("DEFAULT_TTL", fencelock::DEFAULT_TTL.as_secs_f64())?;
         module.add("URL_VARIABLE", fencelock::URL_VARIABLE)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
