@@ -91,6 +91,7 @@ NEED_OTHER_LIBRARIES = [
     "test_otel.py",
     "test_redis_clients.py",
     "test_redis_lock.py",
+    "test_redis_places.py",
     "test_tls.py",
     "test_transactions.py",
     "test_typing.py",

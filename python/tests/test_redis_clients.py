@@ -122,6 +122,31 @@ def test_tls_options_are_read(library: str, tls_server: TlsServer, tmp_path: Pat
         locks({}, **own)
 
 
+@every_library
+def test_a_client_may_check_the_ca_without_the_name(library: str, tls_server: TlsServer) -> None:
+    def locks(given: dict[str, Any], **settings: Any) -> None:
+        own = {"ssl_certfile": str(tls_server.cert), "ssl_keyfile": str(tls_server.key)}
+        # The certificate names only the address.
+        theirs = CLIENTS[library](
+            host="localhost", port=tls_server.port, ssl=True, **own, **settings
+        )
+        assert_locks_on(theirs, redis.Redis(HOST, tls_server.server.port), **given)
+
+    ca = str(tls_server.ca)
+    locks({}, ssl_ca_certs=ca, ssl_check_hostname=False)
+    with pytest.raises(fencelock.UnavailableError, match="not valid for the name"):
+        locks({}, ssl_ca_certs=ca, ssl_check_hostname=True)
+    with pytest.raises(fencelock.UnavailableError, match="not valid for the name"):
+        locks({"tls_server_name": "other"}, ssl_ca_certs=ca, ssl_check_hostname=False)
+    with pytest.raises(fencelock.UnavailableError, match="no trusted CA"):
+        locks({}, ssl_check_hostname=False)
+
+
+@every_library
+def test_a_missing_host_is_this_machine(library: str, server: Server) -> None:
+    assert_locks_on(CLIENTS[library](host=None, port=server.port), redis.Redis(HOST, server.port))
+
+
 class Sentinel(Server):
     """A Sentinel with a password of its own."""
 

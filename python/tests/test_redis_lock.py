@@ -407,10 +407,25 @@ def test_a_wrapper_that_only_forwards_is_accepted(
     asyncio.run(main())
 
 
-def test_an_unused_password_is_accepted(own_server: Server, name: str) -> None:
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=str)
+def test_an_unused_password_is_accepted(own_server: Server, order: tuple[int, ...]) -> None:
     url = own_server.url.replace("://", "://:unused@")
-    with redis.Redis.from_url(url, protocol=3) as raw, UNTYPED(raw, name, timeout=600):
-        assert raw.exists(name)
+    with redis.Redis.from_url(url, protocol=3) as raw:
+
+        def by_client() -> None:
+            with fencelock.DistributedLock("a", client=raw), fencelock.connect(raw):
+                assert raw.exists("a")
+
+        def by_drop_in() -> None:
+            with UNTYPED(raw, "a", timeout=600):
+                assert raw.exists("a")
+
+        def by_url() -> None:
+            with pytest.raises(fencelock.DeniedError, match="the server has none"):
+                fencelock.DistributedLock("a", url).acquire()
+
+        for index in order:
+            (by_client, by_drop_in, by_url)[index]()
 
 
 def test_a_wrapper_that_changes_keys_is_refused(url: str, raw: Any, name: str) -> None:

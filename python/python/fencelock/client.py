@@ -34,6 +34,7 @@ from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
 from fencelock._redis._clients import RedisClient
+from fencelock._redis._probes import run_check, warn_of_other_keys
 from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
@@ -195,7 +196,7 @@ def connect(
     )
     server = _servers.resolve(url, tls, has_prefix=prefix is not None)
     lazy = check_bool(lazy, "lazy")
-    return Client._open(
+    client = Client._open(
         server.url,
         prefix,
         connect_timeout,
@@ -205,6 +206,9 @@ def connect(
         credentials=credentials,
         provider=server.provider,
     )
+    if not lazy:
+        run_check(warn_of_other_keys(url, client, is_async=False))
+    return client
 
 
 class Client(ClientBase):

@@ -8,13 +8,19 @@ from weakref import WeakKeyDictionary
 from fencelock import _native
 from fencelock._api._base import ClientBase
 from fencelock._arguments._options import TlsParts, check_url
-from fencelock._redis._clients import Server, library_of, read_login, read_server, settings_source
+from fencelock._redis._clients import (
+    Server,
+    library_of,
+    read_server,
+    settings_source,
+    summarize_settings,
+)
 from fencelock._redis._parameters import warn_of_parameters
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
-"""Caches the login and server of each pool or cluster, as parsing a pool's settings is slow."""
+"""Caches the summary and server of each pool or cluster, as parsing a pool's settings is slow."""
 
 _clients: dict[tuple[type, Server], Any] = {}
 """The shared clients, by class and server (including login). They reconnect after a fork."""
@@ -34,42 +40,33 @@ def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server
     return Server(_native.resolve_url(None if given is None else check_url(given)), tls)
 
 
-def login_of(client: object) -> object:
-    """Returns the login and the provider in a Redis client's pool, which a program may change."""
-    settings = getattr(getattr(client, "connection_pool", client), "connection_kwargs", {})
-    return read_login(settings), id(settings.get("credential_provider"))
-
-
 def server_of(client: object) -> Server:
-    """Returns the server of a Redis client. A pool is read again only if its login has changed."""
-    source, login = settings_source(client), login_of(client)
-    cached = _server_cache.get(source)
-    if cached is None or cached[0] != login:
-        server = read_server(client)
+    """Returns the server of a Redis client. A pool is read again only if its summary changes."""
+    source = settings_source(client)
+    summary, cached = summarize_settings(source), _server_cache.get(source)
+    if cached is None or cached[0] != summary:
+        server = without_plain_provider(read_server(client))
         warn_of_parameters(client)
-        if server.provider is not None and server.provider.is_plain:
-            # The URL has this login, so pools with equal providers can share one client.
-            server = Server(server.url, server.tls)
-        cached = _server_cache[source] = login, server
+        cached = _server_cache[source] = summary, server
     return cached[1]
 
 
-def shared_client(
-    client_class: type[ClientT], server: Server, *, is_password_optional: bool = False
-) -> ClientT:
-    """Returns the process-wide lazy client for a server. The first call creates it.
+def without_plain_provider(server: Server) -> Server:
+    """Drops a provider whose login the URL has, so that pools with equal ones share a client."""
+    is_plain = server.provider is not None and server.provider.is_plain
+    return Server(server.url, server.tls) if is_plain else server
 
-    With `is_password_optional`, it accepts a Redis without a password, as redis-py does by RESP3.
-    """
+
+def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
+    """Returns the process-wide lazy client for a server. The first call creates it."""
     clients: dict[Any, ClientT] = _clients
     key: object = client_class, server
     if server.provider is not None:
         clients, key = _provider_clients.setdefault(server, {}), client_class
     client = clients.get(key)
     if client is None:
-        url = server.url
-        if is_password_optional:
-            url += ("&" if "?" in url else "?") + "_optional_password"
-        created = client_class._open(url, tls=server.tls, lazy=True, provider=server.provider)
+        created = client_class._open(
+            server.url, tls=server.tls, lazy=True, provider=server.provider
+        )
         client = clients.setdefault(key, created)
     return client

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock._drop_in import base, holdings
+from fencelock._api._base import LeaseBase
+from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._drop_in.places import Place
 from fencelock._process._clients import has_cut_off
+from fencelock._redis._probes import PROBE_EXPIRY_MS, Probe, run_check_async
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
@@ -37,20 +41,34 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
 
         The arguments, the result and the errors are those of `fencelock.redis.Lock.acquire`.
         """
-        self._check_acquire(token)
+        key, expiry = self._check_acquire(token)
         limit = self._wait_timeout(blocking, blocking_timeout)
         if self._is_fake:
             # Older versions of the library take no `sleep`.
             return self._record_fake_acquire(
                 await super().acquire(blocking, blocking_timeout, token)
             )
-        if method := self._wrapped_method():
-            await self._check_keys_unchanged(method)
+        place: Place[Client] | None = None
+        if self._explicit_client is not None:
+            client = self._explicit_client
+        elif method := self._wrapped_method():
+            client = await self._check_keys_unchanged(method)
+        elif not (found := self._find_place()).is_settled and self._needs_probe(token):
+            client = await run_check_async(self._require_place(), run_operation)
+        else:
+            place, client = found, found.client
         try:
-            lock = self._apply_expiry_and_token(
-                self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
-            )
-            return self._record_acquire(await lock._acquire(limit, None), token)
+            lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(limit, None)
+            if (
+                place is not None
+                and not (place.is_settled and place.client is client)
+                and not await self._keep_if_confirmed(place, lease)
+            ):
+                client = await run_check_async(self._require_place(), run_operation)
+                lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(
+                    limit, None
+                )
+            return self._record_acquire(lease, token)
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
@@ -69,7 +87,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
 
     async def owned(self) -> bool:
         """Whether `local.token` holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client:
+        if not self._has_explicit_client and not self._has_moved(self.local.token):
             return await super().owned()
         if self.local.token is None:
             return False
@@ -83,15 +101,19 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        lease = holdings.take_lease(self._to_bytes(expected_token))
-        if self._runs_script("release"):
+        token = self._to_bytes(expected_token)
+        runs_script = self._runs_script("release", token)
+        # Find the client first, as `take_lease` forgets where the lock was taken.
+        client = None if runs_script else self._client_for(token)
+        lease = holdings.take_lease(token)
+        if runs_script:
             if lease is not None:
                 lease.abandon()
             await super().do_release(expected_token)  # type: ignore[arg-type]
         elif lease is not None:
             await self._call_engine(lease.begin_release)
         else:
-            self._check_owned(await self._run_action(expected_token, RELEASE), "release")
+            self._check_owned(await self._run_action(token, RELEASE, client=client), "release")
 
     async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Adds `additional_time` seconds to the lock's TTL, or with `replace_ttl` sets the TTL.
@@ -102,7 +124,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         """
         self._reject_if_renewed()
         token = self.local.token
-        if self._runs_script("extend"):
+        if self._runs_script("extend", token):
             if self._may_be_lease():
                 await self._run_action(token, ADD)
             return await super().do_extend(additional_time, replace_ttl)
@@ -125,13 +147,27 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             await self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
-    async def _check_keys_unchanged(self, method: str) -> None:
-        """Raises unless the engine finds a key that the library's client has set."""
-        key, token = self._new_probe()
-        await self._library_client.set(key, token, nx=True, px=base.PROBE_EXPIRY_MS)
-        release = key, token, RELEASE, 0, None
-        if await self._call_engine(self._client._native.begin_token_action, *release) is None:
+    async def _check_keys_unchanged(self, method: str) -> Client:
+        """Returns the shared client, if it finds a key that the library's client has set."""
+        probe = Probe.beside(self._key())
+        await self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
+        client, arguments = self._client, probe.release_arguments
+        if await self._call_engine(client._native.begin_token_action, *arguments) is None:
             raise self._changed_key_error(method)
+        return client
+
+    async def _keep_if_confirmed(self, place: Place[Client], lease: LeaseBase) -> bool:
+        """Returns whether a new lease passes the check of its place, and releases it if not."""
+        try:
+            if await run_check_async(self._confirm(place, lease), run_operation):
+                return True
+        except BaseException:
+            lease._native.give_back()
+            raise
+        # The lease may have expired, and the engine retries a release that fails.
+        with suppress(FencelockError):
+            await run_operation(lease._native.begin_release)
+        return False
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
@@ -145,10 +181,21 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         except FencelockError as error:
             raise await self._failure(error) from error
 
-    async def _run_action(self, token: object, action: int, time: float = 0) -> float | None:
+    async def _run_action(
+        self, token: object, action: int, time: float = 0, client: Client | None = None
+    ) -> float | None:
         """Runs an action by token. Returns the seconds left; None if the token holds no lock."""
-        native, arguments = self._client._native, self._action_arguments(token, action, time)
-        return await self._call_engine(native.begin_token_action, *arguments)
+        stored = self._to_bytes(token)
+        client, arguments = (
+            client or self._client_for(stored),
+            (self._key(), stored, action, time, None),
+        )
+        left = await self._call_engine(client._native.begin_token_action, *arguments)
+        if left is None and self._may_be_elsewhere(stored):
+            await run_check_async(self._locate(), run_operation)
+            if (found := self._client) is not client:
+                return await self._call_engine(found._native.begin_token_action, *arguments)
+        return left
 
     async def _call_engine(self, begin: Any, *args: object) -> float | None:  # noqa: ANN401
         try:

@@ -2,32 +2,33 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import itertools
 import math
-import os
+import operator
 import sys
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
-from fencelock._api import _servers
 from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
-from fencelock._drop_in import holdings
+from fencelock._drop_in import holdings, places
 from fencelock._drop_in.holdings import Holding
+from fencelock._drop_in.places import Place
 from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
 from fencelock._redis._clients import (
+    client_behind,
     find_replaced_command,
     is_fake,
     is_mock,
     library_behind,
     source_of,
     unwrap_mock,
+    unwrapped_library,
 )
+from fencelock._redis._probes import Check
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
-LockT = TypeVar("LockT", bound=LockBase[Any])
 
 RENEWED_TTL: Final = 30.0
 """The TTL of a renewed lock in seconds. It is long, as redis-py programs don't expect a loss."""
@@ -35,8 +36,8 @@ RENEWED_TTL: Final = 30.0
 # The engine's codes for the actions of `token_action`.
 CHECK, RELEASE, SET, ADD, REPLACE = 0, 1, 2, 3, 6
 
-PROBE_EXPIRY_MS: Final = 60_000
-"""How long a probe's key stays if the Redis client has changed it, so that it can't be deleted."""
+_MAX_SLEEP: Final = 3600.0
+"""The longest `sleep` in seconds that the engine is given. Its heartbeats come sooner anyway."""
 
 _TOKEN_PREFIX: Final = b"fl1-"
 """The prefix of the owner tokens that the engine generates."""
@@ -46,6 +47,9 @@ _SCRIPTS: Final = {
     for action in ("release", "extend", "reacquire")
 }
 """The attributes of the library's `Lock` for each action: its registered script, and its text."""
+
+_read_scripts: Final = operator.attrgetter(*(script for script, _ in _SCRIPTS.values()))
+_read_texts: Final = operator.attrgetter(*(text for _, text in _SCRIPTS.values()))
 
 _ERRORS: Final = {
     "unavailable": "ConnectionError",
@@ -84,6 +88,8 @@ class DropInBase(Generic[ClientT]):
     """The lock's key."""
     timeout: Any
     """The seconds after which the lock expires; None for no expiry."""
+    sleep: Any
+    """The seconds between polls for a release that sends no message; 0.1 at least."""
     blocking: Any
     """Whether `acquire` waits by default."""
     blocking_timeout: Any
@@ -104,35 +110,56 @@ class DropInBase(Generic[ClientT]):
         super().__init__(*args, **options)
         self._library_client = getattr(self, self._library)
         self._reject_hidden_overrides()
-        if client is not None and not isinstance(client, self._client_class):
+        self._explicit_client = client
+        self._is_fake = False
+        if client is None:
+            # Programs create a lock for each request, so a known client is not examined again.
+            if not places.is_known(self._library_client, self._client_class, self._library):
+                self._examine_library_client()
+        elif not isinstance(client, self._client_class):
             raise self._invalid_argument(
                 f"client is of type {type(client).__name__}; give a "
                 f"{self._client_class._display_name}"
             )
-        if client is None and (library := library_behind(self._library_client)) != self._library:
+
+    def _examine_library_client(self) -> None:
+        """Raises for a client of another library, or one whose settings can't be read."""
+        if (library := library_behind(self._library_client)) != self._library:
             advice = f"use fencelock.{library}" if library else f"give one of {self._library}-py"
             raise self._invalid_argument(
                 f"the client is a {type(self._library_client).__name__}; {advice}"
             )
         # The engine can't reach fakeredis, so the library's own lock takes the key there.
-        self._is_fake = client is None and is_fake(self._library_client)
+        self._is_fake = is_fake(self._library_client)
         if not self._is_fake:
-            self._last_client = client or self._shared_client()
-            self._origin = None if client else self._read_origin()
+            self._find_place()
+
+    def _find_place(self) -> Place[ClientT]:
+        """Returns the place of the library's client, which a proxy may choose for each request."""
+        try:
+            return places.find(self._client_class, self._library_client)
+        except InvalidArgumentError as error:
+            raise self._invalid_argument(
+                f"{error}. For a client of fencelock, write lock_class=functools.partial(Lock, "
+                "client=client), or Django's FENCELOCK_CLIENT"
+            ) from None
 
     @property
     def _client(self) -> ClientT:
-        """The given client, or the shared one for the library's current pool and login."""
-        if not self._has_explicit_client:
-            origin = self._read_origin()
-            if origin != self._origin:
-                self._last_client, self._origin = self._shared_client(), origin
-        return self._last_client
+        """The given client, or the shared one for the library's current place and login."""
+        return self._explicit_client or self._find_place().client
 
-    def _read_origin(self) -> tuple[object, object]:
-        """Returns the pool or cluster, which a proxy may choose for each request, and its login."""
-        source = source_of(self._library_client)
-        return source, _servers.login_of(source)
+    def _former_client(self, token: bytes, current: ClientT) -> ClientT | None:
+        """Returns the client that took a lock, if the library's client has moved since."""
+        holding = self._find_holding(token)
+        taker: Any = None if holding is None else holding.client
+        return None if taker is None or taker._store == current._store else taker
+
+    def _has_moved(self, token: object) -> bool:
+        """Whether the library's client can't reach this token's lock any more."""
+        if self._is_fake or token is None:
+            return False
+        return self._former_client(self._to_bytes(token), self._client) is not None
 
     def register_scripts(self) -> None:
         """Registers the library's scripts.
@@ -142,15 +169,25 @@ class DropInBase(Generic[ClientT]):
                 is not given.
         """
         # The class caches the first scripts it registers. A mock's would break later tests.
-        library_client = unwrap_mock(getattr(self, self._library))
-        if not is_mock(library_client):
-            self._register_scripts_by_class(library_client)
+        library_client = getattr(self, self._library)
+        if unwrapped_library(library_client) or not is_mock(
+            library_client := unwrap_mock(library_client)
+        ):
+            if not self._has_standard_scripts():
+                self._register_scripts_by_class(library_client)
             super().register_scripts()  # type: ignore[misc]
         elif not self._has_explicit_client:
             raise self._invalid_argument(
                 "the client is a mock, which names no server; use fakeredis, mock the lock, or "
                 'give the lock client=fencelock.connect("memory:")'
             )
+
+    def _has_standard_scripts(self) -> bool:
+        """Whether the texts are the library's, and its `Lock` has registered them."""
+        library_class = self._library_class()
+        return _read_texts(self) == _read_texts(library_class) and None not in _read_scripts(
+            library_class
+        )
 
     def _register_scripts_by_class(self, library_client: Any) -> None:  # noqa: ANN401
         """Caches a custom Lua script on this subclass, and a standard one on the library's `Lock`.
@@ -179,18 +216,6 @@ class DropInBase(Generic[ClientT]):
                     f"{kind.__name__}.{member} would have no effect, as fencelock's comes first; "
                     f"make {kind.__name__} the first base"
                 )
-
-    def _shared_client(self) -> ClientT:
-        # `connect` refuses a client with its own `execute_command`, while an acquire probes it.
-        source = source_of(self._library_client)
-        try:
-            server = _servers.server_of(source)
-            return _servers.shared_client(self._client_class, server, is_password_optional=True)
-        except InvalidArgumentError as error:
-            raise self._invalid_argument(
-                f"{error}. For a client of fencelock, write lock_class=functools.partial(Lock, "
-                "client=client), or Django's FENCELOCK_CLIENT"
-            ) from None
 
     @property
     def fence(self) -> int:
@@ -257,6 +282,9 @@ class DropInBase(Generic[ClientT]):
 
     def _key(self) -> str:
         """Returns the name whose UTF-8 is the key that the library would use."""
+        name = self.name
+        if type(name) is str and name.isascii():
+            return name
         try:
             return self._to_bytes(self.name).decode()
         except UnicodeError:
@@ -286,8 +314,19 @@ class DropInBase(Generic[ClientT]):
         limit = math.inf if given is None else self._seconds(given, "blocking_timeout")
         return None if limit == math.inf else max(limit, 0)
 
-    def _check_acquire(self, token: object) -> None:
-        """Rejects what an acquire can't honour. Tests on fakeredis get the same errors."""
+    def _poll_interval(self, sleep: Any) -> float | None:  # noqa: ANN401
+        """Returns the seconds between the library's attempts; None for a value that is no time."""
+        try:
+            time = float(self.sleep if sleep is None else sleep)
+        except (TypeError, ValueError, OverflowError):
+            return None
+        return min(time, _MAX_SLEEP) if time > 0 else None
+
+    def _check_acquire(self, token: object) -> tuple[str, float]:
+        """Returns the key and the expiry, and rejects what an acquire can't honour.
+
+        Tests on fakeredis get the same errors.
+        """
         # `functools.wraps` copies `__module__`, so `__globals__` shows where the method is defined.
         home = getattr(getattr(self, "do_acquire", None), "__globals__", {}).get("__name__", "")
         if home.partition(".")[0] != self._library:
@@ -295,8 +334,8 @@ class DropInBase(Generic[ClientT]):
                 "do_acquire is overridden or patched, but a waiter in the queue makes no attempts; "
                 "override or patch acquire instead"
             )
-        self._key()
-        if not self._expiry_seconds() and self._renews and token is not None:
+        key, expiry = self._key(), self._expiry_seconds()
+        if not expiry and self._renews and token is not None:
             raise self._invalid_argument(
                 "a renewed lock needs a random token; give a timeout, or no token"
             )
@@ -307,22 +346,57 @@ class DropInBase(Generic[ClientT]):
         if self._has_explicit_client and not self._client._store[0].startswith(("redis", "valkey")):
             for action in filter(self._has_custom_script, _SCRIPTS):
                 raise self._invalid_argument(f"lua_{action} can't run, as the lock is not on Redis")
+        return key, expiry
 
     def _wrapped_method(self) -> str | None:
-        """Returns the method of the library's client that may change the lock's key, if any."""
+        """Returns the method of the library's client that may change the lock's key, if any.
+
+        A wrapper may only trace, or it may add a prefix, so that the library's lock and this one
+        would have two keys. To tell them apart, the library's client sets a probe's key, and the
+        engine deletes it. Each acquire does so, as a prefix may depend on the request.
+        """
         if self._has_explicit_client:
             return None
         return find_replaced_command(self._library_client, "set", "execute_command")
 
-    def _new_probe(self) -> tuple[str, bytes]:
-        """Returns a key that begins like the lock's, and a token.
+    def _needs_probe(self, token: object) -> bool:
+        """Whether reading the lock through the library's client would not prove its place.
 
-        A wrapper may only trace, or it may add a prefix, so that the library's lock and this one
-        would have two keys. To tell them apart, the library's client sets the probe's key, and the
-        engine deletes it. Each acquire does so, as a prefix may depend on the request.
+        The old library may hold the lock elsewhere with the same chosen token. And a patch of the
+        library's `set` need not apply to `get`.
         """
-        token = os.urandom(8).hex()
-        return f"{self._key()[:120]}:fl:probe:{token}", token.encode()
+        method = getattr(type(client_behind(self._library_client)), "set", None)
+        home = getattr(method, "__globals__", {}).get("__name__", "")
+        return token is not None or home.partition(".")[0] != self._library
+
+    def _confirm(self, place: Place[ClientT], lease: LeaseBase) -> Check[bool]:
+        """Returns whether a lease is in the place of the library's client, and is still held."""
+        theirs, token = client_behind(self._library_client), lease._native.owner_token().encode()
+        taker: Any = lease._lock._client
+        return (
+            yield from place.confirm(theirs, self.name, token, taker)
+        ) and lease._native.is_held()
+
+    def _locate(self) -> Check[bool]:
+        """Looks for the place of the library's client. Returns False if it is an unknown one."""
+        theirs = client_behind(self._library_client)
+        return self._find_place().locate(theirs, source_of(theirs), self._key())
+
+    def _require_place(self) -> Check[ClientT]:
+        """Returns the client for the place that a probe finds, and raises for an unknown one."""
+        if not (yield from self._locate()):
+            raise self._invalid_argument(
+                f"the Redis client does not write its keys to {self._client.server}, which its "
+                "settings name; write lock_class=functools.partial(Lock, client=client), with a "
+                "client of fencelock that has the right server, database and prefix"
+            )
+        return self._client
+
+    def _may_be_elsewhere(self, token: bytes) -> bool:
+        """Whether a token's lock may be in a place that no acquire of this process has found."""
+        if self._has_explicit_client or self._find_holding(token) or self._wrapped_method():
+            return False
+        return not self._find_place().is_settled
 
     def _changed_key_error(self, method: str) -> InvalidArgumentError:
         return self._invalid_argument(
@@ -331,22 +405,34 @@ class DropInBase(Generic[ClientT]):
             "has the same prefix"
         )
 
-    def _apply_expiry_and_token(self, lock: LockT, token: object) -> LockT:
-        """Applies this drop-in's expiry and token to a newly created fencelock lock."""
-        timeout, chosen = self._expiry_seconds(), None if token is None else self._to_bytes(token)
-        if timeout or not self._renews:
+    def _new_lock(
+        self,
+        client: Any,  # noqa: ANN401
+        key: str,
+        expiry: float,
+        token: object,
+        sleep: object,
+    ) -> Any:  # noqa: ANN401
+        """Returns a lock of `client` with this drop-in's expiry, token and pace."""
+        chosen = None if token is None else self._to_bytes(token)
+        pace = self._poll_interval(sleep)
+        lock: LockBase[Any]
+        if expiry or not self._renews:
+            lock = client.lock(key, ttl=RENEWED_TTL, renew=False)
             try:
-                lock._native = lock._native.for_drop_in(timeout or math.inf, chosen, None, None)
+                lock._native = lock._native.for_drop_in(
+                    expiry or math.inf, chosen, None, None, pace
+                )
             except UnsupportedError:
                 # Only Redis has locks without an expiry. On other servers, a renewed lock is the
                 # closest.
-                if timeout or chosen is not None:
+                if expiry or chosen is not None:
                     raise
             else:
-                lock._options = dataclasses.replace(lock._options, renew=False)
                 return lock
+        lock = client.lock(key, ttl=RENEWED_TTL)
         # The 0 is `outage`: with it, a short `blocking_timeout` doesn't cut off the first response.
-        lock._native = lock._native.for_drop_in(None, None, 0, None)
+        lock._native = lock._native.for_drop_in(None, None, 0, None, pace)
         return lock
 
     def _record_acquire(self, lease: LeaseBase, token: object) -> Literal[True]:
@@ -355,7 +441,7 @@ class DropInBase(Generic[ClientT]):
         # A token can't release a lock on ZooKeeper.
         is_needed = lease._lock.renew or lease._lock._key[0].startswith("zookeeper")
         stored = native.owner_token().encode() if token is None else self._to_bytes(token)
-        holding = Holding(stored, native.fence, lease if is_needed else None)
+        holding = Holding(stored, native.fence, lease._lock._client, lease if is_needed else None)
         if token is None:
             holdings.register(holding)
         self.local.holding, self.local.token = holding, stored
@@ -377,18 +463,22 @@ class DropInBase(Generic[ClientT]):
         text = getattr(script, "script", None)
         return script is not None and text != getattr(self._library_class(), text_name)
 
-    def _runs_script(self, action: str) -> bool:
+    def _runs_script(self, action: str, token: object) -> bool:
         """Whether to run `lua_<action>` instead of the engine. Waiters then have to poll."""
-        if self._is_fake or self._has_custom_script(action):
-            return True
-        return not self._has_explicit_client and bool(
-            find_replaced_command(self._library_client, "evalsha")
+        is_own = (
+            self._is_fake
+            or self._has_custom_script(action)
+            or (
+                not self._has_explicit_client
+                and find_replaced_command(self._library_client, "evalsha")
+            )
         )
+        return bool(is_own) and not self._has_moved(token)
 
     def _reacquires_by_script(self, timeout: float) -> bool:
         """Whether `do_reacquire` runs the library's script instead of the engine."""
         # With a timeout of 0, the script of redis-py before 8.2 would delete the key.
-        return self._is_fake or bool(timeout and self._runs_script("reacquire"))
+        return self._is_fake or bool(timeout and self._runs_script("reacquire", self.local.token))
 
     def _lease_fence(self) -> int | None:
         """Returns the fencing token of `local.token` if this process keeps its lease.
@@ -398,9 +488,10 @@ class DropInBase(Generic[ClientT]):
         holding = self._find_holding(self._to_bytes(self.local.token))
         return None if holding is None or holding.native is None else holding.fence
 
-    def _action_arguments(self, token: object, action: int, time: float) -> tuple[object, ...]:
-        """Returns the arguments of the engine's `token_action`."""
-        return self._key(), self._to_bytes(token), action, time, None
+    def _client_for(self, token: bytes) -> ClientT:
+        """Returns the client for an action by token: a lock stays where it was taken."""
+        current = self._client
+        return self._former_client(token, current) or current
 
     def _may_be_lease(self) -> bool:
         """Whether the token may belong to a lease, such as one from an earlier release's drop-in.

@@ -11,19 +11,25 @@ from weakref import WeakValueDictionary
 
 if TYPE_CHECKING:
     from fencelock import _native
-    from fencelock._api._base import LeaseBase
+    from fencelock._api._base import ClientBase, LeaseBase
 
 PRUNE_AT: Final = 64
 """How many renewed leases are kept before the lost ones are first pruned."""
 
 
 class Holding:
-    """One successful acquire: its token, its fencing token, and its lease if one is needed."""
+    """One successful acquire: its token, fencing token and client, and its lease if needed."""
 
-    __slots__ = ("__weakref__", "_lease", "fence", "is_renewed", "native", "token")
+    __slots__ = ("__weakref__", "_lease", "client", "fence", "is_renewed", "native", "token")
 
-    def __init__(self, token: bytes, fence: int, lease: LeaseBase | None = None) -> None:
-        self.token, self.fence = token, fence
+    def __init__(
+        self,
+        token: bytes,
+        fence: int,
+        client: ClientBase | None = None,
+        lease: LeaseBase | None = None,
+    ) -> None:
+        self.token, self.fence, self.client = token, fence, client
         self.native = None if lease is None else lease._native
         self.is_renewed = lease is not None and lease._lock.renew
         # This keeps the client from being collected, and lets `_ending` see the lease.

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from fencelock._drop_in import base, holdings
+from fencelock._api._base import LeaseBase
+from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock._drop_in.places import Place
 from fencelock._process import _greenlets
 from fencelock._process._clients import has_cut_off
+from fencelock._redis._probes import PROBE_EXPIRY_MS, Probe, run_check
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError
 
@@ -34,7 +38,8 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         """Acquires the lock, and waits in the queue if it is taken.
 
         Args:
-            sleep: Ignored, as the server notifies waiters.
+            sleep: The seconds between polls for a release by the old library, which sends no
+                message. Default: the lock's `sleep`.
             blocking: False makes one attempt. Default: the lock's `blocking`.
             blocking_timeout: The longest wait in seconds. Default: the lock's `blocking_timeout`.
             token: The value to store in the key. Default: a random one, stored in `local.token`.
@@ -45,23 +50,35 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         Raises:
             ConnectionError: The library's error, if the server can't be reached.
             InvalidArgumentError: The name, a time or the token can't be used, `do_acquire` is
-                replaced, or the Redis client changes keys.
+                replaced, or the Redis client has other keys than its settings say.
             UnsupportedError: The lock is not on Redis, and has a token or a timeout above 24 h.
         """
-        self._check_acquire(token)
+        key, expiry = self._check_acquire(token)
         limit = self._wait_timeout(blocking, blocking_timeout)
         if self._is_fake:
             return self._record_fake_acquire(
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
-        if method := self._wrapped_method():
-            self._check_keys_unchanged(method)
+        place: Place[Client] | None = None
+        if self._explicit_client is not None:
+            client = self._explicit_client
+        elif method := self._wrapped_method():
+            client = self._check_keys_unchanged(method)
+        elif not (found := self._find_place()).is_settled and self._needs_probe(token):
+            client = run_check(self._require_place())
+        else:
+            place, client = found, found.client
         try:
-            lock = self._apply_expiry_and_token(
-                self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
-            )
             # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
-            return self._record_acquire(lock._take(limit, None), token)
+            lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+            if (
+                place is not None
+                and not (place.is_settled and place.client is client)
+                and not self._keep_if_confirmed(place, lease)
+            ):
+                client = run_check(self._require_place())
+                lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+            return self._record_acquire(lease, token)
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
@@ -80,7 +97,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
 
     def owned(self) -> bool:
         """Whether `local.token` holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client:
+        if not self._has_explicit_client and not self._has_moved(self.local.token):
             return super().owned()
         if self.local.token is None:
             return False
@@ -94,15 +111,19 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        lease = holdings.take_lease(self._to_bytes(expected_token))
-        if self._runs_script("release"):
+        token = self._to_bytes(expected_token)
+        runs_script = self._runs_script("release", token)
+        # Find the client first, as `take_lease` forgets where the lock was taken.
+        client = None if runs_script else self._client_for(token)
+        lease = holdings.take_lease(token)
+        if runs_script:
             if lease is not None:
                 lease.abandon()
             super().do_release(expected_token)  # type: ignore[arg-type]
         elif lease is not None:
             self._call_engine(lease.release, lease.begin_release)
         else:
-            self._check_owned(self._run_action(expected_token, RELEASE), "release")
+            self._check_owned(self._run_action(token, RELEASE, client=client), "release")
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Adds `additional_time` seconds to the lock's TTL, or with `replace_ttl` sets the TTL.
@@ -113,7 +134,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         """
         self._reject_if_renewed()
         token = self.local.token
-        if self._runs_script("extend"):
+        if self._runs_script("extend", token):
             if self._may_be_lease():
                 self._run_action(token, ADD)
             return super().do_extend(additional_time, replace_ttl)
@@ -136,13 +157,36 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
-    def _check_keys_unchanged(self, method: str) -> None:
-        """Raises unless the engine finds a key that the library's client has set."""
-        key, token = self._new_probe()
-        self._library_client.set(key, token, nx=True, px=base.PROBE_EXPIRY_MS)
-        native, release = self._client._native, (key, token, RELEASE, 0, None)
-        if self._call_engine(native.token_action, native.begin_token_action, *release) is None:
+    def _check_keys_unchanged(self, method: str) -> Client:
+        """Returns the shared client, if it finds a key that the library's client has set."""
+        probe = Probe.beside(self._key())
+        self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
+        client, arguments = self._client, probe.release_arguments
+        if (
+            self._call_engine(
+                client._native.token_action, client._native.begin_token_action, *arguments
+            )
+            is None
+        ):
             raise self._changed_key_error(method)
+        return client
+
+    def _keep_if_confirmed(self, place: Place[Client], lease: LeaseBase) -> bool:
+        """Returns whether a new lease passes the check of its place, and releases it if not."""
+        try:
+            if run_check(self._confirm(place, lease)):
+                return True
+        except BaseException:
+            lease._native.give_back()
+            raise
+        # The lease may have expired, and the engine retries a release that fails.
+        with suppress(FencelockError):
+            hub = _greenlets.current_hub()
+            if hub is None:
+                lease._native.release()
+            else:
+                hub.run(lease._native.begin_release)
+        return False
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
@@ -156,10 +200,25 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         except FencelockError as error:
             raise self._failure(error) from error
 
-    def _run_action(self, token: object, action: int, time: float = 0) -> float | None:
+    def _run_action(
+        self, token: object, action: int, time: float = 0, client: Client | None = None
+    ) -> float | None:
         """Runs an action by token. Returns the seconds left; None if the token holds no lock."""
-        native, arguments = self._client._native, self._action_arguments(token, action, time)
-        return self._call_engine(native.token_action, native.begin_token_action, *arguments)
+        stored = self._to_bytes(token)
+        client, arguments = (
+            client or self._client_for(stored),
+            (self._key(), stored, action, time, None),
+        )
+        left = self._call_engine(
+            client._native.token_action, client._native.begin_token_action, *arguments
+        )
+        if left is None and self._may_be_elsewhere(stored):
+            run_check(self._locate())
+            if (found := self._client) is not client:
+                return self._call_engine(
+                    found._native.token_action, found._native.begin_token_action, *arguments
+                )
+        return left
 
     def _call_engine(self, run: Any, begin: Any, *args: object) -> float | None:  # noqa: ANN401
         """Calls `run`, or under gevent and eventlet `begin`, and translates errors."""

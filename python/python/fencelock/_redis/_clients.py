@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from urllib.parse import quote
 
 from fencelock._arguments._options import TlsParts
+from fencelock._arguments._signatures import read_signature
 from fencelock._pickles import keep_setstate
 from fencelock.errors import InvalidArgumentError
 
@@ -41,6 +42,9 @@ _USE_URL_ADVICE: Final = "connect by the server's URL instead"
 
 _REDIRECTING_METHODS: Final = ("execute_command", "make_connection", "get_master_address")
 """Methods that a subclass may override to change the keys or the server."""
+
+_CHANGING_SETTINGS: Final = ("host", "port", "path", "db", "username", "password")
+"""The settings that programs change in a pool that is in use."""
 
 _UNSUPPORTED_SETTINGS: Final = {
     "redis_connect_func": "a function that prepares its connections",
@@ -192,12 +196,23 @@ def unwrap_mock(client: object) -> Any:  # noqa: ANN401
     return client if wrapped is None else unwrap_mock(wrapped)
 
 
-def source_of(client: object) -> object:
-    """Returns the pool of a client, or the client if it has none. It may be behind a wrapper."""
+def unwrapped_library(client: object) -> str | None:
+    """Like `library_of`, but None for an object of a subclass, a proxy or a mock."""
+    kind: type = type(client)
+    ancestry = _ancestry_of(kind)
+    return None if ancestry.own_classes else ancestry.library
+
+
+def client_behind(client: object) -> object:
+    """Returns the library's client behind a wrapper that forwards to it, or else the wrapper."""
     client = unwrap_mock(client)
     real = _forwarded_to(client, "set")
-    if real is not None:
-        client = real
+    return client if real is None else real
+
+
+def source_of(client: object) -> object:
+    """Returns the pool of a client, or the client if it has none. It may be behind a wrapper."""
+    client = client_behind(client)
     return getattr(client, "connection_pool", client)
 
 
@@ -228,8 +243,10 @@ def _unsupported_error(what: str, advice: str = _USE_URL_ADVICE) -> InvalidArgum
     return InvalidArgumentError(f"the Redis client has {what}; {advice}")
 
 
-def read_server(client: Any, given: TlsParts = NO_TLS) -> Server:  # noqa: ANN401
-    """Returns the server of a client, a pool or a cluster. Options in `given` override its TLS.
+def read_server(client: Any, given: TlsParts = NO_TLS, *, database: int | None = None) -> Server:  # noqa: ANN401
+    """Returns the server of a client, a pool or a cluster.
+
+    Options in `given` override its TLS, and `database` the database of a pool.
 
     Raises:
         InvalidArgumentError: A setting can't be read, or can't be used for locks.
@@ -244,13 +261,24 @@ def read_server(client: Any, given: TlsParts = NO_TLS) -> Server:  # noqa: ANN40
         )
     _reject_redirecting_subclass(source)
     settings = _settings_of(source)
+    if database is not None:
+        settings = {**settings, "db": database}
     if hasattr(source, "sentinel_manager"):
         return _sentinel_server(source, settings, given)
-    login, database = _format_login(settings), _read_database(settings)
+    login, number = _format_login(settings), _read_database(settings)
     if _uses_connection_class(settings, "UnixDomainSocketConnection"):
         path = quote(os.path.abspath(settings.get("path", "")))
-        return Server(f"redis+unix://{login}{path}?db={database}", given, _read_provider(settings))
-    return _tcp_server("", f"{login}{_address_from(settings)}/{database}", settings, given)
+        url = _allow_unused_password(f"redis+unix://{login}{path}?db={number}", settings)
+        return Server(url, given, _read_provider(settings))
+    return _tcp_server("", f"{login}{_address_from(settings)}/{number}", settings, given)
+
+
+def summarize_settings(source: object) -> tuple[object, ...]:
+    """Returns a value that changes with a pool's address, database or login. It is cheap."""
+    settings = getattr(source, "connection_kwargs", {})
+    provider = settings.get("credential_provider")
+    login = None if provider is None else (read_login(settings), id(provider))
+    return login, *map(settings.get, _CHANGING_SETTINGS)
 
 
 def settings_source(client: object) -> Any:  # noqa: ANN401
@@ -284,6 +312,8 @@ def find_replaced_command(client: object, command: str, *inner: str) -> str | No
 
     A wrapper replaces the command unless it hands out a client's own method.
     """
+    if unwrapped_library(client) and client.__dict__.keys().isdisjoint((command, *inner)):
+        return None
     real = _forwarded_to(client, command)
     if real is None:
         return f"{type(client).__name__}.{command}"
@@ -330,11 +360,40 @@ def _has_tls(settings: Settings) -> bool:
 
 
 def _tcp_server(kind: str, rest: str, settings: Settings, given: TlsParts) -> Server:
+    rest = _allow_unused_password(rest, settings)
     if _has_tls(settings):
+        # A name that the program gives to fencelock is meant to be checked.
+        if not _checks_hostname(settings) and given[3] is None:
+            rest = _add_parameter(rest, "tls_check_hostname=false")
         return Server(
             f"rediss{kind}://{rest}", _merge_tls(settings, given), _read_provider(settings)
         )
     return Server(f"redis{kind}://{rest}", given, _read_provider(settings))
+
+
+def _add_parameter(url: str, parameter: str) -> str:
+    return f"{url}{'&' if '?' in url else '?'}{parameter}"
+
+
+def _allow_unused_password(url: str, settings: Settings) -> str:
+    """Makes the engine accept a server without a password, as the libraries do with RESP3."""
+    has_login = settings.get("credential_provider") is not None or any(read_login(settings))
+    return (
+        _add_parameter(url, "_optional_password")
+        if has_login or "sentinel_password=" in url
+        else url
+    )
+
+
+def _checks_hostname(settings: Settings) -> bool:
+    """Whether the client checks the server's name. The default depends on the library's version."""
+    if "ssl_check_hostname" in settings:
+        return bool(settings["ssl_check_hostname"])
+    for kind in getattr(settings.get("connection_class"), "__mro__", ()):
+        if kind.__name__ == "SSLConnection":
+            parameter = read_signature(kind.__init__).parameters.get("ssl_check_hostname")
+            return parameter is None or bool(parameter.default)
+    return True
 
 
 def _cluster_server(cluster: Any, given: TlsParts) -> Server:  # noqa: ANN401
@@ -395,6 +454,8 @@ def _address_from(settings: Settings) -> str:
 
 
 def _format_address(host: object, port: object) -> str:
+    # For None, the system's resolver returns this machine's addresses.
+    host = "localhost" if host is None else host
     # The host is not shown, as it may be a URL with a password.
     if not isinstance(host, str) or not host or any(sign in host for sign in ",/?#@"):
         raise _unsupported_error(
@@ -449,7 +510,7 @@ def _format_login(settings: Settings) -> str:
 
 
 def _merge_tls(settings: Settings, given: TlsParts) -> TlsParts:
-    """Merges the client's TLS settings into `given`. The host name is always verified."""
+    """Merges the client's TLS settings into `given`."""
     ca, cert, key, server_name, min_version, danger = given
     if ca is None and not danger:
         ca = _read_ca(settings)

@@ -24,6 +24,7 @@ _OTHERS: Final = {
     "sentinelpasswordfile",
     "tlsca",
     "tlscert",
+    "tlscheckhostname",
     "tlskey",
     "tlsminversion",
     "tlsservername",

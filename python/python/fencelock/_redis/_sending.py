@@ -26,7 +26,7 @@ class _ClientKind(NamedTuple):
 
 
 @functools.lru_cache(maxsize=64)
-def _kind_of(kind: type) -> _ClientKind:
+def kind_of(kind: type) -> _ClientKind:
     return _ClientKind(
         any(base.__module__.split(".")[1:2] == ["asyncio"] for base in kind.__mro__),
         any(base.__name__ in ("Pipeline", "ClusterPipeline") for base in kind.__mro__),
@@ -50,7 +50,7 @@ def _pool_arguments(kind: Any) -> tuple[str, ...]:  # noqa: ANN401
 def _check_client(client: object, *, is_async: bool) -> str:
     """Returns the client's library, and raises for a client that can't send fenced commands."""
     client_class: type = client.__class__
-    library, kind = library_of(client), _kind_of(client_class)
+    library, kind = library_of(client), kind_of(client_class)
     described = f"the Redis client is a {client_class.__name__}"
     if is_mock(client):
         problem = "the Redis client is a mock, which can't check a token; use a real server"

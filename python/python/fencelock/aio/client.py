@@ -29,6 +29,7 @@ from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_
 from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
+from fencelock._redis._probes import run_check_async, warn_of_other_keys
 from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
@@ -128,11 +129,12 @@ def connect(
         credentials=credentials,
         provider=server.provider,
     )
-    return client if check_bool(lazy, "lazy") else Entering(_connect(client))
+    return client if check_bool(lazy, "lazy") else Entering(_connect(client, url))
 
 
-async def _connect(client: Client) -> Client:
+async def _connect(client: Client, given: object) -> Client:
     await run_operation(client._native.begin_connect)
+    await run_check_async(warn_of_other_keys(given, client, is_async=True), run_operation)
     return client
 
 

@@ -42,10 +42,13 @@ class Lock(SyncDropIn, _LibraryLock):
           `ConnectionError`, but might still take effect. The release is retried in the background.
         - If the lock's key holds another Redis type, such as a hash, `acquire` raises a
           `ResponseError` instead of treating the lock as taken.
-        - If you change the user or password in the client's connection pool, the next call uses the
-          new login. Calls that are already waiting still use the old login. If you already hold a
-          lock with `renew=True`, the drop-in goes on using the old login to renew that lock. To
-          change the login for a cluster, create a new `RedisCluster`.
+        - If you change the address, the database or the login in the client's connection pool, the
+          next acquire follows. Held locks stay where they were taken. Calls that are already
+          waiting, and locks with `renew=True`, keep the old login. To change the settings of a
+          cluster, create a new `RedisCluster`.
+        - The first lock of a pool is read back through the client, on another thread. If the client
+          has called `select()`, the drop-in moves to that database, and stays there although a new
+          connection of the pool would not.
         - The drop-in never calls `do_acquire`. If you override or patch that method, `acquire`
           raises `InvalidArgumentError`. In tests, patch `fencelock.redis.Lock.acquire` instead of
           `redis.lock.Lock.acquire`.

@@ -1,0 +1,224 @@
+"""Keeps the place of a Redis client's locks: its server and its database.
+
+The client's settings name that place, but `select()`, a patched library or a proxy can lead the
+client elsewhere. Old and migrated processes would then hold a lock together. So the first lock is
+read back through the client. Only if that fails does a probe look for the client's real place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+from weakref import WeakKeyDictionary
+
+from fencelock._api import _servers
+from fencelock._api._base import ClientBase
+from fencelock._arguments._warnings import warn_once
+from fencelock._redis._calls import NO_REPLY, Call, can_call
+from fencelock._redis._clients import (
+    Server,
+    client_behind,
+    read_server,
+    summarize_settings,
+    unwrapped_library,
+)
+from fencelock._redis._probes import Check, Probe, Search, compare_keys, is_token
+
+ClientT = TypeVar("ClientT", bound=ClientBase)
+
+MAX_FAILED_CHECKS: Final = 3
+"""How many checks may end without a result before a client's settings are trusted."""
+
+
+class _Read(NamedTuple):
+    """The Redis client's read of a lock that the engine has taken."""
+
+    call: Call
+    token: bytes
+    client: ClientBase
+
+
+class Place(Generic[ClientT]):
+    """Where the drop-ins lock for one pool, cluster or single connection.
+
+    Attributes:
+        client: The shared client that takes the locks.
+        is_settled: Whether no further check is needed.
+        watched_callbacks: The response callbacks of the Redis client that was last seen.
+    """
+
+    def __init__(self, client_class: type[ClientT], source: object, *, can_check: bool) -> None:
+        self._client_class, self._can_check = client_class, can_check
+        self._summary = summarize_settings(source)
+        # A client with a provider lives only as long as its `Server`.
+        self._server = _servers.server_of(source)
+        self._selected_server: Server | None = None
+        self._selected: int | None = None
+        # The clients for the place that the settings name, and for the one before their change.
+        self.client = self._named = _servers.shared_client(client_class, self._server)
+        self._former: ClientT | None = None
+        self._read: _Read | None = None
+        self._last_call: Call | None = None
+        self.watched_callbacks: object = None
+        self.unsettle()
+
+    def unsettle(self) -> None:
+        """Makes the next acquire check the place."""
+        self.is_settled = not self._can_check
+        self._failed_checks = 0
+        self._read = self._former = None
+
+    def follow_settings(self, source: object) -> None:
+        """Follows a change of the address, the database or the login in the client's settings."""
+        summary = summarize_settings(source)
+        if summary == self._summary:
+            return
+        server = _servers.server_of(source)
+        named = _servers.shared_client(self._client_class, server)
+        if named._store != self._named._store:
+            self.unsettle()
+            self._former, self._selected, self.client = self.client, None, named
+        elif self._selected is not None:
+            self._selected_server, self.client = self._in_database(source, self._selected)
+        elif self.client is self._named:
+            self.client = named
+        self._server, self._named, self._summary = server, named, summary
+
+    def _in_database(self, source: object, database: int) -> tuple[Server, ClientT]:
+        server = _servers.without_plain_provider(read_server(source, database=database))
+        return server, _servers.shared_client(self._client_class, server)
+
+    def confirm(self, theirs: object, name: object, token: bytes, taker: ClientT) -> Check[bool]:
+        """Reads a lock that `taker` has just got through the Redis client.
+
+        Returns whether the caller may keep the lock. If not, it releases the lock, calls `locate`,
+        and acquires again. That also gives it the time back that a slow check has taken.
+        """
+        if self.is_settled or self._is_blocked() or taker._store != self.client._store:
+            return taker._store == self.client._store
+        read = self._read
+        is_own = read is None or read.call.has_ended or read.client is not taker
+        if read is None or is_own:
+            read = self._read = _Read(Call(theirs, "get", name), token, taker)
+            self._last_call = read.call
+        yield read.call
+        if read.call.is_overdue or read.call.reply is NO_REPLY:
+            if is_own:
+                self._count_failed_check()
+            return not read.call.is_overdue
+        is_same = is_token(read.call.reply, read.token)
+        # Another thread may have changed the client's settings, or selected a database, meanwhile.
+        if is_same and self._read is read and taker._store == self.client._store:
+            self._settle_at(self.client)
+        return is_same
+
+    def locate(self, theirs: object, source: object, name: str) -> Check[bool]:
+        """Finds the place by a probe, and moves there. Returns False if it is an unknown one."""
+        if self.is_settled or self._is_blocked():
+            return True
+        probe, tried = Probe.beside(name), self.client
+        self._last_call = probe.write(theirs)
+        is_same = yield from compare_keys(theirs, tried, probe, self._last_call)
+        if is_same is None:
+            self._count_failed_check()
+        elif is_same:
+            self._settle_at(tried)
+        if is_same is not False:
+            return True
+        for known in (self._named, self._former):
+            if known is not None and known is not tried and (yield Search(known, probe)):
+                self._selected = None
+                self._settle_at(known)
+                return True
+        yield (info := Call(theirs, "client_info"))
+        database = info.reply.get("db") if isinstance(info.reply, dict) else None
+        if isinstance(database, int):
+            server, client = self._in_database(source, database)
+            if (yield Search(client, probe)):
+                self._selected_server, self._selected, self._former = server, database, None
+                self._settle_at(client)
+                return True
+        yield probe.call(theirs, "delete")
+        return False
+
+    def _is_blocked(self) -> bool:
+        """Whether the Redis client still owes an overdue reply. A new call would wait, too."""
+        call = self._last_call
+        return call is not None and call.is_overdue and not call.has_ended
+
+    def _settle_at(self, client: ClientT) -> None:
+        # After a change of its settings, a pool goes on using its old connections. It may drop them
+        # at any time, so the former place needs a check at each acquire.
+        self.client = client
+        self.is_settled = client is not self._former or client._store == self._named._store
+        if self.is_settled:
+            self._former = self._read = None
+
+    def _count_failed_check(self) -> None:
+        self._failed_checks += 1
+        if self._failed_checks >= MAX_FAILED_CHECKS:
+            self.is_settled = True
+            warn_once(
+                f"the Redis client did not answer the check that it uses {self.client.server}; "
+                "the locks are taken there, so make sure that the old library locks there, too"
+            )
+
+
+_Places = dict[tuple[type, type], Place[Any]]
+
+_places: WeakKeyDictionary[object, _Places] = WeakKeyDictionary()
+"""The places by the owner of the connections, and then by the classes of both clients."""
+
+
+class _SelectCallback:
+    """Stands in for a client's callback for the reply to `SELECT`, which no setting records."""
+
+    __slots__ = ("_original", "_places")
+
+    def __init__(self, original: Callable[..., object] | None, places: _Places) -> None:
+        self._original: Callable[..., object] | None = original
+        if isinstance(original, _SelectCallback):
+            self._original = original._original
+        self._places = places
+
+    def __call__(self, reply: object, **options: object) -> object:
+        for place in list(self._places.values()):
+            place.unsettle()
+        return reply if self._original is None else self._original(reply, **options)
+
+
+def is_known(theirs: Any, client_class: type, library: str) -> bool:  # noqa: ANN401
+    """Whether this is a client of the library's own class, whose pool has a place already."""
+    if unwrapped_library(theirs) != library:
+        return False
+    places = _places.get(getattr(theirs, "connection_pool", theirs))
+    return places is not None and (client_class, type(theirs)) in places
+
+
+def find(client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: ANN401
+    """Returns the place of a Redis client, which may be behind a wrapper. It does no I/O.
+
+    Raises:
+        InvalidArgumentError: A setting can't be read.
+    """
+    if unwrapped_library(theirs) is None:
+        theirs = client_behind(theirs)
+    # The pool is read, as `connect` refuses a client with its own `execute_command`.
+    source, fields = getattr(theirs, "connection_pool", theirs), getattr(theirs, "__dict__", {})
+    owner = source if fields.get("connection") is None else theirs
+    try:
+        places = _places[owner]
+    except KeyError:
+        places = _places.setdefault(owner, {})
+    kinds = client_class, type(theirs)
+    if kinds in places:
+        place = places[kinds]
+        place.follow_settings(source)
+    else:
+        can_check = can_call(theirs, is_async=client_class._is_async)
+        place = places.setdefault(kinds, Place(client_class, source, can_check=can_check))
+    if (callbacks := fields.get("response_callbacks")) is not place.watched_callbacks:
+        place.watched_callbacks = callbacks
+        if isinstance(callbacks, dict):
+            callbacks["SELECT"] = _SelectCallback(callbacks.get("SELECT"), places)
+    return place

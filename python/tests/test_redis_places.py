@@ -1,0 +1,230 @@
+"""A drop-in locks where its Redis client does, also if the client's settings don't say so."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest import mock
+
+import pytest
+import redis
+import redis.asyncio
+
+import fencelock
+from conftest import HANG_LIMIT, Server, eventually, waiters
+from fencelock._redis import _calls
+from test_fenced import done, opened
+from test_redis_clients import HOST, every_library
+from test_redis_lock import UNTYPED, drop_in_of
+
+TIMEOUT = 600
+
+
+@pytest.fixture(autouse=True)
+def _await_every_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_calls, "REPLY_TIMEOUT", HANG_LIMIT)
+
+
+@pytest.fixture
+def theirs(own_server: Server) -> Iterator[Any]:
+    with redis.Redis(HOST, own_server.port) as client:
+        yield client
+
+
+def databases_with(server: Server, key: str) -> list[int]:
+    def has_key(database: int) -> bool:
+        with redis.Redis(HOST, server.port, database) as client:
+            return bool(client.exists(key))
+
+    return list(filter(has_key, range(6)))
+
+
+@every_library
+@pytest.mark.parametrize("token", [None, "chosen"])
+def test_a_selected_database_is_followed(
+    library: str, token: str | None, own_server: Server
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            for database in (3, 5, 0):
+                await done(theirs.select(database))
+                old, new = theirs.lock("a", TIMEOUT), drop_in_of(library)(theirs, "a", TIMEOUT)
+                assert await done(old.acquire(token=token))
+                assert not await done(new.acquire(blocking=False, token=token))
+                await done(old.release())
+                assert await done(new.acquire(blocking=False, token=token))
+                assert databases_with(own_server, "a") == [database]
+                await done(new.release())
+            assert not await done(theirs.keys("*probe*"))
+
+    asyncio.run(main())
+
+
+def test_a_token_finds_its_lock_in_a_selected_database(theirs: Any) -> None:
+    theirs.select(3)
+    theirs.set("a", "token")
+    UNTYPED(theirs, "a").do_release("token")
+    assert not theirs.exists("a")
+
+
+def test_an_ordinary_pool_pays_one_read(theirs: Any) -> None:
+    def lock(name: int) -> None:
+        with UNTYPED(redis.Redis(connection_pool=theirs.connection_pool), str(name), TIMEOUT):
+            pass
+
+    send = redis.Redis.execute_command
+    with mock.patch.object(redis.Redis, "execute_command", autospec=True, side_effect=send) as spy:
+        for name in range(5):
+            lock(name)
+    assert [call.args[1:] for call in spy.call_args_list] == [("GET", "0")]
+
+
+@pytest.mark.parametrize("method", ["execute_command", "set"])
+def test_a_patched_library_that_renames_keys_is_refused(method: str, theirs: Any) -> None:
+    send = redis.Redis.execute_command
+
+    def send_renamed(self: Any, command: str, *args: Any, **options: Any) -> Any:
+        renames = command in ("SET", "GET", "DEL")
+        return send(
+            self, command, *([f"tenant:{args[0]}", *args[1:]] if renames else args), **options
+        )  # type: ignore[no-untyped-call]
+
+    def set_elsewhere(_self: Any, key: str, *args: Any, **options: Any) -> Any:
+        return send(theirs, "SET", f"tenant:{key}", args[0], "NX")  # type: ignore[no-untyped-call]
+
+    patch = send_renamed if method == "execute_command" else set_elsewhere
+    with mock.patch.object(redis.Redis, method, patch):
+        for _ in range(2):
+            with pytest.raises(fencelock.InvalidArgumentError, match="does not write its keys"):
+                UNTYPED(theirs, "a", TIMEOUT).acquire()
+    assert not theirs.exists("a")
+
+
+@pytest.mark.parametrize("reply", [None, mock.DEFAULT, redis.ResponseError("NOPERM")], ids=str)
+@pytest.mark.parametrize("method", ["get", "execute_command"])
+def test_a_failed_or_stale_read_refuses_nothing(method: str, reply: object, theirs: Any) -> None:
+    with mock.patch.object(redis.Redis, method, side_effect=[reply] * 100) as spy:
+        for _ in range(10):
+            with UNTYPED(theirs, "a", TIMEOUT):
+                pass
+    assert 0 < spy.call_count < 10
+
+
+def test_a_blocked_client_delays_only_the_first_lock(
+    own_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kind: Any = redis.BlockingConnectionPool
+    pool = kind(host=HOST, port=own_server.port, max_connections=1, timeout=None)
+    theirs, busy = redis.Redis(connection_pool=pool), pool.get_connection()
+    for limit in (0.01, 10 * HANG_LIMIT):
+        monkeypatch.setattr(_calls, "REPLY_TIMEOUT", limit)
+        with UNTYPED(theirs, "a", TIMEOUT):
+            assert databases_with(own_server, "a") == [0]
+    pool.release(busy)
+    eventually(lambda: all(one.name != "fencelock-key-check" for one in threading.enumerate()))
+    pool.disconnect()
+
+
+def test_the_check_leaves_an_unused_asyncio_client_without_a_connection(own_server: Server) -> None:
+    theirs = redis.asyncio.Redis(host=HOST, port=own_server.port)
+
+    async def lock() -> None:
+        async with fencelock.redis.asyncio.Lock(theirs, "a", TIMEOUT):
+            pass
+
+    async def use() -> None:
+        async with theirs:
+            assert not await theirs.exists("a")
+
+    asyncio.run(lock())
+    assert not any(idle.is_connected for idle in theirs.connection_pool._available_connections)
+    asyncio.run(use())
+
+
+def test_a_task_that_is_cancelled_during_the_check_frees_its_lock(own_server: Server) -> None:
+    async def main() -> None:
+        is_reading = asyncio.Event()
+
+        async def get(*_: object) -> None:
+            is_reading.set()
+            await asyncio.Event().wait()
+
+        with mock.patch.object(redis.asyncio.Redis, "get", get):
+            theirs = redis.asyncio.Redis(host=HOST, port=own_server.port)
+            task = asyncio.create_task(fencelock.redis.asyncio.Lock(theirs, "a").acquire())
+            await is_reading.wait()
+            assert databases_with(own_server, "a") == [0]
+            task.cancel()
+            await asyncio.wait([task])
+
+    asyncio.run(main())
+    eventually(lambda: not databases_with(own_server, "a"))
+
+
+def test_changed_settings_are_followed_once_the_pool_applies_them(
+    theirs: Any, own_server: Server, server: Server, name: str
+) -> None:
+    pool, held = theirs.connection_pool, UNTYPED(theirs, f"{name}-held", TIMEOUT)
+    held.acquire()
+    pool.connection_kwargs.update(port=server.port, db=2)
+    # The pool's connection still leads to the first server.
+    with UNTYPED(theirs, name, TIMEOUT):
+        assert databases_with(own_server, name) == [0]
+    pool.disconnect()
+    pool.reset()
+    with UNTYPED(theirs, name, TIMEOUT):
+        assert (databases_with(own_server, name), databases_with(server, name)) == ([], [2])
+    assert held.owned()
+    assert held.extend(1)
+    held.release()
+    assert not databases_with(own_server, held.name)
+
+
+def test_connect_keeps_its_keys_and_warns(
+    theirs: Any, own_server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def in_asyncio() -> None:
+        async with redis.asyncio.Redis(host=HOST, port=own_server.port, db=1) as other:
+            await other.select(3)
+            async with fencelock.aio.connect(other):
+                pass
+
+    def count_warnings() -> int:
+        return caplog.text.count("does not see the keys")
+
+    caplog.set_level(logging.WARNING)
+    fencelock.connect(theirs).close()
+    assert count_warnings() == 0
+    theirs.select(3)
+    with fencelock.connect(theirs) as client, client.lock("a"):
+        assert databases_with(own_server, "a") == [0]
+    asyncio.run(in_asyncio())
+    assert count_warnings() == 2
+    assert not theirs.keys()
+
+
+def test_a_waiter_polls_at_its_sleep_and_still_gets_a_release_at_once(theirs: Any) -> None:
+    def deadline_ms() -> int:
+        entries = theirs.hgetall("{a}:fl:w").items()
+        return max(int(entry.split()[0]) for field, entry in entries if field.startswith(b"@"))
+
+    def polls() -> int:
+        return int(theirs.info("commandstats")["cmdstat_zrank"]["calls"])
+
+    holder, waiter = (
+        UNTYPED(theirs, "a", TIMEOUT, sleep=TIMEOUT, thread_local=False) for _ in "12"
+    )
+    with ThreadPoolExecutor() as pool:
+        with holder:
+            waiting = pool.submit(waiter.acquire)
+            eventually(lambda: waiters(theirs, "a"))
+            first = deadline_ms()
+            eventually(lambda: deadline_ms() >= first + 3000, "a heartbeat")
+            # Without the pace, 30 polls precede the first heartbeat.
+            assert polls() < 10
+        assert waiting.result()
+    waiter.release()
