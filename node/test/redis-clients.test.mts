@@ -8,7 +8,7 @@ import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
-import { createSecureContext } from "node:tls";
+import { checkServerIdentity, createSecureContext } from "node:tls";
 import {
     type ConnectOptions,
     connect,
@@ -145,7 +145,7 @@ test("settings that can't be read are refused", async () => {
         [new Redis({ ...own, host: "a,b" }), /host/],
         [new Redis({ ...own, tls: { rejectUnauthorized: false } }), /dangerAcceptInvalidCerts/],
         [new Redis({ ...own, tls: { secureContext: createSecureContext() } }), /tlsCa/],
-        [new Redis({ ...own, tls: { checkServerIdentity: () => undefined } }), /tlsServerName/],
+        [new Redis({ ...own, tls: { checkServerIdentity } }), /tlsServerName/],
         [new Redis({ ...own, tls: { pfx: "x" } }), /tlsKey/],
         [new Redis({ ...sentinels, role: "slave" }), /replicas/],
         [new Redis({ ...sentinels, natMap: () => null }), /natMap/],
@@ -227,6 +227,9 @@ if (LONG) {
         await assertSeesLock(new Redis({ ...address, tls: { ...own, rejectUnauthorized: false } }), {
             dangerAcceptInvalidCerts: true,
         });
+        const anyName = { ...own, checkServerIdentity: () => undefined };
+        await assertSeesLock(new Redis({ ...address, tls: { ...anyName, ca: tls.ca } }));
+        await assert.rejects(connect(new Redis({ ...address, tls: anyName, lazyConnect: true })), /no trusted CA/);
         const stranger = new Redis({ ...address, tls: { ...own, servername: "locks.test" }, lazyConnect: true });
         await assert.rejects(connect(stranger), { name: "UnavailableError" });
     });

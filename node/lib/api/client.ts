@@ -8,9 +8,11 @@ import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { flushIfEnding } from "../engine/last-releases.js";
 import { LockHandles } from "../engine/lock-handles.js";
+import { warn } from "../engine/log.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { HeldParts, InspectionParts, Client as Native } from "../native.js";
-import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
+import { isRedisClient, type RedisClient, readRedisClient, type UntypedFields } from "../redis/clients.js";
+import { inTime, type Probe, probeBeside, writeProbe } from "../redis/probes.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
@@ -49,6 +51,8 @@ export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slot
     token?: string | undefined;
     /** How long an attempt or a release is retried while the server is unreachable. A timeout then limits only the wait for a taken lock. */
     outage?: number | undefined;
+    /** The least time between a waiter's polls for a release that sends no message. */
+    pollInterval?: number | undefined;
 }
 
 /** What `Client.tokenAction` does to a lock. The numbers are defined by the engine. @internal */
@@ -75,7 +79,8 @@ export interface Inspection {
  *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path`, `kubernetes:` or `file:PATH`. Default: the environment
  *   variable `FENCELOCK_URL`.
  *   A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
- *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over; its connections are not used.
+ *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over. Its connection only serves
+ *   one check, which warns if its keys are elsewhere.
  * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used.
@@ -88,8 +93,25 @@ export async function connect(url?: string | RedisClient, options: ConnectOption
         : Client.lazy(resolveUrl(url), options);
     if (options.lazy !== true) {
         await client.open();
+        if (isRedisClient(url) && options.prefix === undefined) {
+            await warnOfOtherKeys(url, client);
+        }
     }
     return client;
+}
+
+/** Warns if a Redis client has other keys than its settings say. */
+async function warnOfOtherKeys(redis: RedisClient & UntypedFields, client: Client): Promise<void> {
+    const probe = probeBeside("connect");
+    const isInUse = redis.isOpen !== false && !["wait", "reconnecting"].includes(redis.status);
+    const isWritten = isInUse && (await inTime(writeProbe(redis, probe))) === true;
+    if (isWritten && !(await client.deleteProbe(probe).catch(() => true))) {
+        warn(
+            `the Redis client does not see the keys of ${client.server}, which its settings name, as after select(); ` +
+                "fencelock's locks stay there, and don't exclude locks that are taken through that client; to move them, stop " +
+                "all its programs, and connect by a URL",
+        );
+    }
 }
 
 /** Returns the given URL, or that of the environment. @internal */
@@ -195,12 +217,15 @@ export class Client implements AsyncDisposable {
     /** Like `dropInLock` for the names of one `lockAll`, whose options are converted only once. @internal */
     dropInLocks(names: readonly string[], options: DropInOptions): Lock[] {
         // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
-        const { ttl, label, slots, confirmRelease, expiry, token, outage = 0 } = options;
+        const { ttl, label, slots, confirmRelease, expiry, token, outage = 0, pollInterval } = options;
         const common = { ttl, label, slots, confirmRelease, renew: expiry === undefined };
         const named = namedOptions(common);
         named.push(["outage", outage]);
         if (expiry !== undefined) {
             named.push(["expiry", expiry]);
+        }
+        if (pollInterval !== undefined) {
+            named.push(["poll_interval", pollInterval]);
         }
         if (token !== undefined) {
             named.push(["token", Buffer.from(token)]);
@@ -445,6 +470,16 @@ export class Client implements AsyncDisposable {
         const number = this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage);
         flushIfEnding();
         return outcome(number);
+    }
+
+    /** Deletes the key of a probe, and returns whether this client has found it. @internal */
+    async deleteProbe({ key, token }: Probe, outage = 0): Promise<boolean> {
+        return (await this.tokenAction(key, token, TokenAction.RELEASE, 0, outage)) !== false;
+    }
+
+    /** Whether another client has the same server, database and prefix, whatever its login is. @internal */
+    hasKeysOf(other: Client): boolean {
+        return this === other || (this.server === other.server && this.prefix === other.prefix);
     }
 
     /**

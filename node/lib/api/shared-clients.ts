@@ -1,7 +1,7 @@
 /** Shared clients for locks that are given a URL or a Redis client: one per server and login, which connects at the first acquire. */
 
 import type { CredentialsFunction } from "../engine/credentials.js";
-import { isRedisClient, type RedisClient, readRedisClient, selectedDatabase } from "../redis/clients.js";
+import { isRedisClient, type RedisClient, readRedisClient, summarizeSettings } from "../redis/clients.js";
 import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
 import { type ConnectOptions, checkText } from "./options.js";
@@ -9,8 +9,8 @@ import { type ConnectOptions, checkText } from "./options.js";
 const fixedLoginClients = new Map<string, Client>();
 /** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, Client>>();
-/** Programs create a lock for each request, so a Redis client's settings are only read again when its database changes. */
-const clientsByRedisClient = new WeakMap<RedisClient, { db: unknown; client: Client }>();
+/** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
+const clientsByRedisClient = new WeakMap<RedisClient, { summary: unknown[]; database: unknown; client: Client }>();
 
 /** Returns the shared client for this URL and these options. @internal */
 export function clientFor(url: string, options?: ConnectOptions): Client {
@@ -41,13 +41,27 @@ export function clientOf(given: Client | RedisClient, database?: number): Client
     if (!isRedisClient(given)) {
         return given;
     }
-    const db = database ?? selectedDatabase(given);
+    const summary = summarizeSettings(given);
     const last = clientsByRedisClient.get(given);
-    if (last !== undefined && last.db === db) {
+    if (last !== undefined && last.database === database && areEqual(last.summary, summary)) {
         return last.client;
     }
-    const settings = readRedisClient(given);
-    const client = clientFor(...toTarget({ ...settings, db: db ?? settings.db }, {}));
-    clientsByRedisClient.set(given, { db, client });
+    const client = clientInDatabase(given, database);
+    clientsByRedisClient.set(given, { summary, database, client });
     return client;
+}
+
+function areEqual(some: unknown[], others: unknown[]): boolean {
+    for (let at = 0; at < some.length; at++) {
+        if (some[at] !== others[at]) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/** Returns the shared client for the server of a Redis client, and for this database or the client's own. @internal */
+export function clientInDatabase(given: RedisClient, database: number | undefined): Client {
+    const settings = readRedisClient(given);
+    return clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}));
 }

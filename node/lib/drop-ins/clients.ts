@@ -1,9 +1,10 @@
 /** Finds the fencelock client for what a program passes to a drop-in: a real client, or a test double. */
 
 import { type Client, URL_VARIABLE } from "../api/client.js";
-import { clientFor, clientOf } from "../api/shared-clients.js";
+import { clientFor } from "../api/shared-clients.js";
 import { asForeignError, InvalidArgumentError, isOfFullServer } from "../base/error.js";
 import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis/clients.js";
+import { placeOf } from "./places.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;
@@ -105,8 +106,11 @@ function isTestDouble(given: unknown): boolean {
  */
 export function lockingClient(given: AnyClient, database?: number): Client {
     const client = unwrapClient(given);
-    if (isRedisClient(client) || isOwnClient(client)) {
-        return clientOf(client, database);
+    if (isRedisClient(client)) {
+        return placeOf(client, database).client;
+    }
+    if (isOwnClient(client)) {
+        return client;
     }
     const url = process.env[URL_VARIABLE];
     if (isTestDouble(given) && url?.startsWith("memory:")) {
@@ -116,6 +120,37 @@ export function lockingClient(given: AnyClient, database?: number): Client {
         ? `in a test, set ${URL_VARIABLE}=memory:`
         : 'give the client itself, or in a test `await connect("memory:")`';
     throw new InvalidArgumentError(`the client is not one of ioredis, node-redis or fencelock; ${advice}`);
+}
+
+/** What a drop-in knows about a held lock. @internal */
+export interface HeldLock {
+    /** The client that has acquired the lock; `undefined` for a lock of another process. */
+    readonly taker: Client | undefined;
+    readonly name: string | undefined;
+    /** A database that replaces that of a Redis client. */
+    readonly database?: number | undefined;
+}
+
+/**
+ * Makes a call about a held lock in the place where it was taken, with the current login if the Redis client is still there. The
+ * call begins at once unless that place has to be looked for, as a release at the exit can't wait.
+ *
+ * @internal
+ */
+export function callWhereHeld<T>(
+    given: AnyClient,
+    { taker, name, database }: HeldLock,
+    call: (client: Client) => Promise<T>,
+): Promise<T> {
+    const client = unwrapClient(given);
+    if (!isKnownRedisClient(client)) {
+        return call(taker ?? lockingClient(given));
+    }
+    const place = placeOf(client, database);
+    if (taker === undefined && name !== undefined && place.mayHideDatabase) {
+        return place.locate(name).then(() => call(place.client));
+    }
+    return call(taker === undefined || taker.hasKeysOf(place.client) ? place.client : taker);
 }
 
 /** Returns the class by which ioredis, iovalkey and node-redis 3 report a server's error. They all depend on its package. */

@@ -119,3 +119,16 @@ export async function releaseAll(leases: readonly Lease[]): Promise<number> {
         throw error;
     }
 }
+
+/** Makes an error's `message` enumerable, as in redlock, so that `JSON.stringify` and `{ ...error }` keep it. @internal */
+export function exposeMessage(error: Error): void {
+    Object.defineProperty(error, "message", {
+        value: error.message,
+        enumerable: true,
+        writable: true,
+        configurable: true,
+    });
+}
+
+/** The client that has acquired each lock object of redlock. @internal */
+export const takers = new WeakMap<object, Client | undefined>();

@@ -21,7 +21,7 @@ import {
     LockLostError,
 } from "../base/error.js";
 import { clearInterval, performance, setInterval } from "../base/globals.js";
-import { type AnyClient, asClientError, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, callWhereHeld, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {
     actByTokens,
@@ -39,7 +39,7 @@ import {
     UNLIMITED_WAIT_MS,
     type Untyped,
 } from "./common.js";
-import { checkWrappers, REDIS_SEMAPHORE } from "./wrappers.js";
+import { acquireInPlace, checkWrappers, REDIS_SEMAPHORE } from "./wrappers.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. redis-semaphore's own type names only some methods. */
 export type RedisClient =
@@ -57,7 +57,7 @@ export interface TimeoutOptions {
     acquireTimeout?: number | undefined;
     /** Limits the wait to the total of the pauses between this many attempts; 1 makes one attempt. Default: no limit. */
     acquireAttemptsLimit?: number | undefined;
-    /** The length of one pause for `acquireAttemptsLimit`. Default 10. */
+    /** The length of one pause for `acquireAttemptsLimit`, and between polls for a release that sends no message. Default 10. */
     retryInterval?: number | undefined;
     /** With 0, the lock expires after `lockTimeout`. Otherwise it is renewed at each third of that time. */
     refreshInterval?: number | undefined;
@@ -103,7 +103,8 @@ export class LostLockError extends Error {}
 
 /** The result of one acquire: its leases, or only their owner tokens once they are abandoned. */
 interface Holding {
-    readonly client: Client;
+    /** The client that has acquired the lock; `undefined` for a lock that is being taken over. */
+    client: Client | undefined;
     readonly tokens: string;
     leases: Lease[];
     /** When the abandoned leases expire, by `performance.now()`. */
@@ -193,6 +194,7 @@ export class Mutex implements AsyncDisposable {
     readonly #ttl: number;
     readonly #timeout: number;
     readonly #renews: boolean;
+    readonly #retryInterval: number;
     /** The owner tokens of a lock that the next acquire takes over. */
     #externalTokens: string | undefined;
     /** The identifier that the program has set or read before an acquire, which the key must therefore store. */
@@ -213,7 +215,9 @@ export class Mutex implements AsyncDisposable {
         refuseInternalOverrides(this);
         const defaults = defaultTimeoutOptions;
         const attempts = options.acquireAttemptsLimit ?? defaults.acquireAttemptsLimit;
-        const pauses = (attempts - 1) * Math.max(options.retryInterval ?? defaults.retryInterval, 1);
+        const interval = Math.max(options.retryInterval ?? defaults.retryInterval, 1);
+        const pauses = (attempts - 1) * interval;
+        this.#retryInterval = interval || 1;
         this.#timeout = Math.max(
             Math.min(options.acquireTimeout ?? defaults.acquireTimeout, pauses, UNLIMITED_WAIT_MS),
             0,
@@ -301,7 +305,7 @@ export class Mutex implements AsyncDisposable {
         }
         if (this.#externalTokens !== undefined) {
             abortSignal?.throwIfAborted();
-            return this.#takeOver(client, this.#externalTokens);
+            return this.#takeOver(this.#externalTokens);
         }
         if (this._permits > (this._limit ?? 1)) {
             // This can never succeed. redis-semaphore retries until the timeout, but a wait in the queue would block all others.
@@ -316,8 +320,15 @@ export class Mutex implements AsyncDisposable {
         const options = renews ? renewedOptions(this.#ttl, outage) : expiringOptions(client, this.#ttl, outage, token);
         options.label = token !== undefined && Buffer.byteLength(label ?? "") > MAX_LABEL_BYTES ? undefined : label;
         options.slots = this._limit;
+        options.pollInterval = this.#retryInterval;
+        const wanted = { name: this._key, hasChosenToken: token !== undefined };
+        let taker = client;
         try {
-            this.#addHolding(client, await this.acquireLeases(client, options, this.#timeout, abortSignal), renews);
+            const leases = await acquireInPlace(this._client, REDIS_SEMAPHORE, client, wanted, (found) => {
+                taker = found;
+                return this.acquireLeases(found, options, this.#timeout, abortSignal);
+            });
+            this.#addHolding(taker, leases, renews);
             return true;
         } catch (error) {
             if (error instanceof AcquireTimeoutError) {
@@ -363,8 +374,8 @@ export class Mutex implements AsyncDisposable {
         handleOf(leases)?.onLost((cause) => this.#handleLoss(holding, cause));
     }
 
-    async #takeOver(client: Client, tokens: string): Promise<boolean> {
-        const holding: Holding = { client, tokens, leases: [], until: 0 };
+    async #takeOver(tokens: string): Promise<boolean> {
+        const holding: Holding = { client: undefined, tokens, leases: [], until: 0 };
         if (!(await this.#refresh(holding, outageOf(this._client)))) {
             return false;
         }
@@ -394,10 +405,17 @@ export class Mutex implements AsyncDisposable {
     /** Resets the lock's expiry to `lockTimeout`. Returns whether the lock was held. */
     async #refresh(holding: Holding, outage: number): Promise<boolean> {
         checkExpiry(this.#ttl);
-        const { client, tokens } = holding;
-        const action = this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
         const start = performance.now();
-        const { count, valid } = await actByTokens(client, this.#names(), tokens, action, outage, this.#ttl);
+        const { count, valid } = await callWhereHeld(
+            this._client,
+            { taker: holding.client, name: this._key },
+            (client) => {
+                holding.client = client;
+                const action =
+                    this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
+                return actByTokens(client, this.#names(), holding.tokens, action, outage, this.#ttl);
+            },
+        );
         const isHeld = count === this._permits;
         holding.until = isHeld ? Math.max(start + valid, holding.until) : 0;
         return isHeld;
@@ -454,8 +472,10 @@ export class Mutex implements AsyncDisposable {
      */
     async release(): Promise<void> {
         const outage = outageOf(this._client);
-        const byToken = (client: Client, tokens: string) =>
-            actByTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage);
+        const byToken = (taker: Client | undefined, tokens: string) =>
+            callWhereHeld(this._client, { taker, name: this._key }, (client) =>
+                actByTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage),
+            );
         const releases: Promise<unknown>[] = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;
@@ -469,7 +489,7 @@ export class Mutex implements AsyncDisposable {
             });
         });
         if (this.#externalTokens !== undefined) {
-            releases.push(byToken(lockingClient(this._client), this.#externalTokens));
+            releases.push(byToken(undefined, this.#externalTokens));
             this.#externalTokens = undefined;
         }
         await Promise.all(releases);
@@ -516,11 +536,16 @@ export class MultiSemaphore extends Semaphore {
         if (this._permits === 1) {
             return super.acquireLeases(client, options, timeout, signal);
         }
-        const { ttl = 0, expiry, outage } = options;
+        const { ttl = 0, expiry, outage, pollInterval } = options;
         const time = expiry
             ? { expiry: Math.min(expiry, MAX_COLLECTOR_TTL) }
             : { ttl: Math.min(ttl, MAX_COLLECTOR_TTL) };
-        const collectorLock = client.dropInLock(`${this._key}:permits`, { ...time, outage, confirmRelease: false });
+        const collectorLock = client.dropInLock(`${this._key}:permits`, {
+            ...time,
+            outage,
+            pollInterval,
+            confirmRelease: false,
+        });
         const permits = new Array(this._permits).fill(client.dropInLock(this._key, options));
         const [collector, ...leases] = await client.lockAll([collectorLock, ...permits]).acquire({ timeout, signal });
         // This release is not awaited, as the permits could expire meanwhile.

@@ -6,13 +6,14 @@
  */
 
 import { EventEmitter } from "node:events";
-import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
+import { type Client, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { isKnownRedisClient, readRedisClient } from "../redis/clients.js";
 import {
     type AnyClient,
     asClientError,
+    callWhereHeld,
     isOwnClient,
     lockingClient,
     onlyClient,
@@ -24,10 +25,12 @@ import {
     actByTokens,
     canRenew,
     expiringOptions,
+    exposeMessage,
     handleOf,
     releaseAll,
     remainingOf,
     renewedOptions,
+    takers,
     tokensOf,
     type Untyped,
 } from "./common.js";
@@ -39,13 +42,13 @@ import {
     expirationOf,
     extendAll,
     isFailure,
+    meanPauseOf,
     namesOf,
     refuseScripts,
-    type Timing,
     withNumbers,
 } from "./resources.js";
 import { extending, LockKeeper, renewing } from "./using.js";
-import { REDLOCK_5 } from "./wrappers.js";
+import { acquireInPlace, REDLOCK_5 } from "./wrappers.js";
 
 /** How to wait for a lock, and how long to trust it. */
 export interface Options {
@@ -53,7 +56,7 @@ export interface Options {
     readonly driftFactor?: number;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     readonly retryCount?: number;
-    /** The pause that each retry adds to the wait. Default 200. */
+    /** The pause that each retry adds to the wait, and between polls for a release that sends no message. Default 200. */
     readonly retryDelay?: number;
     /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     readonly retryJitter?: number;
@@ -134,6 +137,11 @@ export type Routine<T> = (signal: RedlockAbortSignal, context: RedlockUsingConte
 export class ResourceLockedError extends Error {
     /** The class's name. */
     override name: Untyped = "ResourceLockedError";
+
+    constructor(message?: string, options?: { cause?: unknown }) {
+        super(message, options);
+        exposeMessage(this);
+    }
 }
 
 /** An acquire, an extension or a release has failed. `cause` says why. */
@@ -148,6 +156,7 @@ export class ExecutionError extends Error {
         options?: { cause?: unknown },
     ) {
         super(message, options);
+        exposeMessage(this);
     }
 }
 
@@ -208,6 +217,12 @@ function fencesOf(leases: readonly Lease[]): Record<string, number> {
     return Object.setPrototypeOf(fences, Object.prototype);
 }
 
+function statsOf(client: AnyClient, against?: Error): Promise<ExecutionStats> {
+    const votesFor = new Set(against ? [] : [client]);
+    const votesAgainst = new Map(against ? [[client, against]] : []);
+    return Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst });
+}
+
 function partlyAppliedError(applied: number, all: number, cause?: unknown): ResourceLockedError {
     const message = `The operation was applied to: ${applied} of the ${all} requested resources.`;
     return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
@@ -242,6 +257,8 @@ export class Redlock5 extends EventEmitter {
     /** The constructor's settings, with their defaults. */
     readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
     readonly #givenClient: AnyClient;
+    /** The votes of a successful attempt, which all calls share. */
+    #success: Promise<ExecutionStats> | undefined;
     /** The database that replaces that of the client. @internal */
     protected database: number | undefined;
 
@@ -297,11 +314,26 @@ export class Redlock5 extends EventEmitter {
         const renews = LockKeeper.of(settings) !== undefined && canRenew(client, duration, value);
         const outage = outageOf(this.#givenClient);
         const options = renews ? renewedOptions(duration, outage) : expiringOptions(client, duration, outage, value);
-        const leases = await this.#acquire(client, resources, options, timing);
+        options.pollInterval = meanPauseOf(timing);
+        const given = this.#givenClient;
+        let taker = client;
+        let leases: Lease[];
+        try {
+            const names = namesOf(resources);
+            const wanted = { name: names[0], hasChosenToken: value !== undefined, database: this.database };
+            leases = await acquireInPlace(given, REDLOCK_5, client, wanted, (found) => {
+                taker = found;
+                return acquireAll(found, names, options, timing, given, REDLOCK_5);
+            });
+        } catch (error) {
+            const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
+            throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
+        }
         const expiration = expirationOf(Date.now(), remainingOf(leases), duration, timing);
         const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
         lock.fences = fencesOf(leases);
         lock.fence = leases[0]?.fence;
+        takers.set(lock, taker);
         // Look the keeper up again: a subclass may have stopped waiting for this call meanwhile, which ends its `using`.
         const keeper = LockKeeper.of(settings);
         if (renews && keeper && leases.length > 0) {
@@ -312,13 +344,12 @@ export class Redlock5 extends EventEmitter {
         return lock;
     }
 
-    async #acquire(client: Client, resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
-        try {
-            return await acquireAll(client, namesOf(resources), options, timing, this.#givenClient, REDLOCK_5);
-        } catch (error) {
-            const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
-            throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
-        }
+    #whereHeld<T>(lock: Lock, names: string[], call: (client: Client) => Promise<T>): Promise<T> {
+        return callWhereHeld(
+            this.#givenClient,
+            { taker: takers.get(lock), name: names[0], database: this.database },
+            call,
+        );
     }
 
     #timing(settings: Options | undefined): Redlock5["settings"] {
@@ -326,10 +357,11 @@ export class Redlock5 extends EventEmitter {
     }
 
     #attempts(against?: Error, count = 1): Promise<ExecutionStats>[] {
-        const votesFor = new Set(against ? [] : [this.#givenClient]);
-        const votesAgainst = new Map(against ? [[this.#givenClient, against]] : []);
-        const stats = Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst });
-        return new Array(Math.min(Math.floor(count), MAX_ATTEMPTS)).fill(stats);
+        if (against === undefined) {
+            this.#success ??= statsOf(this.#givenClient);
+            return [this.#success];
+        }
+        return new Array(Math.min(Math.floor(count), MAX_ATTEMPTS)).fill(statsOf(this.#givenClient, against));
     }
 
     #failure(error: Error, attempts = 1): ExecutionError {
@@ -354,13 +386,15 @@ export class Redlock5 extends EventEmitter {
      * @throws {ExecutionError} The lock had expired or was released before, or the server failed.
      */
     async release(lock: Lock, _settings?: Options): Promise<ExecutionResult> {
-        const [start, names, outage] = [Date.now(), namesOf(lock.resources), outageOf(this.#givenClient)];
+        const [start, names] = [Date.now(), namesOf(lock.resources)];
         lock.expiration = 0;
         const leases = renewing.get(lock.value);
         renewing.delete(lock.value);
         const request = leases
             ? releaseAll(leases)
-            : actByTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then(({ count }) => count);
+            : this.#whereHeld(lock, names, (client) =>
+                  actByTokens(client, names, lock.value, TokenAction.RELEASE, outageOf(this.#givenClient)),
+              ).then(({ count }) => count);
         const applied = await this.#send(request);
         if (applied < names.length) {
             throw this.#failure(partlyAppliedError(applied, names.length));
@@ -384,7 +418,11 @@ export class Redlock5 extends EventEmitter {
         // redlock's `using` retries an extension until the lock expires, whatever the client's settings are.
         const outage = extending.has(existing) ? Math.max(existing.expiration - start, 0) : outageOf(this.#givenClient);
         const action = renewing.has(value) ? TokenAction.AT_LEAST : TokenAction.SET;
-        const safe = await this.#send(extendAll(this.#client, names, value, duration, outage, closed, action));
+        const safe = await this.#send(
+            this.#whereHeld(existing, names, (client) =>
+                extendAll(client, names, value, duration, outage, closed, action),
+            ),
+        );
         if (safe === false) {
             throw this.#failure(partlyAppliedError(0, names.length));
         }
@@ -393,6 +431,7 @@ export class Redlock5 extends EventEmitter {
         const lock = new Lock(this, resources, value, this.#attempts(), expiration, settings);
         lock.fences = existing.fences ?? {};
         lock.fence = existing.fence;
+        takers.set(lock, takers.get(existing));
         return lock;
     }
 

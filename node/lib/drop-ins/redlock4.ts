@@ -8,9 +8,18 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { nextTick } from "../base/globals.js";
-import { type AnyClient, asClientError, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, callWhereHeld, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
-import { actByTokens, expiringOptions, handleOf, remainingOf, tokensOf, type Untyped } from "./common.js";
+import {
+    actByTokens,
+    expiringOptions,
+    exposeMessage,
+    handleOf,
+    remainingOf,
+    takers,
+    tokensOf,
+    type Untyped,
+} from "./common.js";
 import {
     acquireAll,
     attemptsOf,
@@ -19,11 +28,12 @@ import {
     expirationOf,
     extendAll,
     isFailure,
+    meanPauseOf,
     namesOf,
     refuseScripts,
     withNumbers,
 } from "./resources.js";
-import { REDLOCK_4 } from "./wrappers.js";
+import { acquireInPlace, REDLOCK_4 } from "./wrappers.js";
 
 type Resource = string | string[];
 type Callback<T> = (error: Untyped, value?: T) => void;
@@ -40,7 +50,7 @@ interface Options {
     driftFactor?: number | undefined;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     retryCount?: number | undefined;
-    /** The pause that each retry adds to the wait. Default 200. */
+    /** The pause that each retry adds to the wait, and between polls for a release that sends no message. Default 200. */
     retryDelay?: number | undefined;
     /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     retryJitter?: number | undefined;
@@ -89,6 +99,7 @@ class LockError extends Error {
         options?: { cause?: unknown },
     ) {
         super(message, options);
+        exposeMessage(this);
     }
 }
 
@@ -190,17 +201,23 @@ class Redlock extends EventEmitter {
             retryCount: retryCount || this.retryCount,
             retryDelay: retryDelay || this.retryDelay,
         };
-        const client = this.#client;
-        const options = expiringOptions(client, ttl, outageOf(this.#givenClient), chosenValue(this));
-        const leases = await acquireAll(client, namesOf(resource), options, timing, this.#givenClient, REDLOCK_4).catch(
-            (error) => {
-                throw this.#failure(error, exceededText(timing.retryCount, resource), attemptsOf(timing));
-            },
-        );
+        const given = this.#givenClient;
+        let taker = this.#client;
+        const options = expiringOptions(taker, ttl, outageOf(given), chosenValue(this));
+        options.pollInterval = meanPauseOf(timing);
+        const names = namesOf(resource);
+        const wanted = { name: names[0], hasChosenToken: options.token !== undefined };
+        const leases = await acquireInPlace(given, REDLOCK_4, taker, wanted, (found) => {
+            taker = found;
+            return acquireAll(found, names, options, timing, given, REDLOCK_4);
+        }).catch((error) => {
+            throw this.#failure(error, exceededText(timing.retryCount, resource), attemptsOf(timing));
+        });
         const expiration = expirationOf(Date.now(), remainingOf(leases), ttl, timing);
         const attempts = attemptsOf(timing, leases);
         const lock = new Lock(this, resource, tokensOf(leases), expiration, attempts, timing.retryCount - attempts);
         lock.fence = leases[0]?.fence;
+        takers.set(lock, taker);
         handleOf(leases)?.abandon();
         return lock;
     }
@@ -231,9 +248,12 @@ class Redlock extends EventEmitter {
         return withCallback(this.#unlock(lock), callback);
     }
 
-    async #unlock({ resource, value }: Lock): Promise<void> {
+    async #unlock(lock: Lock): Promise<void> {
+        const { resource, value } = lock;
         const [names, message] = [namesOf(resource), `Unable to fully release the lock on resource "${resource}".`];
-        const request = actByTokens(this.#client, names, value, TokenAction.RELEASE, outageOf(this.#givenClient));
+        const request = this.#whereHeld(lock, names, (client) =>
+            actByTokens(client, names, value, TokenAction.RELEASE, outageOf(this.#givenClient)),
+        );
         if ((await this.#send(request, message)).count < names.length) {
             throw new LockError(message, 1);
         }
@@ -252,13 +272,20 @@ class Redlock extends EventEmitter {
         const message = `${exceededText(this.retryCount, lock.resource)} ${expired}`;
         const start = Date.now();
         const [outage, closed] = [outageOf(this.#givenClient), closeSignalOf(this.#givenClient)];
-        const request = extendAll(this.#client, namesOf(lock.resource), lock.value, ttl, outage, closed);
+        const names = namesOf(lock.resource);
+        const request = this.#whereHeld(lock, names, (client) =>
+            extendAll(client, names, lock.value, ttl, outage, closed),
+        );
         const safe = await this.#send(request, message);
         if (safe === false) {
             throw new LockError(message, 1);
         }
         lock.expiration = expirationOf(start, safe, ttl, this);
         return lock;
+    }
+
+    #whereHeld<T>(lock: Lock, names: string[], call: (client: Client) => Promise<T>): Promise<T> {
+        return callWhereHeld(this.#givenClient, { taker: takers.get(lock), name: names[0] }, call);
     }
 
     /** Awaits a request, and turns a failure of the server into redlock's error. */

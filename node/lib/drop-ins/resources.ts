@@ -20,15 +20,16 @@ export interface Timing {
 /** @internal */
 export const DEFAULTS = { driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100 };
 
-/** Returns the defaults, each replaced by the given setting if that is a number. @internal */
+/** Returns the defaults, each replaced by the given setting if that is a number. Without a change, they are not copied. @internal */
 export function withNumbers<T extends object>(defaults: T, given: object | null | undefined): T {
-    const settings = { ...defaults } as Record<string, unknown>;
-    for (const [name, value] of Object.entries(given ?? {})) {
-        if (name in defaults && typeof value === "number") {
-            settings[name] = value;
+    let settings = defaults;
+    for (const name in defaults) {
+        const value: unknown = (given as T | null | undefined)?.[name];
+        if (value !== defaults[name] && typeof value === "number" && Object.hasOwn(given as object, name)) {
+            settings = { ...settings, [name]: value };
         }
     }
-    return settings as T;
+    return settings;
 }
 
 /** @internal */
@@ -63,8 +64,8 @@ function nameOf(resource: unknown): string {
     return String(resource);
 }
 
-/** Returns the mean of redlock's pauses in ms. Each is the delay plus or minus the jitter at most, but never negative. */
-function meanPauseOf({ retryDelay, retryJitter }: Timing): number {
+/** Returns the mean of redlock's pauses in ms. Each is the delay plus or minus the jitter at most, but never negative. @internal */
+export function meanPauseOf({ retryDelay, retryJitter }: Timing): number {
     const jitter = Math.abs(retryJitter);
     const longest = Math.max(retryDelay + jitter, 0);
     // A timer takes 1 ms at least.

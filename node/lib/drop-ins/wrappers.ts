@@ -4,14 +4,16 @@
  * Only the server can tell which: a short-lived key is written through the wrapper, and fencelock has to find it.
  */
 
-import { createHash, randomUUID } from "node:crypto";
-import { promisify } from "node:util";
-import { TokenAction } from "../api/client.js";
+import { createHash } from "node:crypto";
+import type { Client } from "../api/client.js";
+import type { Lease } from "../api/lease.js";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
+import { callWithCallback, inTime, PROBE_TTL, probeBeside } from "../redis/probes.js";
 import { type AnyClient, lockingClient, outageOf, unwrapClient } from "./clients.js";
+import { knownPlaceOf } from "./places.js";
 
 /** How a replaced library calls its client. A wrapper may rely on the form of the arguments. @internal */
 export interface Caller {
@@ -25,8 +27,8 @@ export const REDLOCK_4: Caller = {
     commands: ["eval", "evalsha"],
     runScript: (client, command, script, key, value) =>
         command === "eval"
-            ? promisify(client.eval).call(client, [script, 1, key, value])
-            : promisify(client.evalsha).call(client, script, [1, key, value]),
+            ? callWithCallback(client, "eval", [script, 1, key, value])
+            : callWithCallback(client, "evalsha", script, [1, key, value]),
 };
 
 /** @internal */
@@ -41,24 +43,54 @@ export const REDIS_SEMAPHORE: Caller = {
     runScript: (client, command, script, key, value) => client[command](script, 1, key, value),
 };
 
-/** For how many ms a probe's key stays if fencelock does not find it. */
-const PROBE_TTL = 60_000;
 const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL})`;
-/** How many characters of the lock's name begin a probe's key, so that an ACL or a wrapper treats both alike. */
-const PROBE_NAME_LENGTH = 100;
 
-/** The checks that are running or have passed. */
-type Checks = Map<Caller, Promise<void> | "passed">;
+/** The checks that are running or have passed, and the client whose keys they compare with the wrapper's. */
+interface Checks {
+    readonly locking: Client;
+    readonly byCaller: Map<Caller, Promise<void> | "passed">;
+}
 
 /** The checks by wrapper, and by the real client that it showed: a field or a getter may show another one later. */
 const checks = new WeakMap<AnyClient, WeakMap<AnyClient, Checks>>();
 
-function checksOf(wrapper: AnyClient): Checks {
+function checksOf(wrapper: AnyClient): Checks["byCaller"] {
     const byClient = checks.get(wrapper) ?? new WeakMap<AnyClient, Checks>();
     const client = unwrapClient(wrapper);
-    const ofClient: Checks = byClient.get(client) ?? new Map();
+    const locking = lockingClient(client);
+    const last = byClient.get(client);
+    const ofClient = last?.locking.hasKeysOf(locking) ? last : { locking, byCaller: new Map() };
     checks.set(wrapper, byClient.set(client, ofClient));
-    return ofClient;
+    return ofClient.byCaller;
+}
+
+/** What a drop-in is about to acquire. @internal */
+export interface Wanted {
+    /** The name of the first lock. */
+    readonly name: string | undefined;
+    readonly hasChosenToken: boolean;
+    /** A database that replaces that of a Redis client. */
+    readonly database?: number | undefined;
+}
+
+/**
+ * Runs an acquire in the place where the program's client would lock. The place of a wrapper is left to {@link checkWrappers}.
+ *
+ * @param client The result of `lockingClient`.
+ * @internal
+ */
+export function acquireInPlace(
+    given: AnyClient,
+    caller: Caller,
+    client: Client,
+    { name, hasChosenToken, database }: Wanted,
+    acquire: (client: Client) => Promise<Lease[]>,
+): Promise<Lease[]> {
+    const place = knownPlaceOf(given, database);
+    if (place === undefined || place.isSettled || name === undefined || findWrappedMethod(given, caller)) {
+        return acquire(client);
+    }
+    return place.acquire(name, hasChosenToken, acquire);
 }
 
 /**
@@ -87,11 +119,14 @@ export function checkWrappers(
         return undefined;
     }
     if (check === undefined) {
-        check = probe(client, caller, name, wrapped);
-        check.then(
+        const probing = probe(client, caller, name, wrapped);
+        probing.then(
             () => ofClient.set(caller, "passed"),
             () => ofClient.delete(caller),
         );
+        // A probe that is overdue goes on, and is repeated if it fails. Until then, no acquire waits for it.
+        check = inTime(probing).then(() => undefined);
+        check.catch(() => undefined);
         ofClient.set(caller, check);
     }
     return signal === undefined ? check : untilAborted(check, signal);
@@ -107,13 +142,33 @@ function findWrappedMethod(given: AnyClient, caller: Caller): string | undefined
     if (!(kind?.startsWith("ioredis") || (kind === "node-redis-3" && caller === REDLOCK_4))) {
         return undefined;
     }
-    const client = given as object;
-    // A proxy may hide the library's class, and then each method counts as its own.
-    let library = {};
-    for (let level: object | null = client; level !== null; level = Object.getPrototypeOf(level)) {
-        library = Object.hasOwn(level, "duplicate") ? level : library;
+    const client: UntypedFields = given;
+    const library = libraryOf(Object.getPrototypeOf(client) ?? client);
+    if (client.sendCommand !== library.sendCommand) {
+        return "sendCommand";
     }
-    return ["sendCommand", ...caller.commands].find((name) => Reflect.get(client, name) !== Reflect.get(library, name));
+    for (const name of caller.commands) {
+        if (client[name] !== library[name]) {
+            return name;
+        }
+    }
+    return undefined;
+}
+
+/** The results of {@link libraryOf}. Only the prototypes are cached, as tests patch their methods. */
+const libraries = new WeakMap<object, UntypedFields>();
+
+/** Returns the prototype of the library's class. A proxy may hide that class, and then each method counts as its own. */
+function libraryOf(prototype: object): UntypedFields {
+    let library = libraries.get(prototype);
+    if (library === undefined) {
+        library = {};
+        for (let level: object | null = prototype; level !== null; level = Object.getPrototypeOf(level)) {
+            library = Object.hasOwn(level, "duplicate") ? level : library;
+        }
+        libraries.set(prototype, library);
+    }
+    return library;
 }
 
 async function probe(client: RedisClient, caller: Caller, lock: string, wrapped: string): Promise<void> {
@@ -125,18 +180,21 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
         );
     const locking = lockingClient(client);
     for (const command of caller.commands) {
-        const token = randomUUID();
-        const key = `${[...lock].slice(0, PROBE_NAME_LENGTH).join("")}:probe-${token}`;
+        const { key, token } = probeBeside(lock);
         try {
             await write(client, caller, command, key, token);
         } catch (cause) {
+            // An ACL may forbid the probe's key. And an `evalsha` may know only the program's own scripts.
+            if (command === "evalsha" || /^(\w*Error: )?NOPERM/.test(String(cause))) {
+                continue;
+            }
             if (cause instanceof TypeError) {
                 throw refusal("fails for fencelock's check of its keys", cause);
             }
             const message = `lock ${quoted(lock)}: the Redis client could not send the check of its own ${wrapped}()`;
             throw new UnavailableError(`${message} (${String(cause)}); try again`, { lock, cause, retryable: true });
         }
-        if ((await locking.tokenAction(key, token, TokenAction.RELEASE, 0, outageOf(client))) === false) {
+        if (!(await locking.deleteProbe({ key, token }, outageOf(client)))) {
             throw refusal("does not write the keys that it is given");
         }
     }

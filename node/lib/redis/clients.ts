@@ -33,8 +33,6 @@ export interface Settings extends Login {
     hosts: Host[];
     /** The client's credentials provider, which replaces the login. */
     credentials?: CredentialsFunction;
-    /** Whether the client only warns if the server has no password. */
-    isPasswordOptional?: boolean;
     /** A Unix socket, which replaces the hosts. */
     path?: string | undefined;
     db?: number | string | undefined;
@@ -122,6 +120,25 @@ export function selectedDatabase(client: RedisClient & UntypedFields): number | 
     return client.prevCondition?.select ?? client.condition?.select ?? client.selected_db;
 }
 
+/** Returns the settings that programs change in a client that is in use. It is much cheaper than reading them all. @internal */
+export function summarizeSettings(client: RedisClient & UntypedFields): unknown[] {
+    const { options = {}, connection_options: socket = options.socket ?? options } = client;
+    const login = options.redisOptions ?? options;
+    return [
+        selectedDatabase(client) ?? options.db ?? options.database,
+        socket.host,
+        socket.port,
+        socket.path,
+        client.startupNodes ?? options.sentinels,
+        options.name,
+        options.keyPrefix ?? options.prefix,
+        client.auth_user ?? login.username,
+        client.auth_pass ?? login.password,
+        options.sentinelPassword,
+        options.credentialsProvider,
+    ];
+}
+
 function readIoredis(client: RedisClient & UntypedFields): Settings {
     const { options } = client;
     if (options.Connector) {
@@ -133,7 +150,7 @@ function readIoredis(client: RedisClient & UntypedFields): Settings {
     const { username, password, keyPrefix: prefix } = options;
     const ignored = ignoredParameters([options], { prefix, db: options.db });
     const db = selectedDatabase(client) ?? options.db;
-    const common = { username, password, isPasswordOptional: true, prefix, ignored, db };
+    const common = { username, password, prefix, ignored, db };
     const tls = tlsOfIoredis(options.tls);
     if (!options.sentinels) {
         // The address in the TLS options wins in ioredis.
@@ -186,7 +203,6 @@ function readIoredisCluster({ options, startupNodes }: UntypedFields): Settings 
         hosts,
         username,
         password,
-        isPasswordOptional: true,
         db,
         prefix: options.keyPrefix,
         ignored: ignoredParameters(startupNodes, { prefix: options.keyPrefix, db }),
@@ -236,7 +252,7 @@ function readNodeRedis3(client: UntypedFields): Settings {
     if (options.stream) {
         refuseClient("has a custom stream");
     }
-    const login = { username: client.auth_user, password: client.auth_pass, isPasswordOptional: true };
+    const login = { username: client.auth_user, password: client.auth_pass };
     const tls = options.tls && socket;
     const ignored = ignoredParameters([options], options);
     return {

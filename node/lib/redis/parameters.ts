@@ -21,6 +21,7 @@ const OTHERS = [
     "sentinelpasswordfile",
     "tlsca",
     "tlscert",
+    "tlscheckhostname",
     "tlskey",
     "tlsminversion",
     "tlsservername",

@@ -13,10 +13,17 @@ export function toTarget(settings: Settings, given: ConnectOptions): [url: strin
     const own: ConnectOptions = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
     const prefix = settings.prefix?.length ? { prefix: asText(settings.prefix) } : {};
     const { credentials, tls } = settings;
-    return [toUrl(settings), { ...prefix, ...(tls && tlsOptions(tls, own)), credentials, ...own }];
+    const acceptsAnyName = tls !== undefined && !own.tlsServerName && skipsNameCheck(tls, settings.hosts[0]?.host);
+    return [
+        toUrl(settings, acceptsAnyName),
+        { ...prefix, ...(tls && tlsOptions(tls, own, acceptsAnyName)), credentials, ...own },
+    ];
 }
 
-function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...settings }: Settings): string {
+function toUrl(
+    { kind, hosts, path, tls, sentinelLogin, announced = {}, ...settings }: Settings,
+    acceptsAnyName: boolean,
+): string {
     const parameters = {
         db: settings.db,
         username: settings.username,
@@ -27,12 +34,14 @@ function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...setti
         announced: Object.entries(announced)
             .map(([from, to]) => `${formatAddress(splitAddress(from))}=${formatAddress(to)}`)
             .join(","),
+        tls_check_hostname: acceptsAnyName && "false",
     };
-    const hasPassword = Boolean(settings.password || sentinelLogin?.password);
+    // The libraries accept a server without a password: ioredis warns, and RESP3 logs in as the default user.
+    const hasPassword = Boolean(settings.password || settings.credentials || sentinelLogin?.password);
     const query = Object.entries(parameters)
         .filter(([, value]) => value)
         .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`)
-        .concat(hasPassword && settings.isPasswordOptional ? "_optional_password" : [])
+        .concat(hasPassword ? "_optional_password" : [])
         .join("&");
     if (path && tls) {
         refuseClient("uses TLS on a Unix socket", "leave one of them out");
@@ -74,8 +83,30 @@ function joinPem(value: unknown, name: string): string | undefined {
     return parts.map(asText).join("\n") || undefined;
 }
 
-function tlsOptions(tls: Record<string, unknown>, given: ConnectOptions): ConnectOptions {
-    refuseUnsupportedTls(tls, given);
+/** Whether the client's `checkServerIdentity` accepts a certificate without looking at it, which is how Node skips the name. */
+function skipsNameCheck(
+    { checkServerIdentity: check, servername }: Record<string, unknown>,
+    host = "localhost",
+): boolean {
+    let hasLooked = false;
+    // The proxy gets each of its traps from this handler, so any use of the certificate is noted.
+    const handler = new Proxy(
+        {},
+        {
+            get: () => {
+                hasLooked = true;
+            },
+        },
+    );
+    try {
+        return typeof check === "function" && !check(servername || host, new Proxy({}, handler)) && !hasLooked;
+    } catch {
+        return false;
+    }
+}
+
+function tlsOptions(tls: Record<string, unknown>, given: ConnectOptions, acceptsAnyName: boolean): ConnectOptions {
+    refuseUnsupportedTls(acceptsAnyName ? { ...tls, checkServerIdentity: undefined } : tls, given);
     const identity = given.tlsKey === undefined && {
         tlsCert: joinPem(tls.cert, "cert"),
         tlsKey: joinPem(tls.key, "key"),

@@ -93,7 +93,7 @@ _SERVERS = [
 ]
 
 _NODE = node("node", ci.NODE_FILES, "modules setup-runtimes setup-python setup-core")
-_DROP_INS = "order redis-clients redis-semaphore redlock redlock-differential"
+_DROP_INS = "order places redis-clients redis-semaphore redlock redlock-differential"
 _NODE_WASM = with_variables(
     node("node-wasm", f"{ci.NODE_WASM} {_DROP_INS}".split(), "modules setup-python"),
     "FENCELOCK_MODULE=wasm",

@@ -1,0 +1,250 @@
+// Tests that a drop-in locks where its Redis client does, also if the client's settings don't say so, or change.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type TestContext, test } from "node:test";
+import { promisify } from "node:util";
+import { connect, InvalidArgumentError, setLog } from "fencelock";
+import { Mutex, Semaphore } from "fencelock/redis-semaphore";
+import Redlock, { Lock, Redlock as Sesame } from "fencelock/redlock";
+import Redlock4 from "fencelock/redlock4";
+import { type Command, Redis, type RedisOptions } from "ioredis";
+import { createClient } from "redis";
+import { eventually, LONG_TTL, LONG_WAIT, PATIENT, run, serve, server, startServer } from "./server.mjs";
+
+serve();
+setLog(() => undefined);
+
+const ONCE = { retryCount: 0 };
+
+/** Acquires the key `mutex:NAME` by each drop-in, and returns the function that releases it. */
+const DROP_INS: Record<string, (redis: Redis, name: string) => Promise<() => Promise<unknown>>> = {
+    async redlock(redis, name) {
+        const lock = await new Redlock([redis], ONCE).acquire([`mutex:${name}`], LONG_TTL);
+        return async () => (await lock.extend(LONG_TTL)).release();
+    },
+    async redlock4(redis, name) {
+        const lock = await new Redlock4([redis], ONCE).lock(`mutex:${name}`, LONG_TTL);
+        return async () => (await lock.extend(LONG_TTL)).unlock();
+    },
+    async mutex(redis, name) {
+        const mutex = new Mutex(redis, name, { lockTimeout: LONG_TTL });
+        await mutex.acquire();
+        return () => mutex.release();
+    },
+    async "mutex with an identifier"(redis, name) {
+        const mutex = new Mutex(redis, name, { lockTimeout: LONG_TTL, identifier: "chosen" });
+        await mutex.acquire();
+        return () => mutex.release();
+    },
+};
+
+async function open(t: TestContext, options: RedisOptions = {}): Promise<Redis> {
+    const redis = new Redis({ host: "127.0.0.1", port: server.port, ...options } as object);
+    t.after(() => redis.disconnect());
+    await redis.ping();
+    return redis;
+}
+
+async function isIn(database: number, key: string, where = server): Promise<boolean> {
+    return (
+        (await where.command(`EVAL "redis.call('SELECT', ${database}) return redis.call('EXISTS', '${key}')" 0`)) ===
+        ":1"
+    );
+}
+
+/** Patches ioredis itself, so that the key of each script gets a prefix. */
+function renameKeys(t: TestContext): void {
+    const send = Redis.prototype.sendCommand;
+    t.mock.method(Redis.prototype, "sendCommand", function (this: Redis, command: Command) {
+        if (command.name === "eval") {
+            command.args[2] = `tenant:${command.args[2]}`;
+        }
+        return send.call(this, command);
+    });
+}
+
+for (const [kind, acquire] of Object.entries(DROP_INS)) {
+    const name = kind.replaceAll(" ", "-");
+
+    test(`${kind} follows each database that node-redis selects`, async (t) => {
+        const redis = await createClient({ url: server.url }).connect();
+        t.after(() => redis.destroy());
+        for (const database of [3, 5, 0]) {
+            await redis.select(database);
+            const release = await acquire(redis as never, name);
+            assert.ok(await isIn(database, `mutex:${name}`));
+            await release();
+            assert.deepEqual(await redis.keys("*mutex:*probe*"), []);
+        }
+    });
+
+    test(`${kind} refuses a patched library that renames keys`, async (t) => {
+        const clients = [
+            await open(t, { db: 1 }),
+            new Redis({ port: server.port, host: "127.0.0.1", db: 1, lazyConnect: true }),
+        ];
+        renameKeys(t);
+        for (const redis of [...clients, ...clients]) {
+            await assert.rejects(acquire(redis, name), InvalidArgumentError);
+        }
+        assert.equal(await isIn(1, `mutex:${name}`), false);
+    });
+
+    test(`${kind} follows a new address once the client uses it, and releases a lock where it was taken`, async (t) => {
+        const other = await startServer();
+        t.after(other.stop);
+        const redis = await open(t);
+        const releaseFirst = await acquire(redis, `${name}-first`);
+        redis.options.port = other.port;
+        const releaseSecond = await acquire(redis, `${name}-second`);
+        assert.ok(await isIn(0, `mutex:${name}-second`));
+        redis.disconnect(true);
+        await once(redis, "ready");
+        const releaseThird = await acquire(redis, `${name}-third`);
+        assert.ok(await isIn(0, `mutex:${name}-third`, other));
+        await Promise.all([releaseFirst(), releaseSecond(), releaseThird()]);
+        assert.equal(await server.command(`EXISTS mutex:${name}-first mutex:${name}-second`), ":0");
+    });
+
+    test(`${kind} follows a new password`, async (t) => {
+        await server.command(`ACL SETUSER ${name} on >first ~* &* +@all`);
+        const redis = await open(t, { username: name, password: "first" });
+        await (await acquire(redis, name))();
+        await server.command(`ACL SETUSER ${name} >second <first`);
+        redis.options.password = "second";
+        await Promise.all([once(redis, "ready"), server.command(`CLIENT KILL USER ${name}`)]);
+        await (await acquire(redis, name))();
+    });
+
+    test(`${kind} locks although the check is blocked, mocked or denied`, async (t) => {
+        const blocked = await open(t);
+        blocked.blpop("nothing", 0).catch(() => undefined);
+        await (await acquire(blocked, name))();
+        for (const reply of [
+            async () => 1,
+            async () => "",
+            () => Promise.reject(new Error("NOPERM")),
+            () => undefined,
+        ]) {
+            const redis = await open(t);
+            const mocked = t.mock.method(Redis.prototype, "eval", reply as never);
+            for (let round = 0; round < 10; round++) {
+                await (await acquire(redis, name))();
+            }
+            assert.ok(mocked.mock.callCount() < 10);
+            mocked.mock.restore();
+        }
+    });
+}
+
+test("an ordinary client pays one command, also for simultaneous locks", async (t) => {
+    const firsts = [
+        (redis: Redis, name: string) => new Redlock([redis]).using([name], LONG_TTL, async () => undefined),
+        (redis: Redis, name: string) => new Sesame([redis], { db: 2 }).using([name], LONG_TTL, async () => undefined),
+        async (redis: Redis, name: string) => {
+            await using semaphore = new Semaphore(redis, name, 2, { lockTimeout: LONG_TTL });
+            await semaphore.acquire();
+        },
+    ];
+    for (const lock of firsts) {
+        const redis = await open(t, { keyPrefix: "shop:" });
+        const spy = t.mock.method(Redis.prototype, "sendCommand");
+        await Promise.all(["a", "b", "c"].map((name) => lock(redis, name)));
+        await lock(redis, "d");
+        assert.equal(spy.mock.callCount(), 1);
+        spy.mock.restore();
+    }
+});
+
+test("the check does not connect a lazy client", async () => {
+    const { code, output } = await run(
+        server.url,
+        `import { Redis } from "ioredis";
+        import Redlock from "fencelock/redlock";
+        const redis = new Redis(process.env.FENCELOCK_URL, { lazyConnect: true });
+        await new Redlock([redis]).using(["lazy"], ${LONG_TTL}, async () => undefined);
+        console.log(redis.status);`,
+    );
+    assert.deepEqual([code, output.trim()], [0, "wait"]);
+});
+
+test("a lock of another process is found in a selected database", async (t) => {
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    await redis.select(3);
+    await redis.set("passed", "value");
+    await new Lock(new Redlock([redis]), ["passed"], "value", [], Number.POSITIVE_INFINITY).release();
+    assert.equal(await redis.exists("passed"), 0);
+});
+
+test("connect keeps its keys, and warns of a client that has others", async (t) => {
+    const messages: string[] = [];
+    setLog(({ message }) => messages.push(message));
+    t.after(() => setLog(() => undefined));
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    await (await connect(redis, PATIENT)).close();
+    await redis.select(4);
+    await using client = await connect(redis, PATIENT);
+    await client.lock("kept").using(async () => assert.ok(await isIn(0, "kept")));
+    await eventually(() => messages.length > 0, "the warning");
+    assert.equal(messages.filter((message) => /does not see the keys/.test(message)).length, 1);
+});
+
+test("redlock 4 locks whatever the client's own evalsha does", async (t) => {
+    const odd = [
+        (redis: Redis) => promisify(redis.evalsha).bind(redis),
+        () => () => undefined,
+        () => () => assert.fail("only the program's own scripts are known"),
+    ];
+    for (const make of odd) {
+        const redis = await open(t);
+        Object.assign(redis, { evalsha: make(redis) });
+        await (await new Redlock4([redis]).lock("odd", LONG_TTL)).unlock();
+    }
+});
+
+test("a waiter polls at the program's own pace, and still gets a release at once", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const redis = await open(t, { port: own.port });
+    const slow = { retryCount: 1, retryDelay: LONG_WAIT };
+    const holder = await new Redlock([redis]).acquire(["a", "b", "mutex:c"], LONG_TTL);
+    const waits = Promise.all([
+        new Redlock([redis], slow).acquire(["a"], LONG_TTL),
+        new Redlock4([redis], slow).lock("b", LONG_TTL),
+        new Mutex(redis, "c", { retryInterval: LONG_WAIT, acquireTimeout: LONG_WAIT, refreshInterval: 0 }).acquire(),
+    ]);
+    await eventually(async () => (await redis.exists("{a}:fl:q", "{b}:fl:q", "{mutex:c}:fl:q")) === 3, "the waiters");
+    const deadline = async () => {
+        const entries = Object.entries(await redis.hgetall("{a}:fl:w"));
+        return Number.parseInt(entries.find(([field]) => field.startsWith("@"))?.[1] ?? "", 10);
+    };
+    const first = await deadline();
+    await eventually(async () => (await deadline()) >= first + 3000, "a heartbeat");
+    // Without the pace, each waiter polls 30 times before its first heartbeat.
+    assert.ok(Number(/cmdstat_zrank:calls=(\d+)/.exec(await redis.info("commandstats"))?.[1]) < 20);
+    await holder.release();
+    await waits;
+});
+
+test("redlock's errors keep their message in JSON", async (t) => {
+    const redis = await open(t);
+    await redis.set("json", "theirs");
+    const emitted: Error[] = [];
+    const five = new Redlock([redis], ONCE).on("error", (error) => emitted.push(error));
+    const calls = [five.acquire(["json"], LONG_TTL), new Redlock4([redis], ONCE).lock("json", LONG_TTL)];
+    const errors = await Promise.all(
+        calls.map((call) =>
+            call.then(
+                () => assert.fail(),
+                (error: Error) => error,
+            ),
+        ),
+    );
+    assert.equal(emitted.length, 1);
+    for (const error of [...errors, ...emitted]) {
+        assert.equal(JSON.parse(JSON.stringify(error)).message, error.message);
+    }
+});
