@@ -46,6 +46,9 @@ func init() {
 			}
 		}}
 	}
+	dropin.PollInterval = func(interval time.Duration) any {
+		return LockOption{named: engine.TimeOption("poll_interval", interval)}
+	}
 	dropin.Invalid = invalidArgument
 	dropin.IsOfFullServer = func(err error) bool {
 		var ours *Error

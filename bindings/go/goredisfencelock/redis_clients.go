@@ -187,6 +187,10 @@ func (t *target) settings() (settings, error) {
 	}
 	path := strings.ReplaceAll(encodeSpaces(url.QueryEscape(t.path)), "%2F", "/")
 	address := scheme + t.schemeSuffix + "://" + login + hosts + path + "?" + encodeSpaces(t.query.Encode())
+	if login != "" || provider.credentials != nil || t.query.Has("sentinel_password") {
+		// go-redis logs in by HELLO, which a server without a password accepts.
+		address += "&_optional_password"
+	}
 	return settings{url: address, config: t.config, provider: provider}, nil
 }
 

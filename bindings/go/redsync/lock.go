@@ -71,11 +71,17 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 		return err
 	}
 	defer done()
+	if m.pool.CheckKeys != nil {
+		if err := m.pool.CheckKeys(ctx, m.name); err != nil {
+			return err
+		}
+	}
 	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
 	limited, cancel := context.WithTimeout(ctx, wait+cappedDuration(timeouts))
 	defer cancel()
 	fixed := dropin.FixedExpiry(m.expiry, value).(fencelock.LockOption)
-	lease, err := client.Lock(limited, m.name, fixed, fencelock.WaitAtMost(wait))
+	pace := dropin.PollInterval(wait / time.Duration(max(tries-1, 1))).(fencelock.LockOption)
+	lease, err := client.Lock(limited, m.name, fixed, pace, fencelock.WaitAtMost(wait))
 	switch {
 	case err != nil && limited.Err() != nil && ctx.Err() == nil:
 		return toRedsyncError(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))

@@ -50,6 +50,24 @@ class TestRedisClients < Minitest::Test
     end
   end
 
+  def test_a_selected_database_keeps_its_keys_and_gets_a_warning
+    before = Fencelock.logger
+    Fencelock.logger = Logger.new(log = StringIO.new)
+    redis = Redis.new(url:).tap(&:ping)
+    assert_same_server redis
+    assert_empty log.string
+    redis.select(3)
+    # redis-rb 4 records the selection in its settings.
+    assert_same_server IS_OLD ? redis : Redis.new(url:), redis
+    assert_equal !IS_OLD, log.string.include?("selected database 3")
+  ensure
+    Fencelock.logger = before
+  end
+
+  def test_a_password_that_the_server_does_not_need
+    assert_same_server Redis.new(url:), Redis.new(url:, password: "unused")
+  end
+
   def test_a_user_with_an_odd_password
     Redis.new(url:).call("ACL", "SETUSER", "an:n@", "on", ">#{PASSWORD}", "~*", "&*", "+@all")
     assert_same_server Redis.new(url:, username: "an:n@", password: PASSWORD)
@@ -94,6 +112,11 @@ class TestRedisClients < Minitest::Test
     careless = Redis.new(url:, ssl_params: {verify_mode: OpenSSL::SSL::VERIFY_NONE, **identity})
     assert_refused(/danger_accept_invalid_certs/, careless)
     assert_same_server careless, danger_accept_invalid_certs: true
+
+    # The certificate is not valid for this spelling of the address.
+    renamed = {host: "::ffff:127.0.0.1", port: URI(url).port, db: 1, ssl: true}
+    assert_raises(Fencelock::UnavailableError) { Fencelock.connect(Redis.new(**renamed, ssl_params: paths)) }
+    assert_same_server redis, Redis.new(**renamed, ssl_params: {verify_hostname: false, **paths})
 
     with_store = Redis.new(url:, ssl_params: {cert_store: OpenSSL::X509::Store.new, **identity})
     assert_refused(/cert_store.*tls_ca/, with_store)

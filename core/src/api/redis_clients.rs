@@ -28,7 +28,7 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
         }
     };
     let db = settings.db();
-    match info.addr() {
+    let url = match info.addr() {
         ConnectionAddr::Tcp(host, port) => {
             Ok(format!("redis://{login}{}:{port}/{db}", format_host(host)))
         }
@@ -43,7 +43,13 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
             Ok(format!("redis+unix://{login}{}?db={db}", percent_encode(path).replace("%2F", "/")))
         }
         _ => Err(unreadable()),
+    }?;
+    // With RESP3, the crate logs in by HELLO, which a server without a password accepts.
+    if login.is_empty() || settings.protocol() == redis::ProtocolVersion::RESP2 {
+        return Ok(url);
     }
+    let separator = if url.contains('?') { '&' } else { '?' };
+    Ok(format!("{url}{separator}_optional_password"))
 }
 
 fn unreadable() -> Error {

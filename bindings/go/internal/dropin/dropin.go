@@ -28,6 +28,9 @@ var (
 	// FixedExpiry returns the fencelock.LockOption for a lock that lasts until the server expires it, once its lease is
 	// abandoned. token is the value to store in the lock's key; nil for a random one.
 	FixedExpiry func(expiry time.Duration, token *string) any
+	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls for a release that sends no
+	// message.
+	PollInterval func(interval time.Duration) any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error
 	// IsOfFullServer reports whether Redis has refused a call because it is at its maxmemory.

@@ -3,10 +3,11 @@
 require_relative "redis_clients/address"
 require_relative "redis_clients/login"
 require_relative "redis_clients/parameters"
+require_relative "redis_clients/selection"
 require_relative "redis_clients/tls"
 
 module Fencelock
-  # Builds a URL and options from another library's Redis client. It loads none of these libraries, and sends nothing.
+  # Builds a URL and options from another library's Redis client. It loads none of these libraries.
   # @api private
   module RedisClients
     # Matches redis-rb 4's built-in connectors and drivers. A custom one could connect elsewhere than its options say.
@@ -23,7 +24,9 @@ module Fencelock
         options = address.tls ? Tls.options(address.tls, given) : {}
         options[:prefix] = prefix(address.namespaces) unless given.key?(:prefix) || address.namespaces.empty?
         options[:credentials] = address.credentials if address.credentials
-        [address.url, options.merge(given)]
+        url = address.url(checks_name: !address.tls || Tls.checks_name?(address.tls, given))
+        Selection.warn_of(target, url) unless given[:lazy]
+        [url, options.merge(given)]
       end
 
       # Raises the error for a client whose settings can't be used.

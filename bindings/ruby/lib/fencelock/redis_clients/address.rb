@@ -48,9 +48,9 @@ module Fencelock
         self
       end
 
-      def url
+      def url(checks_name:)
         login = "#{Fencelock.escape(@user)}:#{Fencelock.escape(@password)}@" if @password
-        query = @parameters.compact.map { |name, value| "#{name}=#{Fencelock.escape(value)}" }.join("&")
+        query = query(checks_name)
         return "#{@tls ? "rediss" : "redis"}://#{login}#{hosts}?#{query}" unless @path
 
         RedisClients.refuse("has TLS on a Unix socket") if @tls
@@ -61,6 +61,14 @@ module Fencelock
       def inspect = "#<Fencelock::RedisClients::Address>"
 
       private
+
+      def query(checks_name)
+        pairs = @parameters.compact.map { |name, value| "#{name}=#{Fencelock.escape(value)}" }
+        pairs << "tls_check_hostname=false" unless checks_name
+        # redis-client logs in by HELLO, which a server without a password accepts.
+        pairs << "_optional_password" if @password || @credentials || @parameters[:sentinel_password]
+        pairs.join("&")
+      end
 
       # Returns the user and the password; nil without a password, as the other library then doesn't log in.
       def parse_login(login)

@@ -22,10 +22,15 @@ module Fencelock
           RedisClients.refuse("names a file for TLS that can't be read: #{e.message}", "correct its ssl_params")
         end
 
+        # Whether the certificate has to be for the server's name. A name that is given to fencelock is always checked.
+        def checks_name?(params, given)
+          params.transform_keys(&:to_sym)[:verify_hostname] != false || !given[:tls_server_name].nil?
+        end
+
         private
 
         def trust(params, given)
-          if params[:verify_mode]&.zero? || params[:verify_hostname] == false
+          if params[:verify_mode]&.zero?
             RedisClients.refuse("doesn't check the server's certificate",
                                 "check it there, or give danger_accept_invalid_certs: true")
           end

@@ -21,6 +21,7 @@ type companion struct {
 	client   *fencelock.Client
 	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
+	keys  keyCheck
 }
 
 var (
@@ -39,12 +40,20 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		if err != nil {
 			return nil, nil, err
 		}
-		c = &companion{delegate: delegate, client: client}
+		c = &companion{delegate: delegate, client: client, keys: keyCheck{pinged: make(chan struct{})}}
 		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
 	}
 	c.calls++
 	return c.client, c.endCall, nil
+}
+
+// checkKeys checks the keys of a go-redis client whose companion the caller has borrowed.
+func checkKeys(ctx context.Context, delegate redis.UniversalClient, name string) error {
+	companionsMutex.Lock()
+	c := companions[reflect.ValueOf(delegate)]
+	companionsMutex.Unlock()
+	return c.keys.await(ctx, delegate, c.client, name)
 }
 
 func (c *companion) endCall() {
@@ -57,6 +66,7 @@ func (c *companion) endCall() {
 func (c *companion) closeWhenUnused() {
 	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
 	c.delegate.Ping(context.Background())
+	close(c.keys.pinged)
 	for range time.Tick(closeCheckInterval) {
 		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
 			// The client holds no lease, so a failure loses nothing.

@@ -2,6 +2,8 @@
 package goredis
 
 import (
+	"context"
+
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
 	redsyncredis "github.com/go-redsync/redsync/v4/redis"
@@ -19,10 +21,14 @@ func asTypeOf[T ~string](_ T, text string) T { return T(text) }
 // NewPool returns a pool for the server of this client. If goredisfencelock.Connect can't read the client's settings,
 // each call of a mutex fails with that error. The pool also works with redsync itself.
 //
+// Before the first lock, a short-lived key shows whether the client writes where its options say. If not, locks fail with
+// ErrInvalidArgument.
+//
 // fencelock has a connection of its own for each go-redis client, and closes it within 0.1 s after that client.
 func NewPool(delegate redis.UniversalClient) redsyncredis.Pool {
 	return &pool.Pool{
-		Borrow:   func() (*fencelock.Client, func(), error) { return borrow(delegate) },
-		Original: original.NewPool(delegate),
+		Borrow:    func() (*fencelock.Client, func(), error) { return borrow(delegate) },
+		CheckKeys: func(ctx context.Context, name string) error { return checkKeys(ctx, delegate, name) },
+		Original:  original.NewPool(delegate),
 	}
 }

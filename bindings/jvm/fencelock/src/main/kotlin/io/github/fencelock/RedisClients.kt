@@ -31,7 +31,7 @@ internal fun endpointOf(redis: Any?, options: ClientOptions, isShared: Boolean =
             "or Spring's RedisConnectionFactory",
     )
     val completed = server.login.addTo(server.withPrefix(options), isShared)
-    return Endpoint(server.url(), completed, server.tls?.storesFor(options) ?: Stores())
+    return Endpoint(server.url(options), completed, server.tls?.storesFor(options) ?: Stores())
 }
 
 private fun serverOf(redis: Any): RedisServer? = when {

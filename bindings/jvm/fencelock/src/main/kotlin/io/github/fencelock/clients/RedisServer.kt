@@ -102,9 +102,6 @@ internal class Tls(
             if (!checksCertificate) {
                 refuse("a client that accepts any certificate", "let it check, or give dangerAcceptInvalidCerts")
             }
-            if (!checksName && given.tlsServerName == null) {
-                refuse("a client that accepts any server's name", "give tlsServerName or dangerAcceptInvalidCerts")
-            }
             if (isOpaque && !options.hasCa && !options.hasCert) {
                 refuse("a client with a ready TLS context", "give its certificates as the options tlsCa and tlsCert")
             }
@@ -137,7 +134,18 @@ internal class RedisServer(
     /** Returns the client's key prefix. It may throw, so it is only called if the option `prefix` is not set. */
     val prefix: () -> String? = { null },
 ) {
-    fun url(): String {
+    fun url(options: ClientOptions): String {
+        val hasPassword = login.password != null || login.provider != null || sentinels?.login?.password != null
+        val parameters = listOfNotNull(
+            // With RESP3, the clients log in by HELLO, which a server without a password accepts.
+            "_optional_password".takeIf { hasPassword },
+            // A name that the program gives to fencelock is meant to be checked.
+            "tls_check_hostname=false".takeIf { tls?.checksName == false && options.settings.tlsServerName == null },
+        )
+        return parameters.fold(address()) { url, parameter -> url + (if ('?' in url) "&" else "?") + parameter }
+    }
+
+    private fun address(): String {
         val hasLogin = login.user != null || login.password != null
         val before =
             if (hasLogin) "${percentEncode(login.user.orEmpty())}:${percentEncode(login.password.orEmpty())}@" else ""

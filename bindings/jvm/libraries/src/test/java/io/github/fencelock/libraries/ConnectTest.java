@@ -153,6 +153,12 @@ class ConnectTest {
   }
 
   @Test
+  void acceptsAPasswordThatTheServerDoesNotNeed() throws Exception {
+    RedisURI uri = RedisURI.Builder.redis(HOST, secure.port).withSsl(true).withPassword("unused".toCharArray()).build();
+    reaches(uri, withPems(), secure, 0, "a");
+  }
+
+  @Test
   void readsTlsSettingsFromLettuce() throws Exception {
     RedisURI uri = RedisURI.Builder.redis(HOST, secure.port).withSsl(true).build();
     reaches(uri, withPems(), secure, 0, "a");
@@ -168,6 +174,11 @@ class ConnectTest {
       isRefused(client, "tlsCa");
       reaches(client, withPems(), secure, 0, "a");
     }
+    // The certificate is not valid for this spelling of the address.
+    RedisURI renamed = RedisURI.Builder.redis("::ffff:" + HOST, secure.port).withSsl(true).build();
+    assertThatThrownBy(() -> Fencelock.connect(renamed, withPems())).hasMessageContaining("not valid for the name");
+    renamed.setVerifyPeer(io.lettuce.core.SslVerifyMode.CA);
+    reaches(renamed, withPems(), secure, 0, "a");
     uri.setVerifyPeer(false);
     isRefused(uri, "dangerAcceptInvalidCerts");
     ClientOptions careless = LONG_TIMEOUTS.dangerAcceptInvalidCerts();
