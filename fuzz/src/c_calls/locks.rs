@@ -3,7 +3,7 @@
 use std::ffi::{CString, c_void};
 
 use fencelock_c::cancel as token;
-use fencelock_c::{client, events, inspection as seen, lease as held, lock};
+use fencelock_c::{client, events, inspection as seen, lease as held, lock, losses};
 
 use super::settings::{c_text, text};
 use super::{Call, KnownHandles};
@@ -123,10 +123,10 @@ pub(super) fn lease(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) ->
             5 => held::fencelock_lease_renew(lease, call.error()),
             6..=9 => held::fencelock_release(lease, call.error()),
             10 => held::fencelock_begin_release(lease, userdata(bytes), call.error()),
-            11 => held::fencelock_lease_watch(lease, userdata(bytes), call.error()),
+            11 => losses::fencelock_lease_watch(lease, userdata(bytes), call.error()),
             12 => {
                 let callback = (bytes.byte() & 7 != 0).then_some(on_lost as _);
-                held::fencelock_lease_on_lost(lease, callback, userdata(bytes), call.error())
+                losses::fencelock_lease_on_lost(lease, callback, userdata(bytes), call.error())
             }
             13 => held::fencelock_lease_abandon(lease, call.error()),
             14..=15 => held::fencelock_lease_free(lease),
