@@ -84,6 +84,8 @@ lint_python() {
         conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
     check mypy --config-file scripts/lint/mypy-examples.ini \
         conformance/suites/filelock docs/examples/migrating/{celery,fastapi,filelock,pytest,trio}
+    attempt "$bin/python" conformance/docs/write_examples.py "$CARGO_TARGET_DIR/manual-examples" || return 0
+    check mypy --config-file scripts/lint/mypy-examples.ini "$CARGO_TARGET_DIR/manual-examples"
 }
 fix_python() {
     check ruff_elsewhere check --fix-only
