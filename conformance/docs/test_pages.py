@@ -19,7 +19,7 @@ import test_schedulers
 import test_services
 import test_several_locks
 from pages import ROOT, all_examples, marked
-from programs import PYTHON, run
+from programs import PYTHON, run, rust_program
 
 MODULES = [
     test_c,
@@ -77,3 +77,7 @@ def test_no_example_gives_our_url_to_another_library() -> None:
 
 def test_performance_page_shows_the_published_run() -> None:
     run([*PYTHON, ROOT / "bench/harness/overview.py"])
+
+
+def test_command_page_shows_the_options_of_run() -> None:
+    run([*PYTHON, ROOT / "scripts/build/run_options.py", "--check", rust_program("fencelock")])
