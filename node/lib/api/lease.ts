@@ -8,6 +8,7 @@ import { outcome, port, unwatch, watch } from "../engine/port.js";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
 import type { Lock } from "./lock.js";
 import { checkDetach, type DetachOptions } from "./options.js";
+import { redlockLeftovers } from "./redlock-leftovers.js";
 
 /** How many ms the end of a scope waits for the server to confirm the release. @internal */
 export const RELEASE_TIMEOUT_MS = 1000;
@@ -274,6 +275,11 @@ export class Lease implements AsyncDisposable {
         }
     }
 
+    /** Returns why the lease is not held; `undefined` if it is held. A reported loss outlasts the release. @internal */
+    findError(): FencelockError | undefined {
+        return this.#loss ?? this.#errorIfNotHeld() ?? undefined;
+    }
+
     /** Returns the error for a lease that is not held; `null` if it is held. */
     #errorIfNotHeld(): FencelockError | null {
         if (this.#isGivenUp) {
@@ -419,3 +425,8 @@ export class Lease implements AsyncDisposable {
         return `Lease { ${quoted(this.name)}, fence: ${this.fence}, ${state} }`;
     }
 }
+
+Object.defineProperties(
+    Lease.prototype,
+    redlockLeftovers((lease: Lease) => lease),
+);

@@ -6,6 +6,7 @@ import { flushIfEnding } from "../engine/last-releases.js";
 import { outcome, port, unwatch, watchSet } from "../engine/port.js";
 import type { Failure, ScriptCallParts } from "../native.js";
 import { type Lease, RELEASE_TIMEOUT_MS } from "./lease.js";
+import { redlockLeftovers } from "./redlock-leftovers.js";
 
 /**
  * The leases of several locks, in the order of the locks. `Client.lockAll` acquires them.
@@ -113,6 +114,7 @@ export class LeaseSet {
             signal: { get: () => this.#signal(), configurable: true },
             release: method(() => this.release()),
             [Symbol.asyncDispose]: method(() => this.#dispose()),
+            ...redlockLeftovers(() => this),
         });
         setsByArray.set(leases, this);
         return leases as Leases;
@@ -149,6 +151,11 @@ export class LeaseSet {
     noteThrown<E>(error: E): E {
         this.#hasThrownLoss ||= error instanceof LockLostError;
         return error;
+    }
+
+    findError(): FencelockError | undefined {
+        const failure = this.#failure();
+        return this.#loss ?? (failure ? toError(failure) : undefined);
     }
 
     /** Returns a new error for the first loss, whose stack shows the caller. */

@@ -87,9 +87,10 @@ _ONLY_QUICK = " ".join(f"--skip {word}" for word in [*_NOT_QUICK.split(), "kvroc
 
 NODE_FILES = sorted(file.name.split(".")[0] for file in ROOT.glob("node/test/*.test.mts"))
 _NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics distributed error"
-_NODE_QUICK += " following hooks log options passing sets redlock-sets stack"
+_NODE_QUICK += " following hooks log options passing sets redlock-sets redlock-leftovers stack"
 NODE_WASM = "deadlock diagnostics distributed error lock log lost measurements options otel resume"
 NODE_WASM += " second-acquire steps credentials fenced following hooks passing sets redlock-sets"
+NODE_WASM += " redlock-leftovers"
 
 PYTHON = pytest("python", "python", "tests", "build-python", workers=4)
 _CLI = pytest("cli", "bindings/cli", "tests", "build-rust", workers=3)

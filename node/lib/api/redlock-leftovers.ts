@@ -1,0 +1,66 @@
+/**
+ * The members of redlock's signal and lock, for untyped code that has moved to fencelock's own API. Its `if (signal.aborted)` now
+ * tests a lease, and `undefined` would let a write pass after a loss. The members have no declarations, so TypeScript refuses them.
+ */
+
+import { type FencelockError, UnsupportedError } from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { warn } from "../engine/log.js";
+
+/** A lease, or a set of leases. */
+interface Held {
+    readonly name: string;
+    isHeld(): boolean;
+    remaining(): number;
+    findError(): FencelockError | undefined;
+}
+
+/** The members that this thread has warned of. */
+const warned = new Set<string>();
+
+function warnOnce(member: string, spelling: string, lock: string): void {
+    if (!warned.has(member)) {
+        warned.add(member);
+        warn(`${member} belongs to redlock's API, but this is a lease of fencelock; write ${spelling} instead`, {
+            lock,
+        });
+    }
+}
+
+/** Returns the descriptors of redlock's members. `heldOf` maps the object that has them to its lease or set. @internal */
+export function redlockLeftovers<T extends object>(heldOf: (owner: T) => Held): PropertyDescriptorMap {
+    const getter = (member: string, spelling: string, read: (held: Held) => unknown): PropertyDescriptor => ({
+        configurable: true,
+        get(this: T) {
+            const held = heldOf(this);
+            warnOnce(member, spelling, held.name);
+            return read(held);
+        },
+        // A program may keep a value of its own under this name.
+        set(this: T, value: unknown) {
+            Object.defineProperty(this, member, { value, configurable: true, enumerable: true, writable: true });
+        },
+    });
+    return {
+        // Unlike `lease.signal.aborted`, this is also true after a release, as a write is then just as unprotected.
+        aborted: getter("aborted", "lease.signal.aborted", (held) => !held.isHeld()),
+        error: getter("error", "lease.signal.reason", (held) => held.findError()),
+        expiration: getter("expiration", "lease.remaining()", (held) => {
+            const remaining = held.remaining();
+            // redlock's value for a lock that has ended is 0.
+            return remaining > 0 ? Date.now() + Math.floor(remaining) : 0;
+        }),
+        extend: {
+            configurable: true,
+            writable: true,
+            async value(this: T): Promise<never> {
+                const { name } = heldOf(this);
+                throw new UnsupportedError(
+                    `lock ${quoted(name)}: extend() belongs to redlock's API; remove the call, as a lease is renewed in the ` +
+                        "background. With the option renew: false, call renew() on each lease",
+                    { lock: name },
+                );
+            },
+        },
+    };
+}
