@@ -169,7 +169,10 @@ fn a_server_that_refuses_the_scripts_for_sets_gets_single_requests() {
     stage.query::<()>("DEL n0001");
     assert_eq!(act(&client, &locks, extend_to(50)), 0);
     assert_eq!([tens_left(&client, "n0000"), tens_left(&client, "n0002")], [3, 3]);
-    assert_eq!(act(&client, &locks, TokenAction::Release), 2);
+    // A proxy may refuse a request that it has passed on. So the missing lock counts as released, as
+    // it does after a lost response.
+    assert_eq!(act(&client, &locks, TokenAction::Release), 3);
+    assert_eq!(stage.query::<u64>("EXISTS n0000 n0002"), 0);
 }
 
 fn assert_extension_is_all_or_none(client: &Client, count: usize, chosen: Option<&str>) {
