@@ -106,7 +106,7 @@ fn every_language_has_every_error_by_its_number() {
         let spaced = format!("engine.{}:", go_codes[code - 1]);
         let mapped = go.lines().find(|line| line.trim_start().starts_with(&spaced)).unwrap();
         assert!(mapped.ends_with(&format!(" {},", name("go"))), "{mapped}");
-        let class = &jvm[jvm.find(&format!("class {} ", name("jvm"))).unwrap()..];
+        let class = &jvm[jvm.find(&format!("public class {}", name("jvm"))).unwrap()..];
         let constructor = &class[..class.find(" : FencelockException(message, ").unwrap() + 40];
         assert!(
             constructor.contains(&format!("FencelockException(message, {code})")),
