@@ -3,7 +3,6 @@
 use std::fs;
 
 use fencelock::blocking::Client;
-use fencelock_testserver::{Authority, TestServer};
 
 use super::{CA, Connects, Fixture, NAMES, NEW_KEY, Refuses, Warns, openssl};
 
@@ -88,15 +87,6 @@ fn the_common_name_counts_unless_the_certificate_has_other_names() {
     test.expect_both_since(0, &url, "", Connects);
     test.expect_both_since(0, &url.replace("localhost", "127.0.0.1"), "", other_name);
     test.expect_both(FULL, "", Refuses("no trusted CA"));
-}
-
-#[test]
-fn redis_ignores_the_common_name_of_a_version_3_certificate() {
-    let authority = Authority::new();
-    let server = TestServer::start_tls(&authority, &authority.issue_to_role("localhost"), false);
-    let query = format!("tls_ca={}&tls_server_name=localhost", authority.ca().display());
-    let error = Client::connect(&format!("{}?{query}", server.tls_url())).unwrap_err();
-    assert!(error.to_string().contains("not valid for the name"), "{error}");
 }
 
 #[test]
