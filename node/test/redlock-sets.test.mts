@@ -62,6 +62,15 @@ for (const [store, count, open] of STORES) {
         assert.deepEqual(await unitsLeft(locks, stem), []);
     });
 
+    test(`${count} resources can be taken again after their release, on ${store}`, async (t) => {
+        const redlock = new Redlock([await open(t)], NO_RETRIES);
+        for (let round = 0; round < 3; round++) {
+            const lock = await redlock.acquire(namesOf(`again${count}`, count), LONG_TTL);
+            assert.equal(lock.resources.length, count);
+            await lock.release();
+        }
+    });
+
     test(`calls on ${count} resources keep their order without being awaited, on ${store}`, async (t) => {
         const redlock = new Redlock([await open(t)], NO_RETRIES);
         const names = namesOf(`ordered${count}`, count);
