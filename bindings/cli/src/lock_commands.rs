@@ -79,7 +79,7 @@ impl Show {
             let mut lock = as_json(&seen, &conditions);
             lock["queue"] = queue.iter().map(waiter_as_json).collect();
             if unlisted_waiters > 0 {
-                print_notice(&format!("only the first {} waiters are listed", queue.len()));
+                print_notice(&wording::describe_partial_list(queue.len(), "waiter"));
                 lock["queue_truncated"] = true.into();
             }
             if let Some(LastSuccess { host, period, at, age }) = last_success {
@@ -147,10 +147,8 @@ impl Ls {
         locks.truncate(self.limit);
         conditions.notes().iter().for_each(|note| print_notice(note));
         if is_truncated {
-            print_notice(&format!(
-                "only the first {} locks are listed; raise --limit, or give a pattern",
-                self.limit
-            ));
+            let listed = wording::describe_partial_list(self.limit, "lock");
+            print_notice(&format!("{listed}; raise --limit, or give a pattern"));
         }
         if self.json {
             for (number, lock) in (1..).zip(&locks) {

@@ -40,6 +40,14 @@ pub(crate) fn describe_unlisted_holders(holders: &[Holder]) -> Option<String> {
         .then(|| format!("only {} holders are listed; there may be more", holders.len()))
 }
 
+/// Says that a list ends after `count` entries, each of which is a `noun`.
+pub(crate) fn describe_partial_list(count: usize, noun: &str) -> String {
+    match count {
+        1 => format!("only the first {noun} is listed"),
+        _ => format!("only the first {count} {noun}s are listed"),
+    }
+}
+
 /// Returns a lock's row in a list. The `keeper` is shown before the holders, or instead of them.
 pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5] {
     let first = lock.holders.first();

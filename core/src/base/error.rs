@@ -155,8 +155,8 @@ impl LossReason {
         match self {
             Self::Expired => "the lease ended before it could be renewed",
             Self::Refused => {
-                "the server no longer has this lease: released by force_release, deleted or \
-                 forgotten"
+                "the server no longer has this lease: released by force_release, deleted, or \
+                 forgotten in a restart or a fail-over of the server"
             }
             Self::MaxHold => "the lease was held for max_hold",
             Self::Closed => "the client was closed",
@@ -551,5 +551,10 @@ mod tests {
         assert!(error.lock().unwrap().len() < 600);
         let name = "n".repeat(512);
         assert_eq!(Error::closed().at(&name).lock(), Some(&*name));
+    }
+
+    #[test]
+    fn a_lease_that_the_server_has_forgotten_names_a_restart_as_a_cause() {
+        assert!(Error::lost(LossReason::Refused).to_string().contains("restart"));
     }
 }

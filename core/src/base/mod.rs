@@ -1,6 +1,7 @@
 //! Plain types that every other module uses: errors, times, tokens, options and URLs.
 
 pub(crate) mod clock;
+pub(crate) mod count_text;
 pub(crate) mod credentials;
 pub(crate) mod detached;
 pub(crate) mod error;

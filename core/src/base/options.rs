@@ -357,14 +357,22 @@ impl LockOptions {
         self.group = (group != DEFAULT_GROUP).then(|| group.into());
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
-        check_ttl(self.ttl)?;
-        if self.renew && self.ttl > MAX_RENEWED_TTL {
-            return Err(Error::invalid(
-                format!("the TTL is {:?}, but a renewed lease allows at most 1 h", self.ttl),
-                "give at most 1 h (is the unit right?), or turn renew off",
-            ));
+    /// Rejects a TTL with the range that this lock accepts. The advice leaves out `renew`, which
+    /// some callers lack, such as the command.
+    fn check_ttl(&self) -> Result<()> {
+        const ADVICE: &str = "give a TTL from 50 ms to 1 h (is the unit right?)";
+        if !self.renew {
+            return check_ttl(self.ttl);
         }
+        if self.ttl > MAX_RENEWED_TTL {
+            let what = format!("the TTL is {:?}, but a renewed lease allows at most 1 h", self.ttl);
+            return Err(Error::invalid(what, ADVICE));
+        }
+        check_ttl(self.ttl).map_err(|error| error.advise(ADVICE))
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.check_ttl()?;
         if self.max_hold.is_some_and(|time| time < MIN_TTL) {
             return Err(Error::invalid(
                 format!("max_hold is {:?}", self.max_hold.unwrap_or_default()),
@@ -531,6 +539,22 @@ mod tests {
             ["a", "{user}:1", "job 7", "job:{}", "a{b", "a}b", "a:fl:x", "\u{0}", &"x".repeat(512)]
         {
             assert!(!refused(name), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn a_refused_ttl_gets_the_range_that_its_lock_accepts() {
+        let too_short = Duration::from_millis(10);
+        for (ttl, renew, limit) in [
+            (too_short, true, "1 h"),
+            (2 * MAX_RENEWED_TTL, true, "1 h"),
+            (2 * MAX_TTL, true, "1 h"),
+            (too_short, false, "24 h"),
+            (2 * MAX_TTL, false, "24 h"),
+        ] {
+            let error = LockOptions { ttl, renew, ..LockOptions::default() }.check().unwrap_err();
+            let advice = format!("; give a TTL from 50 ms to {limit} (is the unit right?)");
+            assert!(error.to_string().ends_with(&advice), "{error}");
         }
     }
 

@@ -133,7 +133,8 @@ fn check_durability(info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
     match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
         Some(0) | None => {}
         Some(count) => findings.push(ok_finding(format!(
-            "{count} replicas; with min_replicas=1, a lock outlives the loss of this server"
+            "{count} {}; with min_replicas=1, a lock outlives the loss of this server",
+            if count == 1 { "replica" } else { "replicas" }
         ))),
     }
     findings

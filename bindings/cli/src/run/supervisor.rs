@@ -172,7 +172,9 @@ impl Supervisor<'_> {
             Some(LossReason::FailedOver) => {
                 format!("another server took over, and does not know of {name:?}")
             }
-            Some(_) => format!("{name:?} was released by force, or the server forgot it"),
+            Some(_) => {
+                format!("{name:?} was released by force, or the server forgot it, as in a restart")
+            }
         };
         print_notice(&format!("the lock {what}: the command is ended"));
     }

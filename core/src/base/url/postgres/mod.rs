@@ -14,6 +14,7 @@ pub(crate) use self::environment::Environment;
 use self::methods::LoginMethods;
 use self::table::{LIBPQ, NON_LIBPQ, Rule};
 use super::{ESCAPE_ADVICE, Host, Secret, check_host_count, decode, parse_host, set_tls};
+use crate::base::count_text::counted;
 use crate::base::error::{Error, Result};
 use crate::base::tls::{TlsOptions, TlsVersion};
 
@@ -333,15 +334,16 @@ impl PostgresUrl {
         let (is_own, hosts) = (self.has("port"), self.hosts.len());
         if is_own && self.ports.len() > 1 && self.ports.len() != hosts {
             return Err(Error::invalid(
-                format!("the URL has {} ports for {hosts} hosts", self.ports.len()),
+                format!("the URL has {} ports for {}", self.ports.len(), counted(hosts, "host")),
                 "give one port, or one for each host",
             ));
         }
         if !self.addresses.is_empty() && self.addresses.len() != hosts {
             return Err(Error::invalid(
                 format!(
-                    "hostaddr (PGHOSTADDR) has {} values for {hosts} hosts",
-                    self.addresses.len()
+                    "hostaddr (PGHOSTADDR) has {} for {}",
+                    counted(self.addresses.len(), "value"),
+                    counted(hosts, "host")
                 ),
                 "give one address for each host",
             ));
