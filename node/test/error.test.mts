@@ -27,6 +27,15 @@ const require = createRequire(import.meta.url);
 const { native } = require(join(PACKAGE, "dist/engine/binary.js"));
 const { toError } = require(join(PACKAGE, "dist/base/error.js"));
 
+test("a test can construct each error, with or without a text", () => {
+    for (const { node } of readTable("kind").values()) {
+        const Class = (fencelock as unknown as Record<string, new (message?: string) => Error>)[node];
+        assert.ok(Class);
+        assert.deepEqual([new Class().message, new Class("a text").message], ["", "a text"]);
+    }
+    assert.equal(new fencelock.LockLostError().reason, "expired");
+});
+
 test("the error classes match errors.toml and the engine", () => {
     const kinds = readTable("kind");
     assert.equal(kinds.size, 12);

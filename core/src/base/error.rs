@@ -465,6 +465,32 @@ impl Error {
         &self.0.what
     }
 
+    /// Creates an error of this kind, as for a test double. A [`Lost`](ErrorKind::Lost) error gets
+    /// the reason [`LossReason::Expired`].
+    ///
+    /// ```
+    /// use fencelock::{Error, ErrorKind};
+    /// let error = Error::from_kind(ErrorKind::Unavailable).with_text("the server is down");
+    /// assert!(error.is_retryable());
+    /// ```
+    pub fn from_kind(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::Lost => Self::lost(LossReason::Expired),
+            _ => Self::new(kind, kind.name(), ""),
+        }
+    }
+
+    /// Creates the error of a lease that was lost for this reason, as for a test double.
+    pub fn from_loss(reason: LossReason) -> Self {
+        Self::lost(reason)
+    }
+
+    /// Replaces the description of what happened, and the advice, by this text.
+    #[must_use]
+    pub fn with_text(self, text: impl Into<String>) -> Self {
+        self.with_message(text.into()).advise("")
+    }
+
     /// The kind, for a `match`.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
@@ -522,7 +548,10 @@ impl fmt::Display for Error {
         if let Some(lock) = &self.0.lock {
             write!(f, "lock {lock:?}: ")?;
         }
-        write!(f, "{}; {}", self.0.what, self.0.advice)
+        match self.0.advice {
+            "" => f.write_str(&self.0.what),
+            advice => write!(f, "{}; {advice}", self.0.what),
+        }
     }
 }
 
@@ -537,6 +566,17 @@ impl std::error::Error for Error {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_each_kind_can_be_made_with_or_without_a_text() {
+        for kind in ErrorKind::ALL {
+            let error = Error::from_kind(kind);
+            assert_eq!((error.kind(), error.loss().is_some()), (kind, kind == ErrorKind::Lost));
+            assert_eq!(error.with_text("a text").to_string(), "a text");
+        }
+        assert_eq!(Error::from_kind(ErrorKind::NotHeld).to_string(), "not_held");
+        assert_eq!(Error::from_loss(LossReason::MaxHold).loss(), Some(LossReason::MaxHold));
+    }
 
     #[test]
     fn long_input_is_truncated_in_the_message() {

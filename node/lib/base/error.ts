@@ -78,7 +78,7 @@ export abstract class FencelockError extends Error {
     /** Distinguishes the error from others of its kind; `undefined` for most errors. */
     declare readonly detail?: ErrorDetail | undefined;
 
-    constructor(message: string, details: ErrorDetails = {}) {
+    constructor(message = "", details: ErrorDetails = {}) {
         super(message, details.cause === undefined ? undefined : { cause: details.cause });
         this.lock = details.lock;
         this.retryable = details.retryable ?? false;
@@ -102,7 +102,7 @@ export class AcquireTimeoutError extends FencelockError {
      */
     declare readonly holder: Holder | null;
 
-    constructor(message: string, details: ErrorDetails = {}) {
+    constructor(message = "", details: ErrorDetails = {}) {
         super(message, details);
         setHolder(this, details.holder ?? null);
     }
@@ -141,9 +141,10 @@ export class LockLostError extends FencelockError {
     /** Why the lease was lost. */
     readonly reason: LossReason;
 
-    constructor(message: string, details: ErrorDetails & { reason: LossReason }) {
+    /** Creates the error, as for a test double. The default `reason` is `"expired"`. */
+    constructor(message = "", details: ErrorDetails = {}) {
         super(message, details);
-        this.reason = details.reason;
+        this.reason = details.reason ?? "expired";
     }
 }
 
