@@ -293,6 +293,31 @@ for (const [handler, code] of Object.entries(SELF_KILLING)) {
     });
 }
 
+test("a connected drop-in writes its releases before the call returns, whoever calls it", async (t) => {
+    const redis = new Redis(server.url);
+    t.after(() => redis.disconnect());
+    const takes = {
+        redlock: "new Redlock([redis]).acquire([name], ttl)",
+        "redlock with two resources": 'new Redlock([redis]).acquire([name, "+" + name], ttl)',
+        redlock4: "new Redlock4([redis]).lock(name, ttl)",
+        "a renewed mutex": "acquired(new Mutex(redis, name, { lockTimeout: ttl }))",
+        "a semaphore": "acquired(new MultiSemaphore(redis, name, 3, 2, { lockTimeout: ttl }))",
+    };
+    for (const [what, take] of Object.entries(takes)) {
+        const program = `${DROP_IN_IMPORTS}
+            const acquired = (lock) => lock.acquire().then(() => lock), take = (name) => ${take}, locks = [];
+            const release = (lock) => (lock.unlock ? lock.unlock() : lock.release());
+            for (let at = 0; at < 50; at++) await release(await take("warms up"));
+            for (const name of ["a", "b", "c"]) locks.push(await take(name + " written at once"));
+            for (const lock of locks) release(lock);
+            process.kill(process.pid, "SIGKILL");`;
+        const { signal, errors } = await run(server.url, program);
+        assert.equal(signal, "SIGKILL", errors);
+        const isFree = async () => (await redis.keys("*written at once")).length === 0;
+        await eventually(isFree, `the releases of ${what}`);
+    }
+});
+
 test("all releases of a signal's listener are sent without waiting for a response", async (t) => {
     const own = await startServer();
     t.after(own.stop);

@@ -129,12 +129,12 @@ test("a subscriber does not keep the process alive, and gets a last flush at the
         import { connect, measurements, setLog } from "fencelock";
         setLog(() => undefined);
         measurements.subscribe((all) => {
-            const closed = all.find(({ attributes }) => attributes["fencelock.reason"] === "closed");
-            if (closed?.values[0] === 1) writeSync(1, closed.name);
+            const acquires = all.find(({ name }) => name === "${ACQUIRES}");
+            if (acquires?.values[0] === 1) writeSync(1, acquires.name);
         });
         globalThis.lease = await (await connect()).lock("i").acquire();`;
     const { output, errors, code } = await run(server.url, program);
-    assert.deepEqual([output, code], ["fencelock.losses", 0], errors);
+    assert.deepEqual([output, code], [ACQUIRES, 0], errors);
 });
 
 test("a lease reports how long it waited, also in lockAll and after its release", async () => {

@@ -130,6 +130,53 @@ test("a log listener that throws does not keep outcomes from waiting callers", a
     assert.deepEqual(result.output.trim().split("\n").sort(), ["AcquireTimeoutError", "by the listener"]);
 });
 
+for (const kill of ["process.kill(process.pid)", 'kill(process.pid, "SIGINT")', "process.kill(process.pid, 9)"]) {
+    test(`an exit handler that calls ${kill} leaves no lease behind`, async () => {
+        // The handler and the reference to `kill` are older than the package's own listener.
+        const program = `const { kill } = process;
+            process.on("exit", () => ${kill});
+            const client = await (await import("fencelock")).connect(undefined, ${JSON.stringify(PATIENT)});
+            globalThis.lease = await client.lock("killed at the exit", { ttl: ${LONG_TTL} }).acquire();
+            process.exit();`;
+        const { signal, errors } = await run(server.url, program);
+        assert.notEqual(signal, null, errors);
+        await released("killed at the exit");
+    });
+}
+
+test("a lease outlasts an exit handler's signals that don't end the process", async () => {
+    const program = `${CONNECT}
+        import { spawn } from "node:child_process";
+        const lease = await client.lock("signalled at the exit", { ttl }).acquire();
+        const child = spawn("cat", { detached: true });
+        process.on("SIGHUP", () => undefined);
+        process.on("exit", () => {
+            process.kill(-child.pid);
+            for (const signal of [0, "SIGWINCH", "SIGHUP"]) process.kill(process.pid, signal);
+            // This process leads no group.
+            try { process.kill(-process.pid); } catch {}
+            console.log(lease.isHeld());
+        });
+        process.exit();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true\n", errors);
+});
+
+test("a lease lasts through a late exit handler although the program measures", async () => {
+    // The package signal-exit runs its handlers in this way, after all listeners.
+    const program = `${CONNECT}
+        (await import("fencelock")).measurements.subscribe(() => undefined);
+        const lease = await client.lock("measured at the exit", { ttl }).acquire(), { emit } = process;
+        process.emit = (event, ...rest) => {
+            const result = emit.call(process, event, ...rest);
+            if (event === "exit") console.log(lease.isHeld());
+            return result;
+        };
+        process.exit();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true\n", errors);
+});
+
 test("the process exits although its server has died", async () => {
     const own = await startServer();
     const code = `${CONNECT} await client.lock("g", { ttl }).acquire(); console.log("held"); process.kill(${own.process.pid}, 9);`;

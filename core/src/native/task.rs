@@ -84,10 +84,17 @@ fn set_timer(
 pub(super) fn flush(session: &Arc<Session>) {
     session.serve(|deferred| {
         let connections = &mut session.connections.lock();
-        session.step(deferred, |state, now| {
+        let was_due = session.step(deferred, |state, now| {
+            let was_due = state.client.needs_poll();
             state.client.submit_queued(now);
             take_output(&mut state.client, connections);
+            was_due
         });
+        // Node's drop-ins flush after each release, which a lane has usually sent. Waking the task
+        // for nothing would cost them a switch of threads.
+        if !was_due && connections.values().all(|connection| connection.output.is_empty()) {
+            return;
+        }
         let mut turn = Turn { session, connections, deferred };
         // tokio-rustls writes by writev, which raises SIGPIPE if the server has closed the socket.
         without_sigpipe(|| turn.write(&mut Context::from_waker(Waker::noop())));

@@ -18,21 +18,14 @@ export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | 
 /**
  * Calls a function every `ms`, and at the exit of this thread. It does not keep the thread alive.
  *
- * @param beforeLast Runs before the call at the exit, unless another exit handler follows.
  * @returns A function that ends the calls.
  * @internal
  */
-export function repeat(call: () => void, ms: number, beforeLast: () => void): () => void {
+export function repeat(call: () => void, ms: number): () => void {
     const timer = emptyContext.runInAsyncScope(() => setInterval(call, ms).unref());
-    const atExit = () => {
-        if (process.listeners("exit").at(-1) === atExit) {
-            beforeLast();
-        }
-        call();
-    };
-    process.on("exit", atExit);
+    process.on("exit", call);
     return () => {
         clearInterval(timer);
-        process.off("exit", atExit);
+        process.off("exit", call);
     };
 }

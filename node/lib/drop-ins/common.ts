@@ -7,6 +7,7 @@ import type { Client, DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { LeaseSet } from "../api/leases.js";
 import { InvalidArgumentError, LockLostError, UnsupportedError } from "../base/error.js";
+import { flushRequests } from "../engine/last-releases.js";
 import type { HeldParts } from "../native.js";
 
 /** The type of a value that the replaced libraries declare in different ways, or by a package that fencelock can't import. */
@@ -110,7 +111,9 @@ export async function actByTokens(
 export async function releaseAll(leases: readonly Lease[]): Promise<number> {
     const held = handleOf(leases);
     try {
-        await held?.release();
+        const released = held?.release();
+        flushRequests();
+        await released;
         return leases.length;
     } catch (error) {
         if (error instanceof LockLostError) {

@@ -1,11 +1,16 @@
 /**
- * Delivers the releases of a process that may be about to die. An exit handler or a signal's listener can't await a release, and may
- * kill the process next, as the package signal-exit does. The engine would then have no time to send it.
+ * Writes releases at once instead of in batches, for a process that may be about to die. An exit handler or a signal's listener
+ * can't await a release, and may kill the process next, as the package signal-exit does.
  */
 
 import { executionAsyncResource } from "node:async_hooks";
 import { module, native } from "#binary";
 import { port } from "./port.js";
+
+/** Writes the requests now. A drop-in does so after each release, as the replaced libraries do. @internal */
+export function flushRequests(): void {
+    native.flushRequests(port);
+}
 
 /** Whether an exit handler or a signal's listener is running. A listener of our own would change what the signal does. */
 function isInLastHandler(): boolean {
@@ -13,9 +18,9 @@ function isInLastHandler(): boolean {
     return isExiting || executionAsyncResource()?.constructor?.name === "Signal";
 }
 
-/** In an exit handler or a signal's listener, writes the requests at once. Elsewhere they are written in batches. @internal */
+/** Writes the requests now if an exit handler or a signal's listener is running. @internal */
 export function flushIfEnding(): void {
     if (module === "native" && isInLastHandler()) {
-        native.flushRequests(port);
+        flushRequests();
     }
 }

@@ -9,7 +9,6 @@ import { InvalidArgumentError } from "../base/error.js";
 import type { Instrument, Series } from "../base/series.js";
 import type { Meter } from "../native.js";
 import { warnOfObserverError } from "./log.js";
-import { port } from "./port.js";
 
 export type { Instrument, Series };
 
@@ -30,8 +29,8 @@ export function instruments(): Instrument[] {
 
 /**
  * Calls a function with the measurements of all clients: every second, at each {@link flush}, and at the exit. Edge workers only have
- * `flush`. Leases and waits that began before the first subscription are not counted. If you add an exit handler after subscribing,
- * the native module does not count the leases that the exit ends.
+ * `flush`. Leases and waits that began before the first subscription are not counted. Nor does the native module count the leases that
+ * the exit ends, as they last through the exit handlers: close the client first.
  *
  * Every subscriber of a thread receives all series. The native module measures the whole process, and only the thread with the oldest
  * subscription receives its series. With the WebAssembly module, each thread receives those of its own clients.
@@ -45,8 +44,7 @@ export function subscribe(listener: Listener): () => void {
         throw new InvalidArgumentError("subscribe() takes a function: measurements.subscribe((series) => …)");
     }
     const subscriber = { listener, hasFailed: false };
-    // The clients are closed before the last flush, so that it counts the leases that the exit ends.
-    collector ??= { meter: native.Meter.start(), end: repeat(flush, FLUSH_INTERVAL_MS, () => port.end()) };
+    collector ??= { meter: native.Meter.start(), end: repeat(flush, FLUSH_INTERVAL_MS) };
     subscribers.add(subscriber);
     return () => {
         if (subscribers.has(subscriber)) {

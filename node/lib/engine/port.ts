@@ -9,6 +9,7 @@ import { onAbort, reasonOf } from "../base/abort.js";
 import { toError } from "../base/error.js";
 import type { CredentialsRequest, Failure, Port, RecordParts } from "../native.js";
 import { respondWithCredentials } from "./credentials.js";
+import { endAtExit } from "./exit.js";
 import { logEngineRecord } from "./log.js";
 
 /** Builds a result from an outcome's numbers: whether a lease was granted, its number, its fencing token, the ms that it waited. */
@@ -77,29 +78,9 @@ async function rejectWithStack(failure: Failure): Promise<never> {
 /** @internal */
 export const port: Port = new native.Port(numbers, deliver);
 
-/** The key of the ports to close at exit. They share one listener: tests load the package often, and Node warns above ten. */
-const PORTS = Symbol.for("fencelock.ports");
-
-function endAtExitEvent(): void {
-    const shared = process as unknown as Record<symbol, Set<Port> | undefined>;
-    if (shared[PORTS] === undefined) {
-        const ports = new Set<Port>();
-        shared[PORTS] = ports;
-        // A terminated worker emits no `exit`; the engine notices that case itself.
-        process.on("exit", () => {
-            for (const port of ports) {
-                port.end();
-            }
-        });
-    }
-    shared[PORTS].add(port);
-}
-
 // The native module closes its clients itself, after the program's exit handlers, which may release locks. Windows ends the
 // engine's thread too early for that.
-if (module !== "native" || process.platform === "win32") {
-    endAtExitEvent();
-}
+endAtExit(port, module === "native" && process.platform !== "win32");
 
 /**
  * Returns the outcome of the operation with this number.

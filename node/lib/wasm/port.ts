@@ -565,10 +565,22 @@ export class Port implements Native.Port, SessionListener {
         this.#closeSessions();
     }
 
+    /** Writes the requests that wait for their batch. */
+    flush(): void {
+        for (const session of this.#sessions) {
+            session.flush();
+        }
+    }
+
     #closeSessions(): void {
         const others = [...this.#sessions].filter((session) => !session.closeAtExit());
         if (others.length > 0) {
             platform().guard?.closeAtExit(others);
         }
     }
+}
+
+/** Writes the requests of the port's clients to their sockets, without waiting for a response. */
+export function flushRequests(port: Native.Port): void {
+    (port as Port).flush();
 }

@@ -204,10 +204,15 @@ export class Session implements EventSink {
         this.runner.run(call, atOnce);
         if (!atOnce && !this.#isFlushScheduled) {
             this.#isFlushScheduled = true;
-            queueMicrotask(() => {
-                this.#isFlushScheduled = false;
-                this.runner.run(() => undefined);
-            });
+            queueMicrotask(() => this.flush());
+        }
+    }
+
+    /** Handles the records that `begin` has left for a microtask. */
+    flush(): void {
+        if (this.#isFlushScheduled) {
+            this.#isFlushScheduled = false;
+            this.runner.run(() => undefined);
         }
     }
 
