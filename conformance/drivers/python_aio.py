@@ -252,7 +252,12 @@ async def renew(args: Fields) -> str:
 
 async def release(args: Fields) -> str:
     at = now()
-    await leases[args["lease"]].release()
+    lease = leases[args["lease"]]
+    # A released lease can't be entered, so the scope that `leave` ends begins here.
+    if args["lease"] not in entered and lease.is_held():
+        await lease.__aenter__()
+        entered.add(args["lease"])
+    await lease.release()
     return ok(at=at)
 
 
