@@ -79,6 +79,20 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         }
     });
 
+    test(`${kind} leaves a database of a raw SELECT when ioredis does`, async (t) => {
+        const reconnect = (redis: Redis) => Promise.all([once(redis, "ready"), redis.disconnect(true)]);
+        for (const leave of [(redis: Redis) => redis.select(0), reconnect]) {
+            const redis = await open(t);
+            await redis.call("SELECT", 4);
+            for (const database of [4, 0]) {
+                const release = await acquire(redis, name);
+                assert.ok(await isIn(database, `mutex:${name}`));
+                await release();
+                await leave(redis);
+            }
+        }
+    });
+
     test(`${kind} refuses a patched library that renames keys`, async (t) => {
         const clients = [
             await open(t, { db: 1 }),

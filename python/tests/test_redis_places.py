@@ -64,6 +64,21 @@ def test_a_selected_database_is_followed(
     asyncio.run(main())
 
 
+@every_library
+def test_a_selected_database_is_left_with_its_connection(library: str, own_server: Server) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            await done(theirs.select(3))
+            for database in (3, 0):
+                lock = drop_in_of(library)(theirs, "a", TIMEOUT)
+                assert await done(lock.acquire())
+                assert databases_with(own_server, "a") == [database]
+                await done(lock.release())
+                await done(theirs.connection_pool.disconnect())
+
+    asyncio.run(main())
+
+
 def test_a_token_finds_its_lock_in_a_selected_database(theirs: Any) -> None:
     theirs.select(3)
     theirs.set("a", "token")

@@ -2,6 +2,9 @@
  * Keeps the place of a Redis client's locks: its server, its database and its prefix. The client's settings name that place, but a
  * selected database, a patched library or a proxy can lead the client elsewhere. Old and migrated processes would then hold a lock
  * together. So the first lock is read back through the client. Only if that fails does a probe look for the client's real place.
+ *
+ * A selected database belongs to one connection, and the client may leave it without a sign. So a client that has been found in one
+ * is checked at each acquire from then on.
  */
 
 import type { Client } from "../api/client.js";
@@ -42,6 +45,7 @@ export class Place {
     #former: Client | undefined;
     /** The database that the client has selected, if its settings don't show it. */
     #selected: number | undefined;
+    #hasSelected = false;
     #comparison: Comparison | undefined;
     /** A probe that the next search writes again, so that its key is deleted. */
     #unfoundProbe: Probe | undefined;
@@ -87,7 +91,15 @@ export class Place {
 
     /** Whether the client may have selected a database that only a check can find. */
     get mayHideDatabase(): boolean {
-        return !this.isSettled && kindOf(this.#redis) === "node-redis";
+        return this.#hasSelected || (!this.isSettled && kindOf(this.#redis) === "node-redis");
+    }
+
+    /**
+     * Whether the Redis client's next connection may lead to another place. That is so after `SELECT`, and while it keeps a
+     * connection from before a change of its settings.
+     */
+    get #dependsOnConnection(): boolean {
+        return this.#hasSelected || !this.client.hasKeysOf(this.#named);
     }
 
     /** A client of node-redis that is not open refuses all commands. */
@@ -158,7 +170,8 @@ export class Place {
             if (isSame === OVERDUE || isSame === undefined) {
                 comparison.isOverdue = isSame === OVERDUE;
                 this.#countFailedCheck();
-                return !comparison.isOverdue;
+                // A failed read may have cost the client the connection that led to this place.
+                return !comparison.isOverdue && !this.#dependsOnConnection;
             }
             if (isSame && taker.hasKeysOf(this.client)) {
                 this.#settleAt(this.client);
@@ -207,23 +220,22 @@ export class Place {
             return false;
         }
         this.#selected = database;
+        this.#hasSelected = true;
         this.#former = undefined;
         this.#settleAt(client);
         return true;
     }
 
     #settleAt(client: Client): void {
-        // After a change of its settings, a client keeps its old connection. It may reconnect at any time, so the former place
-        // needs a check at each acquire.
         this.client = client;
-        this.isSettled = client !== this.#former || client.hasKeysOf(this.#named);
+        this.isSettled = !this.#dependsOnConnection;
         this.#former = this.isSettled ? undefined : this.#former;
     }
 
     #countFailedCheck(): void {
         this.#failedChecks += 1;
-        if (this.#failedChecks >= MAX_FAILED_CHECKS) {
-            this.isSettled = true;
+        this.isSettled ||= this.#failedChecks >= MAX_FAILED_CHECKS && !this.#dependsOnConnection;
+        if (this.#failedChecks === MAX_FAILED_CHECKS) {
             warn(
                 `the Redis client did not answer the check that it uses ${this.client.server}; the locks are taken there, so ` +
                     "make sure that the old library's locks are there, too",

@@ -3,6 +3,9 @@
 The client's settings name that place, but `select()`, a patched library or a proxy can lead the
 client elsewhere. Old and migrated processes would then hold a lock together. So the first lock is
 read back through the client. Only if that fails does a probe look for the client's real place.
+
+A selected database belongs to one connection, which a fork, a timeout or the pool may replace at
+any time. So a client that has been found in one is checked at each acquire from then on.
 """
 
 from __future__ import annotations
@@ -54,6 +57,7 @@ class Place(Generic[ClientT]):
         self._server = _servers.server_of(source)
         self._selected_server: Server | None = None
         self._selected: int | None = None
+        self._has_selected = False
         # The clients for the place that the settings name, and for the one before their change.
         self.client = self._named = _servers.shared_client(client_class, self._server)
         self._former: ClientT | None = None
@@ -97,7 +101,7 @@ class Place(Generic[ClientT]):
         if self.is_settled or self._is_blocked() or taker._store != self.client._store:
             return taker._store == self.client._store
         read = self._read
-        is_own = read is None or read.call.has_ended or read.client is not taker
+        is_own = read is None or not read.call.is_pending or read.client is not taker
         if read is None or is_own:
             read = self._read = _Read(Call(theirs, "get", name), token, taker)
             self._last_call = read.call
@@ -105,7 +109,8 @@ class Place(Generic[ClientT]):
         if read.call.is_overdue or read.call.reply is NO_REPLY:
             if is_own:
                 self._count_failed_check()
-            return not read.call.is_overdue
+            # A failed read may have cost the client the connection that led to this place.
+            return not read.call.is_overdue and not self._depends_on_connection()
         is_same = is_token(read.call.reply, read.token)
         # Another thread may have changed the client's settings, or selected a database, meanwhile.
         if is_same and self._read is read and taker._store == self.client._store:
@@ -136,6 +141,7 @@ class Place(Generic[ClientT]):
             server, client = self._in_database(source, database)
             if (yield Search(client, probe)):
                 self._selected_server, self._selected, self._former = server, database, None
+                self._has_selected = True
                 self._settle_at(client)
                 return True
         yield probe.call(theirs, "delete")
@@ -144,20 +150,26 @@ class Place(Generic[ClientT]):
     def _is_blocked(self) -> bool:
         """Whether the Redis client still owes an overdue reply. A new call would wait, too."""
         call = self._last_call
-        return call is not None and call.is_overdue and not call.has_ended
+        return call is not None and call.is_overdue and call.is_pending
+
+    def _depends_on_connection(self) -> bool:
+        """Whether the Redis client's next connection may lead to another place.
+
+        That is so after `select()`, and while a pool uses connections from before a change of its
+        settings.
+        """
+        return self._has_selected or self.client._store != self._named._store
 
     def _settle_at(self, client: ClientT) -> None:
-        # After a change of its settings, a pool goes on using its old connections. It may drop them
-        # at any time, so the former place needs a check at each acquire.
         self.client = client
-        self.is_settled = client is not self._former or client._store == self._named._store
+        self.is_settled = not self._depends_on_connection()
         if self.is_settled:
             self._former = self._read = None
 
     def _count_failed_check(self) -> None:
         self._failed_checks += 1
         if self._failed_checks >= MAX_FAILED_CHECKS:
-            self.is_settled = True
+            self.is_settled = not self._depends_on_connection()
             warn_once(
                 f"the Redis client did not answer the check that it uses {self.client.server}; "
                 "the locks are taken there, so make sure that the old library locks there, too"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import functools
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -48,11 +49,12 @@ class Call:
         is_overdue: Whether a caller has waited for it in vain.
     """
 
-    __slots__ = ("_task", "_thread", "has_ended", "is_overdue", "reply")
+    __slots__ = ("_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
 
     def __init__(self, client: Any, method: str, *args: object, **options: object) -> None:  # noqa: ANN401
         self.reply: Any = NO_REPLY
         self.has_ended = self.is_overdue = False
+        self._pid = os.getpid()
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[None] | None = None
         call = functools.partial(_invoke, client, method, args, options)
@@ -61,6 +63,11 @@ class Call:
         except RuntimeError:
             # No thread can be started, or the event loop is not asyncio's.
             self.has_ended = True
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the call may still end. After a fork, it goes on only in the parent."""
+        return not self.has_ended and self._pid == os.getpid()
 
     def _begin(self, client: Any, call: Callable[[], Any]) -> None:  # noqa: ANN401
         if kind_of(client.__class__).is_async:
