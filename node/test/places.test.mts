@@ -93,6 +93,16 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         }
     });
 
+    test(`${kind} follows a selected database although an ACL forbids the probe`, async (t) => {
+        const username = `exact-${name}`;
+        await server.command(`ACL SETUSER ${username} on >secret ~mutex:${name} ~{mutex:${name}* &* +@all`);
+        const redis = await open(t, { username, password: "secret" });
+        await redis.call("SELECT", 3);
+        const release = await acquire(redis, name);
+        assert.ok(await isIn(3, `mutex:${name}`));
+        await release();
+    });
+
     test(`${kind} refuses a patched library that renames keys`, async (t) => {
         const clients = [
             await open(t, { db: 1 }),
@@ -169,6 +179,37 @@ test("an ordinary client pays one command, also for simultaneous locks", async (
         assert.equal(spy.mock.callCount(), 1);
         spy.mock.restore();
     }
+});
+
+test("a difference that can't be proven gets a warning", async (t) => {
+    const messages: string[] = [];
+    setLog(({ message }) => messages.push(message));
+    t.after(() => setLog(() => undefined));
+    await server.command("ACL SETUSER unproven on >secret ~unproven ~{unproven* &* +@all -client|info");
+    const redis = await open(t, { username: "unproven", password: "secret" });
+    await redis.call("SELECT", 3);
+    await (await new Redlock([redis], ONCE).acquire(["unproven"], LONG_TTL)).release();
+    await eventually(() => messages.some((message) => /did not see a lock/.test(message)), "the warning");
+});
+
+test("the check waits only briefly for a blocked client", async () => {
+    const { code, output } = await run(
+        server.url,
+        `import timers from "node:timers";
+        const start = timers.setTimeout;
+        const delays = [];
+        timers.setTimeout = (call, delay, ...rest) => (delays.push(delay), start(call, delay, ...rest));
+        const { Redis } = await import("ioredis");
+        const { Redlock } = await import("fencelock/redlock");
+        const redis = new Redis(process.env.FENCELOCK_URL);
+        await redis.ping();
+        redis.blpop("nothing", 0).catch(() => undefined);
+        delays.length = 0;
+        await (await new Redlock([redis]).acquire(["blocked"], ${LONG_TTL})).release();
+        console.log(delays.includes(300), delays.includes(2000));
+        redis.disconnect();`,
+    );
+    assert.deepEqual([code, output.trim()], [0, "true false"]);
 });
 
 test("the check does not connect a lazy client", async () => {

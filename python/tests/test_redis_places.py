@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import logging
 import threading
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ TIMEOUT = 600
 @pytest.fixture(autouse=True)
 def _await_every_reply(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_calls, "REPLY_TIMEOUT", HANG_LIMIT)
+    monkeypatch.setattr(_calls, "SHORT_REPLY_TIMEOUT", HANG_LIMIT)
 
 
 @pytest.fixture
@@ -140,8 +142,104 @@ def test_a_blocked_client_delays_only_the_first_lock(
         with UNTYPED(theirs, "a", TIMEOUT):
             assert databases_with(own_server, "a") == [0]
     pool.release(busy)
-    eventually(lambda: all(one.name != "fencelock-key-check" for one in threading.enumerate()))
+    eventually(lambda: not is_checking())
     pool.disconnect()
+
+
+@pytest.fixture
+def blocked(own_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    """A client whose only connection is taken. A full wait for its reply outlasts the test."""
+    monkeypatch.setattr(_calls, "REPLY_TIMEOUT", 10 * HANG_LIMIT)
+    kind: Any = redis.BlockingConnectionPool
+    pool = kind(host=HOST, port=own_server.port, max_connections=1, timeout=None)
+    busy = pool.get_connection()
+    yield redis.Redis(connection_pool=pool)
+    pool.release(busy)
+    eventually(lambda: not is_checking())
+    pool.disconnect()
+
+
+def is_checking() -> bool:
+    return any(thread.name == "fencelock-key-check" for thread in threading.enumerate())
+
+
+@pytest.mark.parametrize("options", [{"blocking": False}, {"timeout": 1}], ids=str)
+def test_a_blocked_client_does_not_delay_a_caller_in_a_hurry(
+    options: dict[str, Any], blocked: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_calls, "SHORT_REPLY_TIMEOUT", 0.01)
+    results: list[bool] = []
+    lock = UNTYPED(blocked, "a", **options)
+    threading.Thread(target=lambda: results.append(lock.acquire()), daemon=True).start()
+    eventually(lambda: results == [True])
+
+
+def test_an_exception_ends_the_wait_for_a_blocked_client(blocked: Any, own_server: Server) -> None:
+    def acquire() -> None:
+        with pytest.raises(KeyboardInterrupt):
+            UNTYPED(blocked, "a").acquire()
+
+    thread = threading.Thread(target=acquire, daemon=True)
+    thread.start()
+    eventually(is_checking)
+    assert databases_with(own_server, "a") == [0]
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(
+        ctypes.c_ulong(thread.ident or 0), ctypes.py_object(KeyboardInterrupt)
+    )
+    eventually(lambda: not thread.is_alive() and not databases_with(own_server, "a"))
+
+
+def test_a_patch_with_a_prefix_for_each_thread_is_refused(theirs: Any) -> None:
+    send: Any = redis.Redis.execute_command
+    tenant = threading.local()
+    tenant.prefix = "tenant:"
+
+    def send_renamed(self: Any, command: str, *args: Any, **options: Any) -> Any:
+        if command in ("SET", "GET", "DEL"):
+            args = (getattr(tenant, "prefix", "") + args[0], *args[1:])
+        return send(self, command, *args, **options)
+
+    with (
+        mock.patch.object(redis.Redis, "execute_command", send_renamed),
+        pytest.raises(fencelock.InvalidArgumentError, match="does not write its keys"),
+    ):
+        UNTYPED(theirs, "a", TIMEOUT).acquire()
+
+
+@pytest.mark.parametrize("library", ["redis", "redis.asyncio"])
+@pytest.mark.parametrize("may_ask", [True, False])
+def test_without_a_probe_a_database_is_followed_or_warned_of(
+    library: str, may_ask: bool, theirs: Any, own_server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    rules = "+@all" if may_ask else "+@all -client|info"
+    theirs.execute_command(f"ACL SETUSER exact on >secret ~a ~{{a* &* {rules}")
+
+    async def main() -> None:
+        login: dict[str, Any] = {"username": "exact", "password": "secret"}
+        async with opened(library, own_server.port, **login) as (limited, _):
+            await done(limited.select(3))
+            lock = drop_in_of(library)(limited, "a", TIMEOUT)
+            assert await done(lock.acquire())
+            assert databases_with(own_server, "a") == [3 if may_ask else 0]
+            await done(lock.release())
+
+    asyncio.run(main())
+    assert caplog.text.count("did not see a lock") == (0 if may_ask else 1)
+
+
+def test_a_probe_is_found_although_another_connection_names_the_database(
+    theirs: Any, own_server: Server
+) -> None:
+    for database in (3, 0):
+        theirs.select(database)
+        with UNTYPED(theirs, "a", TIMEOUT):
+            pass
+    theirs.select(3)
+    with (
+        mock.patch.object(redis.Redis, "client_info", return_value={"db": 0}),
+        UNTYPED(theirs, "a", TIMEOUT),
+    ):
+        assert databases_with(own_server, "a") == [3]
 
 
 def test_the_check_leaves_an_unused_asyncio_client_without_a_connection(own_server: Server) -> None:

@@ -14,7 +14,16 @@ import { InvalidArgumentError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
-import { askForDatabase, inTime, OVERDUE, type Probe, probeBeside, readKey, writeProbe } from "../redis/probes.js";
+import {
+    askForDatabase,
+    inTime,
+    OVERDUE,
+    type Probe,
+    probeBeside,
+    readKey,
+    replyTimeoutOf,
+    writeProbe,
+} from "../redis/probes.js";
 import { releaseAll } from "./common.js";
 
 /** How many checks may end without a result before a client's settings are trusted. */
@@ -51,6 +60,9 @@ export class Place {
     #unfoundProbe: Probe | undefined;
     #search: Promise<boolean> | undefined;
     #failedChecks = 0;
+    /** Whether the Redis client did not see the last lock that it read. */
+    #hasMissedLock = false;
+    #hasWarned = false;
 
     constructor(redis: RedisClient, database: number | undefined) {
         this.#redis = redis;
@@ -130,7 +142,7 @@ export class Place {
         await releaseAll(leases).catch(() => undefined);
         if (!(await this.followSettings().locate(name))) {
             throw new InvalidArgumentError(
-                `lock ${quoted(name)}: the Redis client does not write its keys to ${this.client.server}, which its settings ` +
+                `lock ${quoted(name)}: the Redis client does not write its keys to ${this.#named.server}, which its settings ` +
                     "name; give `await connect(url, { prefix })` instead, with the right server, database and prefix",
                 { lock: name },
             );
@@ -144,29 +156,36 @@ export class Place {
             return taker.hasKeysOf(this.client);
         }
         if (this.#comparison?.taker !== taker) {
+            const timeout = replyTimeoutOf(this.#redis, lease.remaining());
             const isSame = hasChosenToken ? this.#compareByProbe(lease, taker) : this.#compareByRead(lease);
-            this.#comparison = this.#judge(isSame, taker);
+            this.#comparison = this.#judge(isSame, taker, timeout);
         }
         return this.#comparison.verdict;
     }
 
     /** Whether the Redis client sees a lease's lock; `undefined` if it fails. */
-    async #compareByRead({ name, ownerToken }: Lease): Promise<boolean | undefined> {
+    async #compareByRead(lease: Lease): Promise<boolean | undefined> {
+        const { name, ownerToken } = lease;
         const value = await readKey(this.#redis, name, this.#database);
-        return value === undefined ? undefined : value === ownerToken || value.startsWith(SHARED_MARKER);
+        const isSame = value === undefined ? undefined : value === ownerToken || value.startsWith(SHARED_MARKER);
+        this.#hasMissedLock = isSame === false && lease.isHeld();
+        return isSame;
     }
 
     /** Whether `taker` sees a key that the Redis client writes; `undefined` if one of them fails. */
     async #compareByProbe({ name }: Lease, taker: Client): Promise<boolean | undefined> {
         const probe = probeBeside(name);
         const isWritten = await writeProbe(this.#redis, probe, this.#database);
+        if (isWritten === undefined && (await this.#followReportedDatabase())) {
+            return false;
+        }
         const isFound = isWritten ? await taker.deleteProbe(probe).catch(() => undefined) : undefined;
         this.#unfoundProbe = isFound === false ? probe : undefined;
         return isFound;
     }
 
-    #judge(reply: Promise<boolean | undefined>, taker: Client): Comparison {
-        const verdict = inTime(reply).then((isSame) => {
+    #judge(reply: Promise<boolean | undefined>, taker: Client, timeout: number): Comparison {
+        const verdict = inTime(reply, timeout).then((isSame) => {
             if (isSame === OVERDUE || isSame === undefined) {
                 comparison.isOverdue = isSame === OVERDUE;
                 this.#countFailedCheck();
@@ -198,12 +217,35 @@ export class Place {
 
     async #searchFor(probe: Probe): Promise<boolean> {
         this.#unfoundProbe = undefined;
-        const isWritten = (await inTime(writeProbe(this.#redis, probe, this.#database))) === true;
-        const isFound = isWritten ? await this.#moveTo(probe).catch(() => undefined) : undefined;
+        const isWritten = await inTime(writeProbe(this.#redis, probe, this.#database));
+        if (isWritten === undefined) {
+            if (await this.#followReportedDatabase()) {
+                return true;
+            }
+            if (this.#hasMissedLock) {
+                this.#warnOnce(
+                    `did not see a lock in ${this.client.server}, and could not write a key to find out why`,
+                );
+            }
+        }
+        const isFound = isWritten === true ? await this.#moveTo(probe).catch(() => undefined) : undefined;
         if (isFound === undefined) {
-            this.#countFailedCheck();
+            // A reply that is not the script's comes from a mock, which needs no warning.
+            this.#countFailedCheck(isWritten !== false);
         }
         return isFound !== false;
+    }
+
+    /** Moves to the database that the server reports, and returns whether it is another. It serves if an ACL forbids a probe. */
+    async #followReportedDatabase(): Promise<boolean> {
+        // A database's number says nothing about a server from before a change of the settings.
+        const canAsk = this.#database === undefined && this.#former === undefined;
+        const database = canAsk ? await askForDatabase(this.#redis) : undefined;
+        if (database === undefined || clientInDatabase(this.#redis, database).hasKeysOf(this.client)) {
+            return false;
+        }
+        this.#select(database);
+        return true;
     }
 
     async #moveTo(probe: Probe): Promise<boolean> {
@@ -215,15 +257,18 @@ export class Place {
             }
         }
         const database = this.#database === undefined ? await askForDatabase(this.#redis) : undefined;
-        const client = database === undefined ? undefined : clientInDatabase(this.#redis, database);
-        if (client === undefined || !(await client.deleteProbe(probe))) {
+        if (database === undefined || !(await clientInDatabase(this.#redis, database).deleteProbe(probe))) {
             return false;
         }
+        this.#select(database);
+        return true;
+    }
+
+    #select(database: number): void {
         this.#selected = database;
         this.#hasSelected = true;
         this.#former = undefined;
-        this.#settleAt(client);
-        return true;
+        this.#settleAt(clientInDatabase(this.#redis, database));
     }
 
     #settleAt(client: Client): void {
@@ -232,13 +277,19 @@ export class Place {
         this.#former = this.isSettled ? undefined : this.#former;
     }
 
-    #countFailedCheck(): void {
+    #countFailedCheck(warns = true): void {
         this.#failedChecks += 1;
         this.isSettled ||= this.#failedChecks >= MAX_FAILED_CHECKS && !this.#dependsOnConnection;
-        if (this.#failedChecks === MAX_FAILED_CHECKS) {
+        if (warns && this.#failedChecks >= MAX_FAILED_CHECKS) {
+            this.#warnOnce(`did not answer the check that it uses ${this.client.server}`);
+        }
+    }
+
+    #warnOnce(what: string): void {
+        if (!this.#hasWarned) {
+            this.#hasWarned = true;
             warn(
-                `the Redis client did not answer the check that it uses ${this.client.server}; the locks are taken there, so ` +
-                    "make sure that the old library's locks are there, too",
+                `the Redis client ${what}; the locks are taken there, so make sure that the old library's locks are there, too`,
             );
         }
     }

@@ -8,6 +8,8 @@ import { kindOf, type RedisClient, type UntypedFields } from "./clients.js";
 
 /** For how many ms a caller waits for a reply. The client may have to connect first. */
 const REPLY_TIMEOUT_MS = 2000;
+/** The wait in ms if the client may be blocked, or a lease is short. It allows for a round trip. */
+const SHORT_REPLY_TIMEOUT_MS = 300;
 /** For how many ms a probe's key stays if fencelock does not find it. @internal */
 export const PROBE_TTL = 60_000;
 /** How many characters of the lock's name begin a probe's key, so that an ACL or a wrapper treats both alike. */
@@ -33,11 +35,24 @@ export function probeBeside(lock: string): Probe {
     return { key: `${[...lock].slice(0, PROBE_NAME_LENGTH).join("")}:probe-${token}`, token };
 }
 
-/** Returns the outcome of a call of the Redis client, or {@link OVERDUE}. @internal */
-export function inTime<T>(call: Promise<T>): Promise<T | typeof OVERDUE> {
+/**
+ * Returns for how many ms to wait for the reply to the client's next command. Half of a lease's `remaining` ms are spared, and little
+ * time if that command has to queue behind another, such as `BLPOP`. From version 4 on, node-redis hides its queue.
+ *
+ * @internal
+ */
+export function replyTimeoutOf(client: UntypedFields, remaining = Number.POSITIVE_INFINITY): number {
+    const isBusy =
+        (client.status === "ready" && client.commandQueue?.length > 0) ||
+        (client.ready && client.command_queue?.length > 0);
+    return Math.min(Math.max(isBusy ? 0 : remaining / 2, SHORT_REPLY_TIMEOUT_MS), REPLY_TIMEOUT_MS);
+}
+
+/** Returns the outcome of a call of the Redis client, or {@link OVERDUE} after `timeout` ms. @internal */
+export function inTime<T>(call: Promise<T>, timeout = REPLY_TIMEOUT_MS): Promise<T | typeof OVERDUE> {
     return new Promise((resolve, reject) => {
         // After a stall of the event loop, timers run before replies that have arrived are read.
-        const timer = setTimeout(() => setImmediate(resolve, OVERDUE), REPLY_TIMEOUT_MS);
+        const timer = setTimeout(() => setImmediate(resolve, OVERDUE), timeout);
         call.then(resolve, reject).finally(() => clearTimeout(timer));
     });
 }
@@ -57,9 +72,14 @@ export function readKey(client: RedisClient, key: string, database?: number): Pr
     return textOf(runScript(client, READ, key, [String(database ?? "")]));
 }
 
-/** Writes a probe, and returns whether the server has confirmed that. @internal */
-export async function writeProbe(client: RedisClient, { key, token }: Probe, database?: number): Promise<boolean> {
-    return (await textOf(runScript(client, WRITE, key, [String(database ?? ""), token]))) === token;
+/** Writes a probe, and returns whether the server has confirmed that; `undefined` if the client fails. @internal */
+export async function writeProbe(
+    client: RedisClient,
+    { key, token }: Probe,
+    database?: number,
+): Promise<boolean | undefined> {
+    const reply = await textOf(runScript(client, WRITE, key, [String(database ?? ""), token]));
+    return reply === undefined ? undefined : reply === token;
 }
 
 /** Asks the server which database the client's connection has selected. @internal */

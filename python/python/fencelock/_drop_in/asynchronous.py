@@ -54,7 +54,9 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         elif method := self._wrapped_method():
             client = await self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = await run_check_async(self._require_place(), run_operation)
+            client = await run_check_async(
+                self._require_place(), run_operation, self._check_limit(limit)
+            )
         else:
             place, client = found, found.client
         try:
@@ -62,9 +64,11 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             if (
                 place is not None
                 and not (place.is_settled and place.client is client)
-                and not await self._keep_if_confirmed(place, lease)
+                and not await self._keep_if_confirmed(place, lease, limit)
             ):
-                client = await run_check_async(self._require_place(), run_operation)
+                client = await run_check_async(
+                    self._require_place(), run_operation, self._check_limit(limit)
+                )
                 lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(
                     limit, None
                 )
@@ -156,10 +160,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             raise self._changed_key_error(method)
         return client
 
-    async def _keep_if_confirmed(self, place: Place[Client], lease: LeaseBase) -> bool:
+    async def _keep_if_confirmed(
+        self, place: Place[Client], lease: LeaseBase, limit: float | None
+    ) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if await run_check_async(self._confirm(place, lease), run_operation):
+            if await run_check_async(
+                self._confirm(place, lease), run_operation, self._check_limit(limit)
+            ):
                 return True
         except BaseException:
             lease._native.give_back()

@@ -20,6 +20,7 @@ from fencelock._redis._clients import (
     find_replaced_command,
     is_fake,
     is_mock,
+    is_patched,
     library_behind,
     source_of,
     unwrap_mock,
@@ -365,9 +366,11 @@ class DropInBase(Generic[ClientT]):
         The old library may hold the lock elsewhere with the same chosen token. And a patch of the
         library's `set` need not apply to `get`.
         """
-        method = getattr(type(client_behind(self._library_client)), "set", None)
-        home = getattr(method, "__globals__", {}).get("__name__", "")
-        return token is not None or home.partition(".")[0] != self._library
+        return token is not None or is_patched(client_behind(self._library_client), "set")
+
+    def _check_limit(self, limit: float | None) -> float:
+        """Returns the seconds that an acquire can spare for the check: half its lease at most."""
+        return min(math.inf if limit is None else limit, (self._expiry_seconds() or math.inf) / 2)
 
     def _confirm(self, place: Place[ClientT], lease: LeaseBase) -> Check[bool]:
         """Returns whether a lease is in the place of the library's client, and is still held."""
@@ -385,8 +388,9 @@ class DropInBase(Generic[ClientT]):
     def _require_place(self) -> Check[ClientT]:
         """Returns the client for the place that a probe finds, and raises for an unknown one."""
         if not (yield from self._locate()):
+            server = self._find_place().named_server
             raise self._invalid_argument(
-                f"the Redis client does not write its keys to {self._client.server}, which its "
+                f"the Redis client does not write its keys to {server}, which its "
                 "settings name; write lock_class=functools.partial(Lock, client=client), with a "
                 "client of fencelock that has the right server, database and prefix"
             )

@@ -57,7 +57,8 @@ class Place(Generic[ClientT]):
         self._server = _servers.server_of(source)
         self._selected_server: Server | None = None
         self._selected: int | None = None
-        self._has_selected = False
+        # The last selected database. Some of a pool's connections may still be in it.
+        self._last_selected: int | None = None
         # The clients for the place that the settings name, and for the one before their change.
         self.client = self._named = _servers.shared_client(client_class, self._server)
         self._former: ClientT | None = None
@@ -66,10 +67,16 @@ class Place(Generic[ClientT]):
         self.watched_callbacks: object = None
         self.unsettle()
 
+    @property
+    def named_server(self) -> str:
+        """The server and the database that the Redis client's settings name."""
+        return self._named.server
+
     def unsettle(self) -> None:
         """Makes the next acquire check the place."""
         self.is_settled = not self._can_check
         self._failed_checks = 0
+        self._has_missed_lock = False
         self._read = self._former = None
 
     def follow_settings(self, source: object) -> None:
@@ -112,6 +119,7 @@ class Place(Generic[ClientT]):
             # A failed read may have cost the client the connection that led to this place.
             return not read.call.is_overdue and not self._depends_on_connection()
         is_same = is_token(read.call.reply, read.token)
+        self._has_missed_lock = not is_same
         # Another thread may have changed the client's settings, or selected a database, meanwhile.
         if is_same and self._read is read and taker._store == self.client._store:
             self._settle_at(self.client)
@@ -122,10 +130,10 @@ class Place(Generic[ClientT]):
         if self.is_settled or self._is_blocked():
             return True
         probe, tried = Probe.beside(name), self.client
-        self._last_call = probe.write(theirs)
-        is_same = yield from compare_keys(theirs, tried, probe, self._last_call)
+        write = self._last_call = probe.write(theirs)
+        is_same = yield from compare_keys(theirs, tried, probe, write)
         if is_same is None:
-            self._count_failed_check()
+            yield from self._locate_without_probe(theirs, source, write)
         elif is_same:
             self._settle_at(tried)
         if is_same is not False:
@@ -135,17 +143,41 @@ class Place(Generic[ClientT]):
                 self._selected = None
                 self._settle_at(known)
                 return True
-        yield (info := Call(theirs, "client_info"))
-        database = info.reply.get("db") if isinstance(info.reply, dict) else None
-        if isinstance(database, int):
-            server, client = self._in_database(source, database)
-            if (yield Search(client, probe)):
-                self._selected_server, self._selected, self._former = server, database, None
-                self._has_selected = True
-                self._settle_at(client)
-                return True
+        # In a pool, the probe and this question may take connections with different databases.
+        for database in ((yield from _ask_for_database(theirs)), self._last_selected):
+            if database is not None:
+                server, client = self._in_database(source, database)
+                if (yield Search(client, probe)):
+                    self._select(database, server, client)
+                    return True
         yield probe.call(theirs, "delete")
         return False
+
+    def _locate_without_probe(self, theirs: object, source: object, write: Call) -> Check[None]:
+        """Handles a probe that has proved nothing, as under an ACL that allows only exact names."""
+        if write.reply is not NO_REPLY or write.is_overdue:
+            # A reply without an effect comes from a mock, which needs no warning.
+            self._count_failed_check(warns=write.reply is NO_REPLY)
+            return
+        if (database := (yield from _ask_for_database(theirs))) is not None:
+            server, client = self._in_database(source, database)
+            # A database's number says nothing about a server from before a change of the settings.
+            if client._store != self.client._store and self._former is None:
+                self._select(database, server, client)
+                return
+        if self._has_missed_lock:
+            warn_once(
+                f"the Redis client did not see a lock in {self.client.server}, and could not write "
+                "a key to find out why; the locks are taken there, so make sure that the old "
+                "library locks there, too"
+            )
+        self._count_failed_check()
+
+    def _select(self, database: int, server: Server, client: ClientT) -> None:
+        self._selected_server, self._selected, self._former = server, database, None
+        if client._store != self._named._store:
+            self._last_selected = database
+        self._settle_at(client)
 
     def _is_blocked(self) -> bool:
         """Whether the Redis client still owes an overdue reply. A new call would wait, too."""
@@ -158,7 +190,7 @@ class Place(Generic[ClientT]):
         That is so after `select()`, and while a pool uses connections from before a change of its
         settings.
         """
-        return self._has_selected or self.client._store != self._named._store
+        return self._last_selected is not None or self.client._store != self._named._store
 
     def _settle_at(self, client: ClientT) -> None:
         self.client = client
@@ -166,14 +198,23 @@ class Place(Generic[ClientT]):
         if self.is_settled:
             self._former = self._read = None
 
-    def _count_failed_check(self) -> None:
+    def _count_failed_check(self, *, warns: bool = True) -> None:
         self._failed_checks += 1
-        if self._failed_checks >= MAX_FAILED_CHECKS:
-            self.is_settled = not self._depends_on_connection()
+        if self._failed_checks < MAX_FAILED_CHECKS:
+            return
+        self.is_settled = not self._depends_on_connection()
+        if warns:
             warn_once(
                 f"the Redis client did not answer the check that it uses {self.client.server}; "
                 "the locks are taken there, so make sure that the old library locks there, too"
             )
+
+
+def _ask_for_database(theirs: object) -> Check[int | None]:
+    """Asks the server which database a connection of the Redis client has selected."""
+    yield (info := Call(theirs, "client_info"))
+    database = info.reply.get("db") if isinstance(info.reply, dict) else None
+    return database if isinstance(database, int) else None
 
 
 _Places = dict[tuple[type, type], Place[Any]]

@@ -65,7 +65,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         elif method := self._wrapped_method():
             client = self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = run_check(self._require_place())
+            client = run_check(self._require_place(), self._check_limit(limit))
         else:
             place, client = found, found.client
         try:
@@ -74,9 +74,9 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             if (
                 place is not None
                 and not (place.is_settled and place.client is client)
-                and not self._keep_if_confirmed(place, lease)
+                and not self._keep_if_confirmed(place, lease, limit)
             ):
-                client = run_check(self._require_place())
+                client = run_check(self._require_place(), self._check_limit(limit))
                 lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
             return self._record_acquire(lease, token)
         except AcquireTimeoutError:
@@ -171,10 +171,12 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             raise self._changed_key_error(method)
         return client
 
-    def _keep_if_confirmed(self, place: Place[Client], lease: LeaseBase) -> bool:
+    def _keep_if_confirmed(
+        self, place: Place[Client], lease: LeaseBase, limit: float | None
+    ) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if run_check(self._confirm(place, lease)):
+            if run_check(self._confirm(place, lease), self._check_limit(limit)):
                 return True
         except BaseException:
             lease._native.give_back()

@@ -1,7 +1,7 @@
 """Calls the program's own Redis client without depending on its reply.
 
 That client may have no time limit, wait for a pooled connection, or be a mock. So the call runs in
-a thread or a task of its own, and the caller waits only for `REPLY_TIMEOUT`.
+a thread or a task of its own, and the caller waits at most for `REPLY_TIMEOUT`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ import functools
 import os
 import sys
 import threading
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from fencelock._process import _greenlets
+from fencelock._redis._clients import is_patched
 from fencelock._redis._sending import kind_of
 
 if TYPE_CHECKING:
@@ -23,6 +25,15 @@ if TYPE_CHECKING:
 
 REPLY_TIMEOUT = 2.0
 """How many seconds a caller waits for the reply. The client may have to connect first."""
+
+SHORT_REPLY_TIMEOUT = 0.3
+"""The least that a caller in a hurry waits, in seconds, if others may occupy the connections.
+
+It allows for a round trip. A client that has selected a database is connected already.
+"""
+
+_INTERRUPT_INTERVAL: Final = 0.05
+"""The seconds between a waiting thread's returns to Python, where an exception can reach it."""
 
 NO_REPLY: Final = object()
 """The reply of a call that has failed, or has not ended."""
@@ -38,6 +49,16 @@ def can_call(client: object, *, is_async: bool) -> bool:
     return kind.is_async == is_async and not kind.is_pipeline and hasattr(client, "set")
 
 
+def _may_wait_for_connection(client: object) -> bool:
+    """Whether a command waits while others, such as `BLPOP`, occupy the client's connections."""
+    pool = getattr(client, "connection_pool", None)
+    return bool(
+        getattr(client, "connection", None)
+        or getattr(client, "single_connection_client", False)
+        or any(kind.__name__ == "BlockingConnectionPool" for kind in type(pool).__mro__)
+    )
+
+
 class Call:
     """One call of a client's method, which begins at once.
 
@@ -49,12 +70,13 @@ class Call:
         is_overdue: Whether a caller has waited for it in vain.
     """
 
-    __slots__ = ("_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
+    __slots__ = ("_may_wait", "_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
 
     def __init__(self, client: Any, method: str, *args: object, **options: object) -> None:  # noqa: ANN401
         self.reply: Any = NO_REPLY
         self.has_ended = self.is_overdue = False
         self._pid = os.getpid()
+        self._may_wait = _may_wait_for_connection(client)
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[None] | None = None
         call = functools.partial(_invoke, client, method, args, options)
@@ -78,6 +100,9 @@ class Call:
             self._task.add_done_callback(_tasks.discard)
         elif getattr(client, "connection", None) and not hasattr(client, "single_connection_lock"):
             # Threads can't share this connection: the caller's next command could get our reply.
+            self._run(call)
+        elif not self._may_wait and is_patched(client, "execute_command", "get", "set"):
+            # The patch may take a prefix from a `threading.local`, which another thread lacks.
             self._run(call)
         else:
             run = functools.partial(contextvars.copy_context().run, self._run, call)
@@ -106,17 +131,23 @@ class Call:
         finally:
             self.has_ended = True
 
-    def wait(self) -> None:
-        """Blocks until the call has ended, or is overdue."""
-        if self._thread is not None:
-            _greenlets.join(self._thread, REPLY_TIMEOUT)
+    def _timeout(self, limit: float | None) -> float:
+        if limit is None or not self._may_wait:
+            return REPLY_TIMEOUT
+        return min(max(limit, SHORT_REPLY_TIMEOUT), REPLY_TIMEOUT)
+
+    def wait(self, limit: float | None) -> None:
+        """Blocks until the call has ended, or is overdue. The caller can spare `limit` seconds."""
+        deadline = time.monotonic() + self._timeout(limit)
+        while self._thread and self.is_pending and (left := deadline - time.monotonic()) > 0:
+            _greenlets.join(self._thread, min(left, _INTERRUPT_INTERVAL))
         self.is_overdue |= not self.has_ended
 
-    async def wait_async(self) -> None:
+    async def wait_async(self, limit: float | None) -> None:
         """Like `wait`, for a client of asyncio."""
         task, module = self._task, sys.modules["asyncio"]
         if task is not None and task.get_loop() is module._get_running_loop():
-            await module.wait([task], timeout=REPLY_TIMEOUT)
+            await module.wait([task], timeout=self._timeout(limit))
         self.is_overdue |= not self.has_ended
 
 

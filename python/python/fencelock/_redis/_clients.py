@@ -320,6 +320,13 @@ def find_replaced_command(client: object, command: str, *inner: str) -> str | No
     return find_replaced_method(real, command, *inner)
 
 
+def is_patched(client: object, *names: str) -> bool:
+    """Whether the client's class has one of these methods from outside its library."""
+    # `functools.wraps` copies `__module__`, so `__globals__` shows where a method is defined.
+    homes = (getattr(getattr(type(client), name, None), "__globals__", {}) for name in names)
+    return any(home.get("__name__", "").partition(".")[0] not in _LIBRARIES for home in homes)
+
+
 def _find_override(subclass: type, names: Iterable[str]) -> str | None:
     for kind in _ancestry_of(subclass).own_classes:
         for name in names:

@@ -104,8 +104,11 @@ def warn_of_other_keys(given: object, ours: ClientBase, *, is_async: bool) -> Ch
         )
 
 
-def run_check(check: Check[T]) -> T:
-    """Performs the steps of a check on this thread, and returns its result."""
+def run_check(check: Check[T], limit: float | None = None) -> T:
+    """Performs the steps of a check on this thread, and returns its result.
+
+    `limit` is how many seconds the caller can spare for a Redis client that is blocked.
+    """
     result = None
     while True:
         try:
@@ -115,7 +118,7 @@ def run_check(check: Check[T]) -> T:
             return outcome
         result = None
         if isinstance(step, Call):
-            step.wait()
+            step.wait(limit)
             continue
         native, arguments = step.client._native, step.probe.release_arguments
         hub = _greenlets.current_hub()
@@ -126,7 +129,9 @@ def run_check(check: Check[T]) -> T:
                 result = hub.run(native.begin_token_action, *arguments) is not None
 
 
-async def run_check_async(check: Check[T], run_operation: Callable[..., Awaitable[Any]]) -> T:
+async def run_check_async(
+    check: Check[T], run_operation: Callable[..., Awaitable[Any]], limit: float | None = None
+) -> T:
     """Like `run_check`, in an event loop. `run_operation` awaits an operation of the engine."""
     result = None
     while True:
@@ -137,7 +142,7 @@ async def run_check_async(check: Check[T], run_operation: Callable[..., Awaitabl
             return outcome
         result = None
         if isinstance(step, Call):
-            await step.wait_async()
+            await step.wait_async(limit)
             continue
         begin = step.client._native.begin_token_action
         with contextlib.suppress(FencelockError):
