@@ -174,6 +174,24 @@ def test_a_blocked_client_does_not_delay_a_caller_in_a_hurry(
     eventually(lambda: results == [True])
 
 
+@pytest.mark.parametrize("token", [None, "chosen"])
+def test_callers_in_a_hurry_wait_for_a_client_that_is_not_blocked(
+    token: str | None, own_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_calls, "SHORT_REPLY_TIMEOUT", 0)
+
+    async def main() -> None:
+        async with opened("redis.asyncio", own_server.port, single_connection_client=True) as pair:
+            theirs, names = pair[0], "abcdef"
+            await theirs.select(3)
+            await theirs.mset(dict.fromkeys(names, "old"))
+            locks = [fencelock.redis.asyncio.Lock(theirs, name, TIMEOUT) for name in names]
+            attempts = (lock.acquire(blocking=False, token=token) for lock in locks)
+            assert not any(await asyncio.gather(*attempts))
+
+    asyncio.run(main())
+
+
 def test_an_exception_ends_the_wait_for_a_blocked_client(blocked: Any, own_server: Server) -> None:
     def acquire() -> None:
         with pytest.raises(KeyboardInterrupt):

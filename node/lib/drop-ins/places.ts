@@ -156,7 +156,9 @@ export class Place {
             return taker.hasKeysOf(this.client);
         }
         if (this.#comparison?.taker !== taker) {
-            const timeout = replyTimeoutOf(this.#redis, lease.remaining());
+            // If the place is in doubt, a hurry would risk two holders.
+            const isInDoubt = this.#hasMissedLock || this.#dependsOnConnection;
+            const timeout = isInDoubt ? undefined : replyTimeoutOf(this.#redis, lease.remaining());
             const isSame = hasChosenToken ? this.#compareByProbe(lease, taker) : this.#compareByRead(lease);
             this.#comparison = this.#judge(isSame, taker, timeout);
         }
@@ -184,7 +186,7 @@ export class Place {
         return isFound;
     }
 
-    #judge(reply: Promise<boolean | undefined>, taker: Client, timeout: number): Comparison {
+    #judge(reply: Promise<boolean | undefined>, taker: Client, timeout?: number): Comparison {
         const verdict = inTime(reply, timeout).then((isSame) => {
             if (isSame === OVERDUE || isSame === undefined) {
                 comparison.isOverdue = isSame === OVERDUE;

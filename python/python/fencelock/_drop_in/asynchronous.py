@@ -54,9 +54,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         elif method := self._wrapped_method():
             client = await self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = await run_check_async(
-                self._require_place(), run_operation, self._check_limit(limit)
-            )
+            client = await run_check_async(self._require_place(), run_operation)
         else:
             place, client = found, found.client
         try:
@@ -66,9 +64,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 and not (place.is_settled and place.client is client)
                 and not await self._keep_if_confirmed(place, lease, limit)
             ):
-                client = await run_check_async(
-                    self._require_place(), run_operation, self._check_limit(limit)
-                )
+                client = await run_check_async(self._require_place(), run_operation)
                 lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(
                     limit, None
                 )
@@ -166,7 +162,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
             if await run_check_async(
-                self._confirm(place, lease), run_operation, self._check_limit(limit)
+                self._confirm(place, lease), run_operation, self._check_limit(place, limit)
             ):
                 return True
         except BaseException:

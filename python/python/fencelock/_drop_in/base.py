@@ -368,8 +368,13 @@ class DropInBase(Generic[ClientT]):
         """
         return token is not None or is_patched(client_behind(self._library_client), "set")
 
-    def _check_limit(self, limit: float | None) -> float:
-        """Returns the seconds that an acquire can spare for the check: half its lease at most."""
+    def _check_limit(self, place: Place[ClientT], limit: float | None) -> float | None:
+        """Returns the seconds that an acquire can spare for the check: half its lease at most.
+
+        If the place is in doubt, a hurry would risk two holders, so the result is None.
+        """
+        if place.is_in_doubt:
+            return None
         return min(math.inf if limit is None else limit, (self._expiry_seconds() or math.inf) / 2)
 
     def _confirm(self, place: Place[ClientT], lease: LeaseBase) -> Check[bool]:

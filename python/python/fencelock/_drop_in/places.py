@@ -72,6 +72,11 @@ class Place(Generic[ClientT]):
         """The server and the database that the Redis client's settings name."""
         return self._named.server
 
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether there is a sign that the Redis client is not where its settings say."""
+        return self._has_missed_lock or self._depends_on_connection()
+
     def unsettle(self) -> None:
         """Makes the next acquire check the place."""
         self.is_settled = not self._can_check

@@ -65,7 +65,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         elif method := self._wrapped_method():
             client = self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = run_check(self._require_place(), self._check_limit(limit))
+            client = run_check(self._require_place())
         else:
             place, client = found, found.client
         try:
@@ -76,7 +76,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 and not (place.is_settled and place.client is client)
                 and not self._keep_if_confirmed(place, lease, limit)
             ):
-                client = run_check(self._require_place(), self._check_limit(limit))
+                client = run_check(self._require_place())
                 lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
             return self._record_acquire(lease, token)
         except AcquireTimeoutError:
@@ -176,7 +176,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
     ) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if run_check(self._confirm(place, lease), self._check_limit(limit)):
+            if run_check(self._confirm(place, lease), self._check_limit(place, limit)):
                 return True
         except BaseException:
             lease._native.give_back()

@@ -27,7 +27,7 @@ REPLY_TIMEOUT = 2.0
 """How many seconds a caller waits for the reply. The client may have to connect first."""
 
 SHORT_REPLY_TIMEOUT = 0.3
-"""The least that a caller in a hurry waits, in seconds, if others may occupy the connections.
+"""The least that a caller in a hurry waits, in seconds, if others occupy the connections.
 
 It allows for a round trip. A client that has selected a database is connected already.
 """
@@ -59,6 +59,22 @@ def _may_wait_for_connection(client: object) -> bool:
     )
 
 
+def _is_occupied(client: Any) -> bool:  # noqa: ANN401
+    """Whether others use all connections of a client that waits for one, at this moment."""
+    with contextlib.suppress(AttributeError):
+        if getattr(client, "connection", None):
+            if kind_of(client.__class__).is_async:
+                return bool(client._single_conn_lock.locked())
+            if is_free := client.single_connection_lock.acquire(blocking=False):
+                client.single_connection_lock.release()
+            return not is_free
+        pool = client.connection_pool
+        if hasattr(pool, "can_get_connection"):
+            return not pool.can_get_connection()
+        return bool(pool.pool.empty())
+    return False
+
+
 class Call:
     """One call of a client's method, which begins at once.
 
@@ -70,13 +86,13 @@ class Call:
         is_overdue: Whether a caller has waited for it in vain.
     """
 
-    __slots__ = ("_may_wait", "_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
+    __slots__ = ("_is_queued", "_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
 
     def __init__(self, client: Any, method: str, *args: object, **options: object) -> None:  # noqa: ANN401
         self.reply: Any = NO_REPLY
         self.has_ended = self.is_overdue = False
         self._pid = os.getpid()
-        self._may_wait = _may_wait_for_connection(client)
+        self._is_queued = _may_wait_for_connection(client) and _is_occupied(client)
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[None] | None = None
         call = functools.partial(_invoke, client, method, args, options)
@@ -101,7 +117,9 @@ class Call:
         elif getattr(client, "connection", None) and not hasattr(client, "single_connection_lock"):
             # Threads can't share this connection: the caller's next command could get our reply.
             self._run(call)
-        elif not self._may_wait and is_patched(client, "execute_command", "get", "set"):
+        elif not _may_wait_for_connection(client) and is_patched(
+            client, "execute_command", "get", "set"
+        ):
             # The patch may take a prefix from a `threading.local`, which another thread lacks.
             self._run(call)
         else:
@@ -132,7 +150,7 @@ class Call:
             self.has_ended = True
 
     def _timeout(self, limit: float | None) -> float:
-        if limit is None or not self._may_wait:
+        if limit is None or not self._is_queued:
             return REPLY_TIMEOUT
         return min(max(limit, SHORT_REPLY_TIMEOUT), REPLY_TIMEOUT)
 
