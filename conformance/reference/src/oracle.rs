@@ -324,13 +324,25 @@ impl Oracle {
         (count(rank), ticket)
     }
 
+    /// Whether the first waiter polls a foreign lock soon after a heartbeat. Such a poll is none itself.
+    #[expect(clippy::cast_precision_loss, reason = "the script computes with floats, too")]
+    fn is_between_heartbeats(&self, client: Client, window: i64, own_tokens: &[Token]) -> bool {
+        let is_recent = |deadline: &i64| (deadline - self.now()) as f64 > 0.7 * window as f64;
+        self.deadlines.get(&client).is_some_and(is_recent)
+            && self.queue.first().is_some_and(|first| own_tokens.contains(&first.token))
+            && self.holder.is_some()
+            && self.holder_state().foreign
+    }
+
     fn poll(&mut self, client: Client, window: i64, waiters: &[(Token, i64)]) -> Response {
         let own_tokens: Vec<_> = waiters.iter().map(|&(token, _)| token).collect();
-        if !self.queue.is_empty() {
-            self.queue_last = self.now() + QUEUE_TTL;
-        }
-        if self.deadlines.contains_key(&client) {
-            self.heartbeat(client, window);
+        if !self.is_between_heartbeats(client, window, &own_tokens) {
+            if !self.queue.is_empty() {
+                self.queue_last = self.now() + QUEUE_TTL;
+            }
+            if self.deadlines.contains_key(&client) {
+                self.heartbeat(client, window);
+            }
         }
         if self.holder.is_some() {
             self.first_live_waiter(CLEANUP_LIMIT, &own_tokens);

@@ -56,7 +56,7 @@ const BUGS: [(&str, &str, &str); 12] = [
     ("", "+ 1, now_us)", "+ 1, 1)"),
     ("", "math.max(deadline or 0, now + window)", "now + window"),
     ("", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1000,", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1,"),
-    ("poll", "if read_client_entry(client) then record_heartbeat(client, window, 0) end", ""),
+    ("poll", "if deadline then record_heartbeat(client, window, 0) end", ""),
     ("", "stamp == expiry_stamp() and ", ""),
     ("acquire_fixed", "(holder or call('EXISTS', Q) == 1)", "holder"),
     ("expire", "if last_client == client and", "if false and"),
