@@ -81,7 +81,9 @@ impl World {
             let value = Token::parse(host.client.owner_token(lease).as_bytes());
             host.client.discard(lease, now);
             // The rules follow only the model's lock once the server alone keeps a set.
-            companions.iter().for_each(|companion| self.ledger.excuse(companion.token));
+            for companion in &companions {
+                self.ledger.excuse(companion.token);
+            }
             let until =
                 companions.iter().map(|companion| companion.until).fold(seen.until, Moment::min);
             if self.server.holder() == Some(seen.token)
