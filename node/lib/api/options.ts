@@ -337,7 +337,7 @@ export function checkMs(value: unknown, what: string, withoutIt = "the default")
         throwInvalid(`${what} is ${describeValue(value)}; give ms as a number`);
     }
     if (!(value >= 0 && value < Number.POSITIVE_INFINITY)) {
-        throwInvalid(`${what} is ${value}; give a finite time of 0 or more ms, or leave it out for ${withoutIt}`);
+        throwInvalid(`${what} is ${value}; give a finite, positive time in ms, or leave it out for ${withoutIt}`);
     }
 }
 

@@ -75,9 +75,7 @@ def to_seconds(value: Duration, name: str) -> float:
             "int or float, or a timedelta"
         )
     if not 0 <= number < math.inf:
-        raise InvalidArgumentError(
-            f"{name} is {short_repr(value)}; give a finite time of 0 or more"
-        )
+        raise InvalidArgumentError(f"{name} is {short_repr(value)}; give a finite, positive time")
     return number
 
 
