@@ -37,8 +37,8 @@ pub(crate) const ALL: &[Scenario] = &[
         .not_for(RETURNS_EACH_ERROR),
 ];
 
-/// In these languages, `leave` is a plain call that returns the release's result.
-const RETURNS_EACH_ERROR: &[&str] = &["c", "rust-async", "rust-blocking"];
+/// In these languages, `leave` is a plain call that returns the release's result, as Go's `Close` is.
+const RETURNS_EACH_ERROR: &[&str] = &["c", "go", "go-wasm", "rust-async", "rust-blocking"];
 
 /// An error at the end of a scope would make the program repeat its work.
 fn only_a_loss_fails_finished_work(stage: &Stage) {
