@@ -303,3 +303,16 @@ test("redlock's errors keep their message in JSON", async (t) => {
         assert.equal(JSON.parse(JSON.stringify(error)).message, error.message);
     }
 });
+
+test("a waiter leaves a database of a raw SELECT when ioredis does", async (t) => {
+    const [redis, holder] = [await open(t), await open(t, { db: 4 })];
+    await holder.set("waiter", "old");
+    await redis.call("SELECT", 4);
+    const waiting = new Redlock([redis], { retryCount: -1 }).acquire(["waiter"], LONG_TTL);
+    await eventually(() => isIn(4, "{waiter}:fl:q"), "the wait");
+    await Promise.all([once(redis, "ready"), redis.disconnect(true)]);
+    await holder.del("waiter");
+    const lock = await waiting;
+    assert.deepEqual([await isIn(0, "waiter"), await isIn(4, "waiter")], [true, false]);
+    await lock.release();
+});

@@ -81,6 +81,32 @@ def test_a_selected_database_is_left_with_its_connection(library: str, own_serve
     asyncio.run(main())
 
 
+@every_library
+@pytest.mark.parametrize("token", [None, "chosen"])
+def test_a_waiter_leaves_a_selected_database_with_its_connection(
+    library: str, token: str | None, own_server: Server, theirs: Any
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (client, _):
+            await done(client.select(3))
+            lock = drop_in_of(library)(client, "a", TIMEOUT, thread_local=False)
+
+            async def acquire() -> Any:
+                return await done(await asyncio.to_thread(lock.acquire, token=token))
+
+            waiting = asyncio.create_task(acquire())
+            await asyncio.to_thread(eventually, lambda: waiters(theirs, "a"))
+            await done(client.connection_pool.disconnect())
+            theirs.delete("a")
+            assert await waiting
+            assert databases_with(own_server, "a") == [0]
+            await done(lock.release())
+
+    theirs.select(3)
+    theirs.set("a", "old")
+    asyncio.run(main())
+
+
 def test_a_token_finds_its_lock_in_a_selected_database(theirs: Any) -> None:
     theirs.select(3)
     theirs.set("a", "token")

@@ -28,6 +28,8 @@ import { releaseAll } from "./common.js";
 
 /** How many checks may end without a result before a client's settings are trusted. */
 const MAX_FAILED_CHECKS = 3;
+/** How many grants one acquire may give up after a probe. */
+const MAX_RECHECKS = 3;
 /** The beginning of a key's value while the lock has several holders. */
 const SHARED_MARKER = "fl1-=:";
 
@@ -132,14 +134,34 @@ export class Place {
         acquire: (client: Client) => Promise<Lease[]>,
     ): Promise<Lease[]> {
         // The check follows the acquire, as later calls would overtake an acquire that waits for it.
-        const taker = this.client;
-        const leases = await acquire(taker);
+        let taker = this.client;
+        let leases = await acquire(taker);
         const [first] = leases;
         if (first === undefined || ((await this.#confirm(first, taker, hasChosenToken)) && first.isHeld())) {
             return leases;
         }
         // The second acquire also gives the caller the time back that a slow check has taken.
         await releaseAll(leases).catch(() => undefined);
+        taker = await this.#requireClient(name);
+        leases = await acquire(taker);
+        // The Redis client may have lost its connection, and with it the place, while that acquire waited.
+        for (let rechecks = 0; rechecks < MAX_RECHECKS && this.#dependsOnConnection; rechecks++) {
+            const client = await this.#requireClient(name).catch(async (error: unknown) => {
+                await releaseAll(leases).catch(() => undefined);
+                throw error;
+            });
+            if (client.hasKeysOf(taker) && leases.every((lease) => lease.isHeld())) {
+                break;
+            }
+            await releaseAll(leases).catch(() => undefined);
+            taker = client;
+            leases = await acquire(taker);
+        }
+        return leases;
+    }
+
+    /** Returns the client for the place that a probe finds, and throws for an unknown one. */
+    async #requireClient(name: string): Promise<Client> {
         if (!(await this.followSettings().locate(name))) {
             throw new InvalidArgumentError(
                 `lock ${quoted(name)}: the Redis client does not write its keys to ${this.#named.server}, which its settings ` +
@@ -147,7 +169,7 @@ export class Place {
                 { lock: name },
             );
         }
-        return await acquire(this.client);
+        return this.client;
     }
 
     /** Returns whether the caller may keep a new lease. Simultaneous callers share one comparison. */
@@ -269,6 +291,7 @@ export class Place {
     #select(database: number): void {
         this.#selected = database;
         this.#hasSelected = true;
+        this.#hasMissedLock = false;
         this.#former = undefined;
         this.#settleAt(clientInDatabase(this.#redis, database));
     }

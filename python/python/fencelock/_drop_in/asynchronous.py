@@ -11,7 +11,7 @@ from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
 from fencelock._drop_in.places import Place
 from fencelock._process._clients import has_cut_off
-from fencelock._redis._probes import PROBE_EXPIRY_MS, Probe, run_check_async
+from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check_async
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
@@ -49,12 +49,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 await super().acquire(blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
+        rechecks = 0
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = await self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
             client = await run_check_async(self._require_place(), run_operation)
+            rechecks = self._recheck_count()
         else:
             place, client = found, found.client
         try:
@@ -62,12 +64,20 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             if (
                 place is not None
                 and not (place.is_settled and place.client is client)
-                and not await self._keep_if_confirmed(place, lease, limit)
+                and not await self._keep_if_confirmed(
+                    lease, self._confirm(place, lease), self._check_limit(place, limit)
+                )
             ):
                 client = await run_check_async(self._require_place(), run_operation)
+                rechecks = self._recheck_count()
                 lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(
                     limit, None
                 )
+            for _ in range(rechecks):
+                if await self._keep_if_confirmed(lease, self._confirm_by_probe(lease), None):
+                    break
+                lock = self._new_lock(self._client, key, expiry, token, sleep)
+                lease = await lock._acquire(limit, None)
             return self._record_acquire(lease, token)
         except AcquireTimeoutError:
             return False
@@ -157,13 +167,11 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         return client
 
     async def _keep_if_confirmed(
-        self, place: Place[Client], lease: LeaseBase, limit: float | None
+        self, lease: LeaseBase, check: Check[bool], limit: float | None
     ) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if await run_check_async(
-                self._confirm(place, lease), run_operation, self._check_limit(place, limit)
-            ):
+            if await run_check_async(check, run_operation, limit):
                 return True
         except BaseException:
             lease._native.give_back()

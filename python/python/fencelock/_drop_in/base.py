@@ -13,7 +13,7 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings, places
 from fencelock._drop_in.holdings import Holding
-from fencelock._drop_in.places import Place
+from fencelock._drop_in.places import MAX_RECHECKS, Place
 from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
 from fencelock._redis._clients import (
     client_behind,
@@ -384,6 +384,15 @@ class DropInBase(Generic[ClientT]):
         return (
             yield from place.confirm(theirs, self.name, token, taker)
         ) and lease._native.is_held()
+
+    def _recheck_count(self) -> int:
+        """Returns how many grants to check after a probe, whose result a wait may outdate."""
+        return MAX_RECHECKS if self._find_place().depends_on_connection() else 0
+
+    def _confirm_by_probe(self, lease: LeaseBase) -> Check[bool]:
+        """Like `_confirm`, but it follows a move, and keeps the place if the probe fails."""
+        client = yield from self._require_place()
+        return client._store == lease._lock._client._store and lease._native.is_held()
 
     def _locate(self) -> Check[bool]:
         """Looks for the place of the library's client. Returns False if it is an unknown one."""

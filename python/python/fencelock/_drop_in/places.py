@@ -32,6 +32,9 @@ ClientT = TypeVar("ClientT", bound=ClientBase)
 MAX_FAILED_CHECKS: Final = 3
 """How many checks may end without a result before a client's settings are trusted."""
 
+MAX_RECHECKS: Final = 3
+"""How many grants one acquire may give up after a probe. A mixed pool could move it forever."""
+
 
 class _Read(NamedTuple):
     """The Redis client's read of a lock that the engine has taken."""
@@ -75,7 +78,7 @@ class Place(Generic[ClientT]):
     @property
     def is_in_doubt(self) -> bool:
         """Whether there is a sign that the Redis client is not where its settings say."""
-        return self._has_missed_lock or self._depends_on_connection()
+        return self._has_missed_lock or self.depends_on_connection()
 
     def unsettle(self) -> None:
         """Makes the next acquire check the place."""
@@ -122,7 +125,7 @@ class Place(Generic[ClientT]):
             if is_own:
                 self._count_failed_check()
             # A failed read may have cost the client the connection that led to this place.
-            return not read.call.is_overdue and not self._depends_on_connection()
+            return not read.call.is_overdue and not self.depends_on_connection()
         is_same = is_token(read.call.reply, read.token)
         self._has_missed_lock = not is_same
         # Another thread may have changed the client's settings, or selected a database, meanwhile.
@@ -180,6 +183,7 @@ class Place(Generic[ClientT]):
 
     def _select(self, database: int, server: Server, client: ClientT) -> None:
         self._selected_server, self._selected, self._former = server, database, None
+        self._has_missed_lock = False
         if client._store != self._named._store:
             self._last_selected = database
         self._settle_at(client)
@@ -189,7 +193,7 @@ class Place(Generic[ClientT]):
         call = self._last_call
         return call is not None and call.is_overdue and call.is_pending
 
-    def _depends_on_connection(self) -> bool:
+    def depends_on_connection(self) -> bool:
         """Whether the Redis client's next connection may lead to another place.
 
         That is so after `select()`, and while a pool uses connections from before a change of its
@@ -199,7 +203,7 @@ class Place(Generic[ClientT]):
 
     def _settle_at(self, client: ClientT) -> None:
         self.client = client
-        self.is_settled = not self._depends_on_connection()
+        self.is_settled = not self.depends_on_connection()
         if self.is_settled:
             self._former = self._read = None
 
@@ -207,7 +211,7 @@ class Place(Generic[ClientT]):
         self._failed_checks += 1
         if self._failed_checks < MAX_FAILED_CHECKS:
             return
-        self.is_settled = not self._depends_on_connection()
+        self.is_settled = not self.depends_on_connection()
         if warns:
             warn_once(
                 f"the Redis client did not answer the check that it uses {self.client.server}; "

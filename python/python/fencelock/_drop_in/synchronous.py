@@ -12,7 +12,7 @@ from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBas
 from fencelock._drop_in.places import Place
 from fencelock._process import _greenlets
 from fencelock._process._clients import has_cut_off
-from fencelock._redis._probes import PROBE_EXPIRY_MS, Probe, run_check
+from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError
 
@@ -60,12 +60,14 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
+        rechecks = 0
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = self._check_keys_unchanged(method)
         elif not (found := self._find_place()).is_settled and self._needs_probe(token):
             client = run_check(self._require_place())
+            rechecks = self._recheck_count()
         else:
             place, client = found, found.client
         try:
@@ -74,10 +76,18 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             if (
                 place is not None
                 and not (place.is_settled and place.client is client)
-                and not self._keep_if_confirmed(place, lease, limit)
+                and not self._keep_if_confirmed(
+                    lease, self._confirm(place, lease), self._check_limit(place, limit)
+                )
             ):
                 client = run_check(self._require_place())
+                rechecks = self._recheck_count()
                 lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+            for _ in range(rechecks):
+                if self._keep_if_confirmed(lease, self._confirm_by_probe(lease), None):
+                    break
+                lock = self._new_lock(self._client, key, expiry, token, sleep)
+                lease = lock._take(limit, None)
             return self._record_acquire(lease, token)
         except AcquireTimeoutError:
             return False
@@ -171,12 +181,10 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             raise self._changed_key_error(method)
         return client
 
-    def _keep_if_confirmed(
-        self, place: Place[Client], lease: LeaseBase, limit: float | None
-    ) -> bool:
+    def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool], limit: float | None) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if run_check(self._confirm(place, lease), self._check_limit(place, limit)):
+            if run_check(check, limit):
                 return True
         except BaseException:
             lease._native.give_back()
