@@ -11,6 +11,7 @@ import subprocess
 
 import fencelock
 import psycopg
+import pytest
 import redis
 from pages import marked
 from private_server import ROOT
@@ -68,6 +69,8 @@ def test_statement_refuses_a_frozen_holder_that_has_lost_its_second_lock(postgre
         assert db.execute("SELECT count(*) FROM sale").fetchone() == (1,)
 
 
+# The examples in Rust need a build of their own. Lint compiles them.
+@pytest.mark.long
 def test_rust_checkout_sells_each_item_of_its_cart(redis_url: str) -> None:
     assert marked()["several/checkout.rs"] == (ROOT / "docs/examples/checkout.rs").read_text()
     run([rust_program("checkout")], env={"FENCELOCK_URL": redis_url})
