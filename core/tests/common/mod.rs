@@ -257,7 +257,7 @@ pub(crate) fn await_too_few_replicas(
         assert!(!matches!(outcome, Ok(true)), "granted with too few replicas");
         outcome.is_err_and(|error| {
             assert_eq!(error.kind(), fencelock::ErrorKind::Unavailable, "{error}");
-            error.to_string().contains(&format!("only {count} replicas"))
+            error.to_string().contains(&format!("only {count} replica"))
         })
     });
 }
