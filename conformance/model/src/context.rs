@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use fencelock::model::{CommandBuilder, PlantedBug};
+use fencelock::model::CommandBuilder;
 use fencelock_reference::Scripts;
+use fencelock_reference::planted::PlantedBug;
 
 use crate::server::Runner;
 use crate::setting::Setting;

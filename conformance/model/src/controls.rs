@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use fencelock::model::PlantedBug;
+use fencelock_reference::planted::PlantedBug;
 
 use crate::clients::Clients;
 use crate::context::{Bug, Rule};

@@ -1,6 +1,6 @@
 //! Planted bugs for locks with a fixed expiry, and for callers that are scheduled late.
 
-use fencelock::model::PlantedBug;
+use fencelock_reference::planted::PlantedBug;
 
 use crate::context::{Bug, Rule};
 use crate::controls::{Control, control, replace, replace_in};

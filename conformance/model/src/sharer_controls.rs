@@ -1,7 +1,7 @@
 //! Planted bugs for shared locks, slots and lingering locks. Each is a mistake that an earlier form
 //! of the protocol had, or nearly had.
 
-use fencelock::model::PlantedBug;
+use fencelock_reference::planted::PlantedBug;
 
 use crate::context::{Bug, Rule};
 use crate::controls::{Control, control, replace, replace_in};

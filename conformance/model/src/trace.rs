@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use fencelock::model::{Reply, with_planted_bug};
+use fencelock::model::Reply;
+use fencelock_reference::planted::with_planted_bug;
 
 use crate::context::{Bug, Rule, RunContext, Violation};
 use crate::event::Event;

@@ -13,6 +13,7 @@ pub mod keyspace;
 pub mod locks;
 pub mod lua;
 pub mod oracle;
+pub mod planted;
 pub mod scripted;
 pub mod sets;
 pub mod sharing;

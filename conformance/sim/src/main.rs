@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use fencelock::model::{PlantedBug, with_planted_bug};
+use fencelock_reference::planted::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
     BACKENDS, Backend, Failure, Feature, Load, Plan, Search, Tally, check_early_ends,
     run_with_timeline, shrink,

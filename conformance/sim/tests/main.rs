@@ -18,7 +18,7 @@ mod slowness;
 mod waits;
 mod zookeeper;
 
-use fencelock::model::{PlantedBug, with_planted_bug};
+use fencelock_reference::planted::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
     BACKENDS, Backend, Feature, Plan, Rule, Search, Violation, run, run_with_timeline, shrink,
 };

@@ -1,6 +1,6 @@
 //! Removes each rule of `recovery_pause` in turn, and checks that the simulator notices.
 
-use fencelock::model::PlantedBug;
+use fencelock_reference::planted::PlantedBug;
 use fencelock_sim::Feature::{Election, FixedExpiry, OlderClient, RecoveryPause, Slots};
 use fencelock_sim::{Plan, Rule, ms};
 

@@ -1,6 +1,6 @@
 //! A pile-up costs no lease, and the simulator notices if a rule of flow control is removed.
 
-use fencelock::model::PlantedBug;
+use fencelock_reference::planted::PlantedBug;
 use fencelock_sim::{
     BACKENDS, Backend, Crowd, Defect, Load, Plan, Rule, Search, check_early_ends, run, shrink,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::model::{PlantedBug, with_planted_bug};
+use fencelock_reference::planted::{PlantedBug, with_planted_bug};
 use fencelock_sim::{Defect, Fault, Feature, Plan, Rule, run};
 
 use crate::directed::{assert_no_rule_is_broken, plans};

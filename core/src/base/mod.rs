@@ -19,7 +19,6 @@ pub(crate) mod mode;
 pub(crate) mod numbered;
 pub(crate) mod options;
 pub(crate) mod panics;
-pub(crate) mod planted_bug;
 pub(crate) mod platform;
 pub(crate) mod sync;
 #[cfg(test)]

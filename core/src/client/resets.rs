@@ -8,13 +8,7 @@
 //! postponed while the client has queued waiters.
 
 use super::{Client, ConnectionEvent, HAS_LANES};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::{ConnectionId, Failure, Input};
-
-/// Whether a planted bug turns each reset into a normal close.
-pub(super) fn is_reset_omitted() -> bool {
-    planted_bug::is_active(PlantedBug::ResetOmitted)
-}
 
 impl Client {
     /// Returns the event that ends a shared connection: a reset if that is needed, or was postponed.
@@ -24,7 +18,7 @@ impl Client {
         needs_reset: bool,
     ) -> ConnectionEvent {
         let was_postponed = self.postponed_resets.remove(&id).is_some();
-        if (needs_reset || was_postponed) && !is_reset_omitted() {
+        if needs_reset || was_postponed {
             ConnectionEvent::Reset(id)
         } else {
             ConnectionEvent::Close(id)

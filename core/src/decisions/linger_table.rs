@@ -12,7 +12,6 @@ use std::time::Duration;
 use super::waiter::MAX_OUTAGE;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::FenceRefresh;
 
 /// A client releases even a busy lock after this time, because other libraries poll for the lock
@@ -388,8 +387,7 @@ impl<C> LingerTable<C> {
         // Retry a failure quickly, since the lock is released soon without a refresh.
         outer.refresh_at = now + if refresh.is_some() { self.linger / 2 } else { self.linger / 8 };
         if let Some(refresh) = refresh {
-            let ignores_reconnect = planted_bug::is_active(PlantedBug::FencesAcrossConnections);
-            if refresh.connection != outer.connection && !ignores_reconnect {
+            if refresh.connection != outer.connection {
                 // The server may have lost and restored its data since the last connection, so
                 // other clients may have used the lower fences.
                 outer.next = refresh.fence;
@@ -398,7 +396,7 @@ impl<C> LingerTable<C> {
             }
             outer.last = refresh.fence;
             outer.wanted = refresh.wanted;
-            if !refresh.wanted || planted_bug::is_active(PlantedBug::KeptFromOthers) {
+            if !refresh.wanted {
                 outer.until = outer.until.max(sent + self.linger).min(outer.release_by);
             }
         }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::options::whole_ms;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::Holder;
 
 /// The suffix of the marker's name. It differs from that of `--once-every`, whose callers would skip
@@ -75,8 +74,7 @@ impl Turn {
         let length = whole_ms(period);
         let due = marker.and_then(|marker| due_time(marker, length, now)).unwrap_or(now);
         let replaces = marker.map(|marker| marker.id.as_str().into());
-        let is_forgetful = planted_bug::is_active(PlantedBug::DueTimeFromStart);
-        let next_due = if is_forgetful { now } else { due.max(now) } + length;
+        let next_due = due.max(now) + length;
         (due <= now + length / 2).then_some(Self { period, next_due, replaces })
     }
 

@@ -15,7 +15,6 @@ use crate::base::error::{Error, Result};
 use crate::base::ids::ListenerId;
 use crate::base::numbered::Numbered;
 use crate::base::options::LockOptions;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::protocol::poll_times::batch_window;
@@ -338,7 +337,7 @@ impl<C> WaitTable<C> {
             return self.withdraw_if_orphaned(name, token, is_leased);
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
-        if !waiter.in_loop && !planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased) {
+        if !waiter.in_loop {
             waiter.early_grant = Some(grant);
             return None;
         }
@@ -349,12 +348,7 @@ impl<C> WaitTable<C> {
     /// Ends a wait by a grant message. `None` if the waiter has to poll first.
     fn accept_grant(&mut self, id: u64, grant: Granted, now: Moment) -> Option<WaitEffect<C>> {
         let waiter = self.waiters.get_mut(&id)?;
-        let mut valid_until = waiter.granted_until(now);
-        if planted_bug::is_active(PlantedBug::GrantInPause)
-            && matches!(waiter.obstacle(), Obstacle::Pause(_))
-        {
-            (valid_until, waiter.spans_suspicion) = (now + waiter.claim.ttl() / 2, false);
-        }
+        let valid_until = waiter.granted_until();
         if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
             // full TTL.
@@ -399,7 +393,6 @@ impl<C> WaitTable<C> {
             let Some((name, step)) = self.update(id, change) else { continue };
             self.apply_step(id, step, &mut effects);
             if self.waiters.contains_key(&id)
-                && !planted_bug::is_active(PlantedBug::UnsubscribedInStall)
                 && let Some(WaitEffect::Withdraw { claim, maybe_in_flight }) =
                     effects.pop_if(|last| matches!(last, WaitEffect::Withdraw { .. }))
             {

@@ -7,7 +7,6 @@ use super::timeouts::{obstacle_error, timed_out};
 use super::urgency::Urgency;
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, Result};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Answer, Claim, ENGINE, Granted, Obstacle};
@@ -173,10 +172,7 @@ impl<C> Waiter<C> {
     /// Until when a lease is surely valid if a message reports its grant now. The message does not
     /// say when the lock was granted. But that was after we sent the last request that found this
     /// token in the queue, so we count from there (protocol, "The client's part", 2).
-    pub(super) fn granted_until(&self, now: Moment) -> Moment {
-        if planted_bug::is_active(PlantedBug::DeadlineFromMessage) {
-            return valid_until(now, self.claim.ttl());
-        }
+    pub(super) fn granted_until(&self) -> Moment {
         match self.stage {
             WaitStage::Queued { granted_until, .. } => granted_until,
             _ => valid_until(self.first_sent, self.claim.ttl()),
@@ -343,10 +339,6 @@ impl<C> Waiter<C> {
         new_token: impl FnOnce() -> Result<Token>,
     ) -> NextStep {
         let ticket = self.ticket();
-        if planted_bug::is_active(PlantedBug::TokenReused) {
-            self.stage = WaitStage::Join { at };
-            return NextStep::Wait;
-        }
         match new_token() {
             Ok(token) => {
                 let claim = Arc::new(self.claim.with_token(token, ticket));

@@ -14,13 +14,9 @@
 //!
 //! # The embedded store
 //! [`ManualClockStore`] is a store whose clock a test sets. It responds with a [`ClaimStatus`].
-//!
-//! # Planted bugs
-//! [`with_planted_bug`] runs a closure with a [`PlantedBug`] in the client's logic.
 
 pub use crate::base::clock::{Moment, valid_until};
 use crate::base::detached::{Detached, Predecessor};
-pub use crate::base::planted_bug::{PlantedBug, with_planted_bug};
 pub use crate::base::token::Token;
 pub use crate::decisions::attempt::WaitLimit;
 pub use crate::embedded::manual_clock::ManualClockStore;

@@ -6,7 +6,6 @@ use super::Client;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::ids::LeaseId;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::client::{self, Command};
 
 /// The error of a call on a lease that was already released.
@@ -18,7 +17,6 @@ pub fn released(name: &str) -> Error {
 impl Client {
     /// Whether the lock is held at this moment.
     pub fn is_held(&mut self, lease: u32, now: Moment) -> bool {
-        let now = if planted_bug::is_active(PlantedBug::StaleClock) { self.now } else { now };
         self.check(lease, now).is_ok()
     }
 

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::clock::Moment;
-use crate::base::planted_bug::{PlantedBug, is_active};
 
 /// A window grows while requests queue at the server for less than this.
 pub(super) const LOW_DELAY: Duration = Duration::from_millis(25);
@@ -169,7 +168,7 @@ impl Window {
         let size = scale(cost.max(RATE_SAMPLE), time, self.target()).min(safe).min(wanted);
         let is_prompt = self.latency < self.target() && !self.has_shrunk(now);
         let is_distant = self.round_trip >= MIN_LEAP_ROUND_TRIP;
-        if size > self.size(now) && is_prompt && is_distant && !is_active(PlantedBug::NoLeap) {
+        if size > self.size(now) && is_prompt && is_distant {
             self.resize(size, now);
         }
     }

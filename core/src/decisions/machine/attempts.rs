@@ -8,7 +8,6 @@ use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::{CallId, LingerId, ListenerId};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
@@ -376,9 +375,7 @@ impl Machine {
             self.withdraw_followers(caller, &mut set);
         }
         self.stop_holding_back(caller);
-        if planted_bug::is_active(PlantedBug::CancelElsewhere) && request_id.is_some() {
-            self.withdraw(claim, false, self.now);
-        } else if let Some(request_id) = request_id {
+        if let Some(request_id) = request_id {
             self.unconfirmed.add(&claim.name, Undo::Cancel(request_id));
             self.note_followers_cancelled(&sent, request_id);
             let reply_to =

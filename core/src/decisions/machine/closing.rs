@@ -10,7 +10,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
 use crate::base::ids::CallId;
 use crate::base::log_record::LogRecord;
-use crate::base::planted_bug::{self, PlantedBug};
 
 /// How long closing waits for the server after the grace period, or after its last release.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,9 +114,6 @@ impl Machine {
 
     /// Whether a lease is held, or the server has yet to confirm a release.
     fn has_unreleased_locks(&self) -> bool {
-        if planted_bug::is_active(PlantedBug::GraceEndsEarly) {
-            return !self.leases.held().is_empty();
-        }
         // Both search from the newest entry, as the older ones are usually released first.
         self.leases.any_unreleased()
             || self.background_jobs.unreleased().next_back().is_some()

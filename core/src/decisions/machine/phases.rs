@@ -17,7 +17,6 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::{ExpirySupport, OFFER, StoredToken};
 use crate::base::ids::LeaseId;
 use crate::base::options::{LockOptions, whole_ms};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::poll_times::PollPace;
@@ -126,9 +125,7 @@ impl Machine {
 
     /// Whether a wait for this lock ends with an offer. A session's lease can't be prolonged later.
     fn ends_with_offer(&self, options: &LockOptions) -> bool {
-        options.waits_for_offer()
-            && self.expiries != ExpirySupport::Session
-            && !planted_bug::is_active(PlantedBug::OfferNotClaimed)
+        options.waits_for_offer() && self.expiries != ExpirySupport::Session
     }
 
     /// Begins the attempt for the next lock.
@@ -199,9 +196,6 @@ impl Machine {
         if let Some(expiry) = options.expiry.filter(|_| is_stored && phase == Phase::Try) {
             let value = match &options.token {
                 Some(chosen) => chosen.clone(),
-                None if planted_bug::is_active(PlantedBug::AttemptTokenStored) => {
-                    claim.token.as_bytes().into()
-                }
                 None => self.random_value(caller)?,
             };
             claim.fixed = Some(Arc::new(Fixed::new(value, expiry)));

@@ -18,7 +18,6 @@ use super::background_jobs::BackgroundJob;
 use super::{Machine, Servers};
 use crate::base::clock::Moment;
 use crate::base::ids::{JobId, LeaseId};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::unhashed::Unhashed;
 
 /// How long an attempt waits at most for a release's response, which a blocked event loop may never
@@ -103,10 +102,6 @@ struct HeldBack {
 
 impl Unconfirmed {
     pub(super) fn add(&mut self, lock: &Arc<str>, undo: Undo) {
-        if planted_bug::is_active(PlantedBug::CancelOvertaken) && !matches!(undo, Undo::Release(_))
-        {
-            return;
-        }
         if self.all.insert(undo) {
             *self.last_number += 1;
             let queue = self.by_lock.entry(lock.clone()).or_default().queue_of(undo);
@@ -116,7 +111,7 @@ impl Unconfirmed {
 
     /// Returns the requests that a new attempt at this lock could overtake.
     pub(super) fn of(&self, lock: &str) -> Undos {
-        if self.by_lock.is_empty() || planted_bug::is_active(PlantedBug::ReleaseOvertaken) {
+        if self.by_lock.is_empty() {
             return Undos::default();
         }
         self.by_lock.get(lock).map(|of| of.up_to(*self.last_number)).unwrap_or_default()

@@ -13,7 +13,6 @@ use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::ids::{Id, JobId, ListenerId, WaitLoopId};
 use crate::base::log_record::LogRecord;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::timeouts::ENDLESS;
@@ -141,16 +140,6 @@ impl Machine {
                 WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight } => {
                     let Some(attempt) = self.attempts.remove(&waiter.caller) else { continue };
                     let (ticket, claim) = (waiter.ticket(), waiter.claim);
-                    if planted_bug::is_active(PlantedBug::WithdrawnAttemptLeased)
-                        && let Some(request_id) = attempt.request_id
-                    {
-                        let reply_to = ReplyTo::Cancel {
-                            claim: claim.clone(),
-                            request_id,
-                            may_be_queued: true,
-                        };
-                        self.actions.push_back(super::Action::Cancel { request_id, reply_to });
-                    }
                     let lease = self.create_lease(
                         &attempt.lock,
                         claim,
@@ -185,7 +174,6 @@ impl Machine {
                     waits.loops.insert(waits.last_id, wait_loop);
                     waits.wake(waits.last_id);
                 }
-                WaitEffect::WakeLoop(_) if planted_bug::is_active(PlantedBug::NotWoken) => {}
                 WaitEffect::WakeLoop(name) => {
                     if let Some(id) = self.waits.names.get(&name) {
                         self.waits.wake(id);

@@ -32,7 +32,6 @@ use super::slots::SLOT_CHANNEL;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::log::log;
-use crate::base::planted_bug::{self, PlantedBug};
 
 const WATERMARK_REFUSED: &str = "the server refuses the key that ends in watermark:fl:w, so each \
     lock's name stays on it for the fence_retention (7 days by default); allow the user that key";
@@ -120,7 +119,6 @@ impl UnusableReason {
     /// has subscribed, or for [`RETIRED`](Self::RETIRED) at most.
     pub(crate) fn keeps_subscription(self) -> bool {
         matches!(self, Self::Silent | Self::LoginExpired)
-            && !planted_bug::is_active(PlantedBug::UnsubscribedInStall)
     }
 
     /// How long a retired socket stays open at most: the longest heartbeat window.

@@ -16,7 +16,6 @@ use crate::base::error::LossReason;
 use crate::base::expiry::Expiry;
 use crate::base::ids::ListenerId;
 use crate::base::options::{MIN_TTL, hash_tag, whole_ms};
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::window;
 use crate::protocol::{
@@ -189,9 +188,7 @@ impl CommandBuilder {
     /// Begins the command of a script that may grant the lock, and so needs the watermark. End the
     /// command by [`with_retention`](Self::with_retention).
     fn granting_call(&self, script: &'static Script, name: &str, suffixes: &str) -> Call {
-        let is_omitted = planted_bug::is_active(PlantedBug::WatermarkOmitted);
-        let watermark = if is_omitted { WatermarkScope::None } else { self.watermark };
-        self.call_with_keys(script, name, suffixes, watermark)
+        self.call_with_keys(script, name, suffixes, self.watermark)
     }
 
     fn call_with_keys(
@@ -215,11 +212,7 @@ impl CommandBuilder {
     /// Adds the user's retention, if there is one, after `preceding` arguments. Those that the call
     /// has left out become empty.
     fn with_retention(&self, mut call: Call, preceding: usize) -> Call {
-        let is_brief = planted_bug::is_active(PlantedBug::WatermarkOmitted)
-            && self.watermark != WatermarkScope::None;
-        let Some(retention_ms) = self.retention_ms.or(is_brief.then_some(120_000)) else {
-            return call;
-        };
+        let Some(retention_ms) = self.retention_ms else { return call };
         call.pad_arguments(preceding).number(retention_ms);
         call
     }

@@ -212,14 +212,9 @@ fn eval_replaces_the_hash_with_the_source() {
     assert!(marked.source.contains(script) && marked.sha1 != plain.sha1);
 }
 
-#[cfg(feature = "model")]
 #[test]
-fn the_planted_bug_counts_a_lease_from_the_reply() {
-    use crate::base::planted_bug::{PlantedBug, with_planted_bug};
-
+fn a_renewed_lease_counts_from_the_request() {
     let (claim, exchange) = (claim("a"), exchange());
-    let extended = || read_extend(&claim, exchange, &Reply::Int(1)).unwrap();
-    assert_eq!(extended(), Some(crate::base::clock::valid_until(exchange.sent, claim.ttl())));
-    let with_bug = with_planted_bug(Some(PlantedBug::DeadlineFromReply), extended);
-    assert_eq!(with_bug, Some(crate::base::clock::valid_until(exchange.now, claim.ttl())));
+    let extended = read_extend(&claim, exchange, &Reply::Int(1)).unwrap();
+    assert_eq!(extended, Some(crate::base::clock::valid_until(exchange.sent, claim.ttl())));
 }

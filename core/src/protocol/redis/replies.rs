@@ -9,7 +9,6 @@ use super::resp::{Reply, ServerError};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
 use crate::base::expiry::Expiry;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::{at_expiry, heartbeat};
 use crate::protocol::{
@@ -121,12 +120,7 @@ impl Exchange {
 
     /// Returns the end of a lease with this TTL that the reply grants.
     fn valid_until(&self, ttl: Duration) -> Moment {
-        let counts_from = if planted_bug::is_active(PlantedBug::DeadlineFromReply) {
-            self.now
-        } else {
-            self.sent
-        };
-        valid_until(counts_from, ttl)
+        valid_until(self.sent, ttl)
     }
 
     fn queued(&self, claim: &Claim, ticket: Option<u64>, timing: PollTiming) -> Answer {

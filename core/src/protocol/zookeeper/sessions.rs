@@ -17,7 +17,6 @@ use crate::base::error::{Error, LossReason, Result};
 use crate::base::log::log;
 use crate::base::options::{ClientOptions, DEFAULT_TTL, whole_ms};
 use crate::base::panics::caught;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::token::Token;
 use crate::protocol::tasks::{self, InFlight, join_all, signal, timeout_at};
@@ -205,18 +204,12 @@ impl EnsembleClient {
     pub(super) async fn attempt(&self, claim: &Arc<Claim>, may_queue: bool) -> Result<Answer> {
         let (answer, contender) = loop {
             let contender = self.contender(claim).await?;
-            if planted_bug::is_active(PlantedBug::AttemptAfterWithdrawal) {
-                // The race needs a withdrawal to overtake the attempt, as tasks on several threads can.
-                drop(contender.session.connected().await);
-            }
             let node = contender.node().await;
             // A withdrawal that locked the node first may have removed this contender. A node
             // created for it would be orphaned, and keep the lock taken for as long as the session
             // lives.
             let known = self.find_contender(&claim.token);
-            if known.is_some_and(|known| Arc::ptr_eq(&known, &contender))
-                || planted_bug::is_active(PlantedBug::AttemptAfterWithdrawal)
-            {
+            if known.is_some_and(|known| Arc::ptr_eq(&known, &contender)) {
                 break (contender.attempt(node, may_queue).await, contender.clone());
             }
         };

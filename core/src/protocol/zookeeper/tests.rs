@@ -457,24 +457,17 @@ fn cancelled_attempt_deletes_the_node_that_was_on_its_way() {
     assert_eq!(simulation.queue, [""; 0]);
 }
 
-#[cfg(feature = "model")]
 #[test]
-fn attempt_behind_its_withdrawal_leaves_a_node_only_with_the_planted_bug() {
-    use crate::base::planted_bug::{PlantedBug, with_planted_bug};
-
-    let nodes_left = || {
-        let mut simulation = Simulation::connected();
-        let claim = simulation.attempt();
-        simulation.serve();
-        simulation.submit(Request::Withdraw { claim: claim.clone() });
-        simulation.submit(Request::Attempt { claim: claim.clone(), queue: true });
-        simulation.serve();
-        simulation.submit(Request::Withdraw { claim });
-        simulation.serve();
-        simulation.queue.len()
-    };
-    assert_eq!(nodes_left(), 0);
-    assert_eq!(with_planted_bug(Some(PlantedBug::AttemptAfterWithdrawal), nodes_left), 1);
+fn attempt_behind_its_withdrawal_leaves_no_node() {
+    let mut simulation = Simulation::connected();
+    let claim = simulation.attempt();
+    simulation.serve();
+    simulation.submit(Request::Withdraw { claim: claim.clone() });
+    simulation.submit(Request::Attempt { claim: claim.clone(), queue: true });
+    simulation.serve();
+    simulation.submit(Request::Withdraw { claim });
+    simulation.serve();
+    assert_eq!(simulation.queue.len(), 0);
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use super::{
     Arc, Claim, Error, ErrorKind, Event, Granted, HoldTimes, Job, Lease, LeaseEvent, LeasePhase,
-    LeaseState, LeaseTimes, Leases, Lock, LossReason, MAX_EARLY_ENDS, Machine, Moment, PlantedBug,
+    LeaseState, LeaseTimes, Leases, Lock, LossReason, MAX_EARLY_ENDS, Machine, Moment,
     ReleaseOutcome, Released, RenewCall, RenewalOutcome, ReplyTo, Request, Response, Result,
-    Servers, Token, VecDeque, check_replicas, planted_bug, renewal_timeout,
+    Servers, Token, VecDeque, check_replicas, renewal_timeout,
 };
 use crate::base::ids::{CallId, Id, LeaseId};
 use crate::base::log_record::LogRecord;
@@ -17,13 +17,10 @@ impl Machine {
         &mut self,
         lock: &Arc<Lock>,
         mut claim: Arc<Claim>,
-        mut grant: Granted,
+        grant: Granted,
         until: Moment,
         maybe_in_flight: bool,
     ) -> LeaseId {
-        if planted_bug::is_active(PlantedBug::FenceFromElsewhere) {
-            grant.fence %= 1000;
-        }
         if self.recovery_pause.is_some() {
             Arc::make_mut(&mut claim).grant = Some(Arc::new(Restorable::new(grant)));
         }
@@ -97,8 +94,7 @@ impl Machine {
         }
         let due = self.leases.schedule.take_due(now);
         self.leases.due = due.next;
-        let is_asleep = planted_bug::is_active(PlantedBug::KeeperAsleep);
-        for lease in due.lapsed.into_iter().filter(|_| !is_asleep) {
+        for lease in due.lapsed {
             self.end_overdue_lease(lease, LossReason::Expired);
         }
         let long_held = due.long_held.iter().filter_map(|lease| self.leases.all.get(lease));

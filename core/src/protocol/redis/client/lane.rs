@@ -10,7 +10,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ListenerId, ServerId};
 use crate::base::log::log;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::lane::{
     Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource, Ticket,
 };
@@ -109,7 +108,6 @@ impl RedisLane {
             .and_then(|reply| is_same_server(&reply).ok_or_else(|| unparsable_reply("a login")))
         {
             Ok(true) => {}
-            Ok(false) if planted_bug::is_active(PlantedBug::LaneOnOtherServer) => {}
             Ok(false) => {
                 self.report(LaneReport::OtherServer);
                 self.connection.end(moved().why);
@@ -120,8 +118,7 @@ impl RedisLane {
 
     fn message(&mut self, payload: &[u8]) -> Option<LaneEvent> {
         let message = self.commands.read_message(payload)?;
-        let admits = message.others_may_enter && !planted_bug::is_active(PlantedBug::NotAdmitted);
-        if let (true, Signal::Granted { name, .. }) = (admits, &message.signal) {
+        if let (true, Signal::Granted { name, .. }) = (message.others_may_enter, &message.signal) {
             self.report(LaneReport::Shared(name.as_str().into()));
         }
         Some(LaneEvent::Signal(message.signal))

@@ -13,7 +13,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Redirect, Result};
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::log::log;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
 use crate::protocol::redis::errors::{self, no_server, taken_over};
 use crate::protocol::redis::server_info::Kind;
@@ -173,7 +172,6 @@ impl RedisProtocol {
                 // A refresh needs new connections, which may fail while the open one works. So a
                 // renewal tries that one first, and a node that has lost the slot redirects it.
                 let is_new_renewal = pending.route.server.is_none()
-                    && !planted_bug::is_active(PlantedBug::SilentNodeBlocksAll)
                     && matches!(
                         &pending.operation,
                         Operation::Request(request) if !request.renewed().is_empty()

@@ -28,7 +28,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::numbered::Numbered;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::unhashed::Unhashed;
 use crate::base::url::Host;
 use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
@@ -667,8 +666,7 @@ impl Servers {
                 // These events would continue the opening on a connection that is about to be
                 // closed.
                 Event::Answer(..) | Event::Subscribed | Event::NotSubscribed(_)
-                    if unusable.is_some()
-                        && !planted_bug::is_active(PlantedBug::OpenedDespiteLoading) => {}
+                    if unusable.is_some() => {}
                 Event::Answer(sent, reply) => self.handle_check_reply(number, sent, reply, now),
                 // A retired connection is only read for replies. Its replacement gets the messages.
                 Event::Message(_) if retires && link.is_none() => {}

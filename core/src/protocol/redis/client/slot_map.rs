@@ -11,7 +11,6 @@ use crate::base::error::{Error, Redirect, Result};
 use crate::base::ids::{Id, ServerId};
 use crate::base::log::log;
 use crate::base::numbered::Numbered;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
 use crate::protocol::redis::errors;
 use crate::protocol::redis::slots::{SLOTS, SlotRanges, find_tag, slot_of};
@@ -140,10 +139,8 @@ impl Cluster {
     /// Whether the map can route a request for this lock, or for no lock, without a refresh.
     pub(super) fn is_known(&self, lock: Option<&str>) -> bool {
         let is_its_slot = |lock| self.suspect_slots.contains(&self.slot(lock));
-        let is_its_server = |server: &ServerId| {
-            lock.is_some_and(|lock| self.node_for_lock(lock) == *server)
-                || planted_bug::is_active(PlantedBug::SilentNodeBlocksAll)
-        };
+        let is_its_server =
+            |server: &ServerId| lock.is_some_and(|lock| self.node_for_lock(lock) == *server);
         self.refreshed_at.is_some()
             && (self.suspect_slots.is_empty() || !lock.is_some_and(is_its_slot))
             && !self.suspect_servers.iter().any(is_its_server)

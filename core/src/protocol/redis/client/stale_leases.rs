@@ -10,7 +10,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::log::log;
 use crate::base::numbered::Names;
-use crate::base::planted_bug::{self, PlantedBug};
 use crate::protocol::redis::connection::Times;
 use crate::protocol::redis::inspection::read_inspect;
 use crate::protocol::redis::resp::Reply;
@@ -97,9 +96,7 @@ impl RecentReleases {
 impl RedisProtocol {
     /// Starts to check a new primary for leases that were recently released.
     pub(super) fn check_stale_leases(&mut self, now: Moment) {
-        if !planted_bug::is_active(PlantedBug::ReleaseNotRepeated) {
-            self.recent_releases.queue_inspections(now);
-        }
+        self.recent_releases.queue_inspections(now);
     }
 
     /// Inspects the next queued lock. Returns false if there is none, or too many are in flight.

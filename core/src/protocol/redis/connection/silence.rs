@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::base::clock::Moment;
-use crate::base::planted_bug::{self, PlantedBug};
 
 /// A server that is silent for a shorter time is busy, and not gone. New connections would give it
 /// more to do, and cut off renewals that are on their way.
@@ -147,9 +146,6 @@ impl Silence {
             self.suspect_since = Some(now);
         }
         self.time_last_reply(now);
-        if planted_bug::is_active(PlantedBug::BusyServerSilent) {
-            self.last_reply = LastReply::None;
-        }
     }
 
     /// Whether no reply has come for the whole limit, if the oldest request was `sent` then.

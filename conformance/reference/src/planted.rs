@@ -1,6 +1,14 @@
 //! Bugs that the model checker and the simulator plant in the client's logic, one at a time, to
-//! show that they would find them. They exist with the feature `model` only: otherwise
-//! [`is_active`] is always false, and the compiler removes them.
+//! show that they would find them.
+//!
+//! The core has none of their code. `scripts/test/planted_bugs.py` applies the mutations of
+//! `conformance/planted_bugs.toml` to a copy of the tree, in which this file is a module of the
+//! core. Each mutation takes effect only while its bug is planted, so one build serves all bugs.
+
+use std::cell::Cell;
+
+/// Whether this is the copy of the tree that has the bugs' code.
+pub const HAS_MUTATIONS: bool = false;
 
 /// A bug that can be planted in the client's logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -109,25 +117,20 @@ pub enum PlantedBug {
     WithdrawnAttemptLeased,
 }
 
-#[cfg(feature = "model")]
 std::thread_local! {
-    static PLANTED: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
+    static PLANTED: Cell<Option<PlantedBug>> = const { Cell::new(None) };
 }
 
 /// Whether this bug is planted on this thread.
-#[cfg(feature = "model")]
-pub(crate) fn is_active(bug: PlantedBug) -> bool {
+pub fn is_planted(bug: PlantedBug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this bug is planted on this thread.
-#[cfg(not(feature = "model"))]
-pub(crate) const fn is_active(_: PlantedBug) -> bool {
-    false
-}
-
 /// Calls `run` with this bug planted on this thread, or with none.
-#[cfg(feature = "model")]
+///
+/// # Panics
+///
+/// If a bug is given and this build lacks the mutations, as the bug would have no effect.
 pub fn with_planted_bug<T>(bug: Option<PlantedBug>, run: impl FnOnce() -> T) -> T {
     struct Restore(Option<PlantedBug>);
     impl Drop for Restore {
@@ -135,24 +138,7 @@ pub fn with_planted_bug<T>(bug: Option<PlantedBug>, run: impl FnOnce() -> T) -> 
             PLANTED.set(self.0);
         }
     }
+    assert!(bug.is_none() || HAS_MUTATIONS, "to plant a bug, use scripts/test/planted_bugs.py");
     let _restore = Restore(PLANTED.replace(bug));
     run()
-}
-
-#[cfg(all(test, feature = "model"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_planted_bug_is_active_only_inside_its_closure() {
-        assert!(!is_active(PlantedBug::TokenReused));
-        with_planted_bug(Some(PlantedBug::TokenReused), || {
-            assert!(
-                is_active(PlantedBug::TokenReused) && !is_active(PlantedBug::DeadlineFromReply)
-            );
-            with_planted_bug(None, || assert!(!is_active(PlantedBug::TokenReused)));
-            assert!(is_active(PlantedBug::TokenReused));
-        });
-        assert!(!is_active(PlantedBug::TokenReused));
-    }
 }
