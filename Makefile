@@ -83,8 +83,11 @@ generated:
 model:
 	@$(WITH_RUST) cargo run --locked --profile sim -p fencelock-model
 
+# Only a mutated copy of the tree has the bugs.
+SIM_WITH_BUGS = "$$(bash -c 'source scripts/common.sh && find_python')" scripts/test/planted_bugs.py sim
+SIM = $(if $(BUG),$(SIM_WITH_BUGS),cargo run --locked --profile sim -p fencelock-sim --)
 sim:
-	@$(WITH_RUST) cargo run --locked --profile sim -p fencelock-sim -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \
+	@$(WITH_RUST) $(SIM) $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \
 		$(if $(BACKEND),--backend $(BACKEND)) $(if $(LOAD),--load $(LOAD)) $(if $(BUG),--bug $(BUG))
 
 torture: setup

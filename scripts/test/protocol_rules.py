@@ -10,39 +10,16 @@ protocol_rules.py --texts: only checks that the source text of each mutation exi
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from mutations import ROOT, StaleMutationError, copy_tree, mutate, read_source
+
 COPY = ROOT / "target" / "rules" / "tree"
 BUILT = ROOT / "target" / "rules" / "build"
 # A test that hangs for this long counts as failed.
 LIMIT_S = 120
-
-
-def copy_tree() -> None:
-    """Copies the work tree's files, except those that git ignores.
-
-    Unchanged files keep their modification times, so that little is rebuilt.
-    """
-    listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    names = subprocess.check_output(listed, cwd=ROOT, text=True).split("\0")
-    for name in filter(None, names):
-        source, target = ROOT / name, COPY / name
-        if not source.is_file():
-            continue
-        if not target.exists() or target.read_bytes() != source.read_bytes():
-            target.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(source, target)
-    for old in COPY.rglob("*"):
-        if old.is_file() and str(old.relative_to(COPY)) not in names and ".venv" not in old.parts:
-            old.unlink()
-    venv = COPY / ".venv"
-    if not venv.exists():
-        venv.symlink_to(ROOT / ".venv")
 
 
 def cargo(arguments: list[str], *, build_only: bool) -> tuple[bool | None, str]:
@@ -84,8 +61,11 @@ def build_arguments(arguments: list[str]) -> list[str]:
 
 def check_mutation_text(rule: dict[str, str]) -> str | None:
     """Returns an error unless the text that the mutation replaces occurs exactly once."""
-    count = (ROOT / rule["file"]).read_text().count(rule["find"])
-    return None if count == 1 else f"{rule['file']} has its text {count} times, not once"
+    try:
+        mutate(read_source(rule), rule)
+    except StaleMutationError as error:
+        return str(error)
+    return None
 
 
 def check(rule: dict[str, str]) -> str | None:
@@ -97,7 +77,7 @@ def check(rule: dict[str, str]) -> str | None:
     text = path.read_text()
     arguments = rule["test"].split()
     try:
-        path.write_text(text.replace(rule["find"], rule["put"]))
+        path.write_text(mutate(text, rule))
         built, output = cargo(build_arguments(arguments), build_only=True)
         if not built:
             return f"it does not build without the rule:\n{output}"
@@ -120,7 +100,10 @@ def main() -> None:
             if check_mutation_text(rule)
         ]
         sys.exit("\n".join(stale) or 0)
-    copy_tree()
+    copy_tree(COPY, {})
+    venv = COPY / ".venv"
+    if not venv.exists():
+        venv.symlink_to(ROOT / ".venv")
     words = " ".join(sys.argv[1:])
     failures = 0
     selected = [rule for rule in rules if words in rule["rule"]]

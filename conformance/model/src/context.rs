@@ -185,6 +185,16 @@ pub(crate) enum Bug {
     Scripts(fn(&str, &str) -> String),
 }
 
+impl Bug {
+    /// Returns the bug if it is one in the client's logic.
+    pub(crate) const fn in_logic(self) -> Option<PlantedBug> {
+        match self {
+            Self::Logic(bug) => Some(bug),
+            Self::Scripts(_) => None,
+        }
+    }
+}
+
 /// The state of a run that is not part of the world, and so not part of a state's fingerprint.
 #[derive(Debug)]
 pub(crate) struct RunContext {

@@ -43,6 +43,11 @@ impl Control {
         clients == Clients::Native || self.portable.is_some()
     }
 
+    /// Returns the bug if it is one in the client's logic, which only a mutated build can have.
+    pub fn planted_bug(&self) -> Option<PlantedBug> {
+        self.bug.in_logic()
+    }
+
     /// Restricts the search to these faults.
     pub(crate) const fn needing(self, faults: &'static [Fault]) -> Self {
         Self { needs: Some(faults), ..self }

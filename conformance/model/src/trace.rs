@@ -37,11 +37,7 @@ pub struct Story {
 
 /// Calls `run` with the bug planted, if it is one in the client's logic.
 pub(crate) fn with_bug<T>(bug: Option<Bug>, run: impl FnOnce() -> T) -> T {
-    let bug = match bug {
-        Some(Bug::Logic(bug)) => Some(bug),
-        _ => None,
-    };
-    with_planted_bug(bug, run)
+    with_planted_bug(bug.and_then(Bug::in_logic), run)
 }
 
 /// Replays a path and renders its trace. It ends with `end`, unless a step breaks a rule first.

@@ -5,6 +5,7 @@ use std::io::Write;
 use fencelock_model::{
     Clients, Control, Report, Walks, controls, replay, report_broken_rule, searches, tally, walks,
 };
+use fencelock_reference::planted::HAS_MUTATIONS;
 use fencelock_testserver::report::seed_or;
 use libtest_mimic::{Arguments, Failed, Trial};
 
@@ -69,7 +70,13 @@ fn control(control: Control, clients: Clients) -> Result<(), Failed> {
         "{} was caught by {:?} at depth {}, after {} states",
         control.name, violation.rule, report.depth, report.states
     ));
-    if control.caught_by.contains(&violation.rule) { Ok(()) } else { Err(story.to_string().into()) }
+    if !control.caught_by.contains(&violation.rule) {
+        return Err(story.to_string().into());
+    }
+    if let Some(bug) = control.planted_bug() {
+        bug.report_found();
+    }
+    Ok(())
 }
 
 /// Paths that once broke a rule: the bug, the name of the setting, and the steps.
@@ -160,9 +167,15 @@ fn main() {
         let name = format!("{of}::every_path_and_random_walks");
         trials.push(Trial::test(name, move || search_and_walk(clients)));
         for one in controls().into_iter().filter(|one| one.can_be_in(clients)) {
+            let kind = match one.planted_bug() {
+                None => "control",
+                Some(_) if HAS_MUTATIONS => "planted",
+                // scripts/test/planted_bugs.py runs this control.
+                Some(_) => continue,
+            };
             let name = one.name.replace([' ', ','], "_");
             let run = move || control(one, clients);
-            trials.push(Trial::test(format!("{of}::control::{name}"), run));
+            trials.push(Trial::test(format!("{of}::{kind}::{name}"), run));
         }
         let paths = match clients {
             Clients::Native => &REGRESSIONS[..],

@@ -1,6 +1,6 @@
 //! Reference implementations for testing fencelock's backends: a small fake Redis that runs the
 //! shipped scripts ([`keyspace`], [`lua`]), and the lock's state machine in plain Rust
-//! ([`oracle`]).
+//! ([`oracle`]). It also names the bugs that tests plant in the client ([`planted`]).
 #![expect(
     clippy::panic,
     reason = "what is compared with it can't be judged by a fake that guesses: it stops instead"

@@ -6,6 +6,7 @@
 //! core. Each mutation takes effect only while its bug is planted, so one build serves all bugs.
 
 use std::cell::Cell;
+use std::io::Write;
 
 /// Whether this is the copy of the tree that has the bugs' code.
 pub const HAS_MUTATIONS: bool = false;
@@ -115,6 +116,14 @@ pub enum PlantedBug {
     /// A grant message that overtakes an attempt's response gives a lease. Nobody waits for the
     /// attempt then, so it is withdrawn, which frees the lock under its holder.
     WithdrawnAttemptLeased,
+}
+
+impl PlantedBug {
+    /// Tells `scripts/test/planted_bugs.py` that a test has found this bug.
+    pub fn report_found(self) {
+        // Unlike `println!`, this bypasses the test harness, which hides a passing test's output.
+        let _ = writeln!(std::io::stdout(), "found the planted bug {self:?}");
+    }
 }
 
 std::thread_local! {

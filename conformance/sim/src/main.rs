@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use fencelock_reference::planted::{PlantedBug, with_planted_bug};
+use fencelock_reference::planted::{HAS_MUTATIONS, PlantedBug, with_planted_bug};
 use fencelock_sim::{
     BACKENDS, Backend, Failure, Feature, Load, Plan, Search, Tally, check_early_ends,
     run_with_timeline, shrink,
@@ -25,7 +25,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --sets        runs only the seeds in which most acquires have several locks
 --load NAME   tests flow control: PileUp has a crowd on slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
---bug NAME    plants a bug in the client";
+--bug NAME    plants a bug in the client, if run by `scripts/test/planted_bugs.py sim`";
 
 /// The choices for `--bug`.
 const BUGS: [PlantedBug; 21] = [
@@ -96,6 +96,10 @@ fn parse() -> Result<Options, String> {
     }
     if options.timeline && options.seed.is_none() {
         return Err("--timeline needs --seed".to_owned());
+    }
+    if let (Some(bug), false) = (options.bug, HAS_MUTATIONS) {
+        let script = "scripts/test/planted_bugs.py";
+        return Err(format!("this build has no bugs to plant: use `{script} sim --bug {bug:?}`"));
     }
     Ok(options)
 }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use fencelock_reference::planted::{PlantedBug, with_planted_bug};
+use fencelock_reference::planted::{HAS_MUTATIONS, PlantedBug, with_planted_bug};
 use fencelock_sim::{Defect, Fault, Feature, Plan, Rule, run};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 
 /// How many plans may be needed to find a bug.
 const MAX_RUNS: usize = 400;
+/// How many plans run without their bug, if the build can't plant it.
+const RUNS_WITHOUT_BUG: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bug {
@@ -19,8 +21,14 @@ pub(crate) enum Bug {
 
 /// Asserts that a bug breaks a rule in a plan that breaks none without it. To be quick, the plans
 /// should begin at a seed that is known to find the bug.
+///
+/// Only `scripts/test/planted_bugs.py` can plant a bug in the client. Any other build checks the
+/// first plans without the bug, and so fails if the shipped client has it.
 pub(crate) fn assert_finds(bug: Bug, rule: Rule, plans: impl Iterator<Item = Plan>) {
     let (planted, defect) = match bug {
+        Bug::Client(_) if !HAS_MUTATIONS => {
+            return assert_no_rule_is_broken(plans.take(RUNS_WITHOUT_BUG));
+        }
         Bug::Client(planted) => (Some(planted), None),
         Bug::Script(name, from, to) => (None, Some(Defect::Script { name, from, to })),
     };
@@ -28,6 +36,9 @@ pub(crate) fn assert_finds(bug: Bug, rule: Rule, plans: impl Iterator<Item = Pla
         let outcome = with_planted_bug(planted, || run(&Plan { defect, ..plan.clone() }));
         if let Some(violation) = outcome.violation.filter(|found| found.rule == rule) {
             println!("seed {} finds {bug:?}: {violation}", plan.seed);
+            if let Some(planted) = planted {
+                planted.report_found();
+            }
             return assert_no_rule_is_broken(std::iter::once(plan));
         }
     }
@@ -63,7 +74,7 @@ fn finds_a_try_that_meets_its_own_cancelled_wait() {
         &[("slow-network", 6)],
     );
     let bug = Bug::Client(PlantedBug::CancelOvertaken);
-    assert_finds(bug, Rule::ErrorHasCause, plans.skip(2));
+    assert_finds(bug, Rule::ErrorHasCause, plans.skip(4));
 }
 
 #[test]

@@ -269,7 +269,7 @@ _OTHERS = [
     pytest(
         "scripts",
         "scripts",
-        "build/reference lint release test/runner",
+        "build/reference lint release test/runner test/test_planted_bugs.py",
         f"setup-python {PACKAGES} build-searches build-loom",
     ),
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),

@@ -155,6 +155,14 @@ LONG = [
     *_LANGUAGES,
     _long(ci.LOOM),
     _long(ci.MODEL),
+    # This compiles the core, the model and the simulator a second time, which is too slow for CI.
+    Step(
+        "planted-bugs",
+        '"$(find_python)" scripts/test/planted_bugs.py test',
+        Pool.CARGO,
+        ["setup-rust"],
+        CARGO,
+    ),
     Step("upgrade", "scripts/test/upgrade.sh", Pool.ALONE, _EVERYTHING.split(), CARGO),
     *_TORTURE,
     *(script(name, command, "setup-rust", Pool.ALONE) for name, command in _CHECKS.items()),
