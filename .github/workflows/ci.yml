@@ -22,7 +22,8 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v7
-        with: { persist-credentials: false }
+        # The C programs of earlier releases come from the history.
+        with: { persist-credentials: false, fetch-depth: 0 }
       - uses: ./.github/actions/tools
       - run: .ci/run
       # This suite needs RubyGems' registry, which .ci/run does without.

@@ -74,7 +74,12 @@ renew() {
     for name in "" jvm ruby; do scripts/lint/api.sh "$name"; done
     save() { mkdir -p "$(dirname "$released/$2")" && git show "$commit:$1" >"$released/$2"; }
     for name in $(git diff --name-only --diff-filter=d "$previous:$lua" "$commit:$lua"); do save "$lua/$name" "lua/$1/$name"; done
-    git diff --quiet "$previous" "$commit" -- "${c[@]}" || for name in "${c[@]}"; do save "$name" "c/$1/${name#bindings/c/tests/}"; done
+    if ! git diff --quiet "$previous" "$commit" -- "${c[@]}"; then
+        # The new release's commit keeps the previous release's folder.
+        echo "$commit" >>"$released/c/history"
+        rm -r "$released"/c/*/
+        for name in "${c[@]}"; do save "$name" "c/$1/${name#bindings/c/tests/}"; done
+    fi
     for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
     ruby scripts/lint/api/ruby.rb --renew
     declare_node "$released/node"

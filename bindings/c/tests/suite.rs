@@ -134,7 +134,7 @@ fn header_constants_match_the_list_of_errors() {
 
 mod ci {
     use std::path::Path;
-    use std::process::Command;
+    use std::process::{Command, Stdio};
     use std::sync::{Mutex, PoisonError};
 
     use super::{HANG_LIMIT, HERE, compile, run, with_file};
@@ -181,13 +181,15 @@ mod ci {
     /// Compiles the programs of former releases with their own headers, and with the current ones.
     #[test]
     fn programs_of_former_releases_still_work() {
-        let releases = Path::new(HERE).join("../../conformance/released/c").read_dir().unwrap();
-        let releases: Vec<_> = releases.map(|release| release.unwrap().file_name()).collect();
-        assert!(releases.len() >= 2, "{releases:?}");
-        for release in &releases {
-            let release = release.to_str().unwrap();
-            let folder = format!("conformance/released/c/{release}");
-            let then = format!("-I{HERE}/../../{folder}/include");
+        let mut script = Command::new(Path::new(HERE).join("../../scripts/build/released-c.sh"));
+        // The runner must see the script's `NOT RUN`, which a passing test's own output would hide.
+        let output = script.stderr(Stdio::inherit()).output().unwrap();
+        assert!(output.status.success(), "released-c.sh: {}", output.status);
+        let folders = String::from_utf8(output.stdout).unwrap();
+        assert!(!folders.is_empty(), "released-c.sh has found no release");
+        for folder in folders.lines() {
+            let release = Path::new(folder).file_name().unwrap().to_str().unwrap();
+            let then = format!("-I{folder}/include");
             for (compiler, source, standard) in
                 [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
             {

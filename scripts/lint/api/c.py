@@ -7,11 +7,11 @@ is no handle. That programs of the releases run is tested by bindings/c/tests/su
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
-RELEASED = ROOT / "conformance/released/c"
 
 
 def without_comments(path: Path) -> str:
@@ -46,8 +46,9 @@ def main() -> int:
     now = read_declarations(ROOT / "include/fencelock.h")
     exported = set((ROOT / "bindings/c/symbols.txt").read_text().split())
     released: dict[str, set[str]] = {}
-    for header in RELEASED.glob("*/include/fencelock.h"):
-        for name, form in read_declarations(header).items():
+    folders = subprocess.check_output([ROOT / "scripts/build/released-c.sh"], text=True)
+    for folder in folders.splitlines():
+        for name, form in read_declarations(Path(folder, "include/fencelock.h")).items():
             released.setdefault(name, set()).add(form)
     breaks = []
     for name, released_forms in sorted(released.items()):
