@@ -8,6 +8,7 @@ pub(crate) mod error;
 pub(crate) mod expiry;
 pub(crate) mod host;
 pub(crate) mod ids;
+pub(crate) mod impossible;
 pub(crate) mod inspection;
 pub mod json;
 pub(crate) mod label;
