@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::waiter::MAX_OUTAGE;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::base::impossible::impossible;
 use crate::protocol::FenceRefresh;
 
 /// A client releases even a busy lock after this time, because other libraries poll for the lock
@@ -308,8 +309,12 @@ impl<C> LingerTable<C> {
     }
 
     fn remove(&mut self, id: u64) -> Option<C> {
-        let at = self.waiting.binary_search_by_key(&id, |waiting| waiting.id).ok()?;
-        let LocalWaiter { caller, acquire, .. } = self.waiting.remove(at)?;
+        let at = self.waiting.binary_search_by_key(&id, |waiting| waiting.id).ok();
+        let Some(LocalWaiter { caller, acquire, .. }) = at.and_then(|at| self.waiting.remove(at))
+        else {
+            impossible!("a caller leaves a local queue that it is not in");
+            return None;
+        };
         self.timeouts.remove(&(acquire.until, id));
         Some(caller)
     }
@@ -365,6 +370,7 @@ impl<C> LingerTable<C> {
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) {
+        // The outer lease may have been lost while the caller held the lock.
         let LingerStage::Held(outer) = &mut self.stage else { return };
         if outer.holder.is_some_and(|holder| holder.id == id) {
             outer.holder = None;
@@ -382,7 +388,9 @@ impl<C> LingerTable<C> {
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) {
-        let LingerStage::Held(outer) = &mut self.stage else { return };
+        let LingerStage::Held(outer) = &mut self.stage else {
+            return impossible!("a fence refresh is handled without its outer lease");
+        };
         outer.is_refreshing = false;
         // Retry a failure quickly, since the lock is released soon without a refresh.
         outer.refresh_at = now + if refresh.is_some() { self.linger / 2 } else { self.linger / 8 };

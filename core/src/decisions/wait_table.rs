@@ -13,6 +13,7 @@ use super::waiter::{MAX_OUTAGE, NextStep, WaitStage, Waiter, is_outage};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::ListenerId;
+use crate::base::impossible::impossible;
 use crate::base::numbered::Numbered;
 use crate::base::options::LockOptions;
 use crate::base::token::Token;
@@ -250,6 +251,7 @@ impl<C> WaitTable<C> {
         new_token: impl FnOnce() -> Result<Token>,
     ) -> Vec<WaitEffect<C>> {
         let Some(waiter) = self.waiters.get_mut(&id) else {
+            impossible!("a waiter has left before its own attempt ended");
             return Vec::new();
         };
         waiter.in_loop = true;
@@ -266,6 +268,7 @@ impl<C> WaitTable<C> {
     }
 
     fn join_loop(&mut self, id: u64, name: Arc<str>, effects: &mut Vec<WaitEffect<C>>) {
+        // The attempt's response, or a grant message that has overtaken it, may have ended the wait.
         let Some(waiter) = self.waiters.get(&id) else {
             return;
         };
@@ -312,6 +315,7 @@ impl<C> WaitTable<C> {
 
     /// Removes a waiter whose caller gives up.
     pub(crate) fn give_up(&mut self, id: u64) -> Option<WaitEffect<C>> {
+        // A waiter that has timed out is gone while its caller still waits for the cancel.
         let waiter = self.remove(id)?;
         // If the caller's own attempt is in flight, the backend sends the cancel right behind it.
         (waiter.in_loop && !waiter.is_unsent()).then(|| {
@@ -336,7 +340,13 @@ impl<C> WaitTable<C> {
         let Some(&id) = self.tokens.get(&token) else {
             return self.withdraw_if_orphaned(name, token, is_leased);
         };
-        let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
+        let Some(waiter) = self.waiters.get_mut(&id) else {
+            impossible!("a token has outlived its waiter");
+            return None;
+        };
+        if &*waiter.claim.name != name {
+            return None;
+        }
         if !waiter.in_loop {
             waiter.early_grant = Some(grant);
             return None;
@@ -347,7 +357,10 @@ impl<C> WaitTable<C> {
 
     /// Ends a wait by a grant message. `None` if the waiter has to poll first.
     fn accept_grant(&mut self, id: u64, grant: Granted, now: Moment) -> Option<WaitEffect<C>> {
-        let waiter = self.waiters.get_mut(&id)?;
+        let Some(waiter) = self.waiters.get_mut(&id) else {
+            impossible!("a grant is accepted for a waiter that has left");
+            return None;
+        };
         let valid_until = waiter.granted_until();
         if waiter.spans_suspicion || valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old, or a former primary's. A poll confirms it, and makes it last a
@@ -355,7 +368,10 @@ impl<C> WaitTable<C> {
             self.update(id, |waiter| waiter.poll_soon(now));
             return None;
         }
-        let waiter = self.remove(id)?;
+        let Some(waiter) = self.remove(id) else {
+            impossible!("a waiter has left while its grant was checked");
+            return None;
+        };
         // The message may have overtaken a request that the wait loop has retried.
         let maybe_in_flight = waiter.may_be_in_flight();
         Some(WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight })
@@ -390,7 +406,10 @@ impl<C> WaitTable<C> {
             let change = |waiter: &mut Waiter<C>| {
                 (waiter.claim.name.clone(), waiter.change_token(now, &mut new_token))
             };
-            let Some((name, step)) = self.update(id, change) else { continue };
+            let Some((name, step)) = self.update(id, change) else {
+                impossible!("a waiter has left during another one's change of token");
+                continue;
+            };
             self.apply_step(id, step, &mut effects);
             if self.waiters.contains_key(&id)
                 && let Some(WaitEffect::Withdraw { claim, maybe_in_flight }) =
@@ -460,7 +479,10 @@ impl<C> WaitTable<C> {
             effects.extend(self.handle_timer(id, now));
         }
         let task = if idle { self.next_task(name, now) } else { None };
-        let LockWaiters { index, next, withdrawals } = self.loops.get_mut(name)?;
+        let Some(LockWaiters { index, next, withdrawals }) = self.loops.get_mut(name) else {
+            impossible!("a wait loop has ended while it planned");
+            return None;
+        };
         for Replaced { claim, maybe_in_flight } in withdrawals.drain(..) {
             self.replaced_tokens.remove(&claim.token);
             effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
@@ -477,7 +499,11 @@ impl<C> WaitTable<C> {
 
     /// Ends a wait that has timed out, or else reports it as long.
     fn handle_timer(&mut self, id: u64, now: Moment) -> Option<WaitEffect<C>> {
-        if now >= self.waiters.get(&id)?.until {
+        let Some(waiter) = self.waiters.get(&id) else {
+            impossible!("a timer has outlived its waiter");
+            return None;
+        };
+        if now >= waiter.until {
             return self.remove(id).map(WaitEffect::Expire);
         }
         self.update(id, |waiter| {
@@ -489,7 +515,10 @@ impl<C> WaitTable<C> {
 
     /// Returns the request that is due for a lock, and records it as sent.
     fn next_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
-        let index = &mut self.loops.get_mut(name)?.index;
+        let Some(LockWaiters { index, .. }) = self.loops.get_mut(name) else {
+            impossible!("a wait loop has ended while it planned");
+            return None;
+        };
         let must_poll = index.earliest(List::Polls) <= now;
         match index.first_due_join(now).map(|id| self.next_join(name, id)) {
             Some(Some(id)) => self.join_task(id, now),
@@ -601,9 +630,17 @@ impl<C> WaitTable<C> {
         let Some(failed) = self.waiters.get(&id).filter(|waiter| waiter.failures > 0) else {
             return Some(id);
         };
-        match self.loops.get(name)?.index.first_with_longer_ttl(failed.claim.ttl_ms) {
+        let Some(wait_loop) = self.loops.get(name) else {
+            impossible!("a wait loop has ended while it planned");
+            return None;
+        };
+        match wait_loop.index.first_with_longer_ttl(failed.claim.ttl_ms) {
             Some((at, other)) if at < failed.next_request() => {
-                matches!(self.waiters.get(&other)?.stage, WaitStage::Join { .. }).then_some(other)
+                let Some(waiter) = self.waiters.get(&other) else {
+                    impossible!("a waiter has left, but is still in its loop's index");
+                    return None;
+                };
+                matches!(waiter.stage, WaitStage::Join { .. }).then_some(other)
             }
             _ => Some(id),
         }
@@ -619,11 +656,18 @@ impl<C> WaitTable<C> {
     /// Builds a poll for the waiters that are due now or soon, which saves polls. All waiters in
     /// one poll must have the same listener.
     fn poll_task(&mut self, name: &str, now: Moment) -> Option<WaitTask> {
-        let queued = self.loops.get(name)?.index.entries(List::Polls).take(MAX_POLL_CANDIDATES);
+        let Some(wait_loop) = self.loops.get(name) else {
+            impossible!("a wait loop has ended while it planned");
+            return None;
+        };
+        let queued = wait_loop.index.entries(List::Polls).take(MAX_POLL_CANDIDATES);
         let mut ids = Vec::new();
         let mut claims: Vec<Arc<Claim>> = Vec::new();
         for (poll_at, id) in queued {
-            let waiter = self.waiters.get_mut(&id)?;
+            let Some(waiter) = self.waiters.get_mut(&id) else {
+                impossible!("a waiter has left, but is still in its loop's index");
+                return None;
+            };
             let other = claims.first().is_some_and(|c| c.listener != waiter.claim.listener);
             if other {
                 continue;

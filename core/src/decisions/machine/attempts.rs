@@ -8,6 +8,7 @@ use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::{CallId, LingerId, ListenerId};
+use crate::base::impossible::impossible;
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::{Decision, WaitLimit};
@@ -163,7 +164,9 @@ impl Machine {
     /// Notes that a caller's attempt leaves a backlog. It can't overtake the releases and cancels
     /// that were confirmed while it waited, so they are no reason for a second request.
     pub(super) fn forget_confirmed(&mut self, caller: Caller, claim: &Claim) {
-        let Some(attempt) = self.attempts.get_mut(&caller) else { return };
+        let Some(attempt) = self.attempts.get_mut(&caller) else {
+            return impossible!("an attempt leaves a backlog after it has ended");
+        };
         let claims = std::iter::once(claim).chain(claim.followers().iter().map(Arc::as_ref));
         for (overtaken, claim) in attempt.overtaken_by_lock().zip(claims) {
             overtaken.undos = self.unconfirmed.remaining(&claim.name, overtaken.undos);
@@ -206,7 +209,9 @@ impl Machine {
         if !self.attempts.get(&caller).is_some_and(is_current) {
             return;
         }
-        let Some(mut attempt) = self.attempts.remove(&caller) else { return };
+        let Some(mut attempt) = self.attempts.remove(&caller) else {
+            return impossible!("the current attempt has no entry");
+        };
         attempt.request_id = None;
         let response: Result<Answer> = match response {
             Ok(Response::Attempt(response)) => Ok(response),
@@ -297,11 +302,14 @@ impl Machine {
     /// Retries a single attempt that was held back. The retry is not held back for that lock again.
     pub(super) fn retry_attempt(&mut self, caller: Caller) {
         let undos = self.stop_holding_back(caller);
-        let Some(mut old) = self.attempts.remove(&caller) else { return };
+        let Some(mut old) = self.attempts.remove(&caller) else {
+            return impossible!("an attempt was still held back after its end");
+        };
         *old.taken_lock().2 = Overtaken { undos, was_held_back: true };
         let claim =
             self.next_token(caller).map(|token| old.claim.with_token(token, old.claim.ticket));
         self.begin_claim(caller, &old.lock, claim, old.wait_limit, old.since);
+        // The retry has failed at once if the client was closed meanwhile.
         let Some(attempt) = self.attempts.get_mut(&caller) else { return };
         for (new, old) in attempt.overtaken_by_lock().zip(old.overtaken_by_lock()) {
             if old.was_held_back {
@@ -368,6 +376,7 @@ impl Machine {
 
     /// Cancels a caller's attempt and its wait. Returns false if there was none.
     pub(super) fn give_up_attempt(&mut self, caller: Caller) -> bool {
+        // A lingering lock may cancel its acquire before the attempt has begun.
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
         let sent = attempt.sent_claim().clone();
         let Attempt { claim, waiter, request_id, is_retry, set, .. } = attempt;

@@ -59,6 +59,7 @@ impl Machine {
 
     /// The lock that a response is about; `None` for a request that only follows another one.
     fn lock_of(&self, reply_to: &ReplyTo, response: &Result<Response>) -> Option<Arc<str>> {
+        // A call or a lease may have ended before its response came, and then names no lock.
         match (reply_to, response) {
             (_, Ok(Response::Extended(each))) => Some(each.first()?.0.name.clone()),
             (_, Ok(Response::Replicated(each))) => Some(each.first()?.0.name.clone()),

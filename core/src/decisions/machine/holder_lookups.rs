@@ -12,6 +12,7 @@ use super::pending_acquires::{AcquireStage, PendingAcquire};
 use super::{Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::impossible::impossible;
 use crate::decisions::timeouts::name_holder;
 use crate::decisions::waiter::CANCEL_TIMEOUT;
 use crate::protocol::{Holder, Inspection};
@@ -66,7 +67,9 @@ impl PendingAcquire {
 impl Machine {
     /// Asks for the holder of a caller's current lock, unless that was done before.
     pub(super) fn look_up_holder(&mut self, caller: Caller) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("a holder is looked up for an acquire that has ended");
+        };
         if acquire.holder_lookup != HolderLookup::NotSent || !acquire.reports_holder() {
             return;
         }
@@ -86,7 +89,9 @@ impl Machine {
     /// wait, if it has waited.
     pub(super) fn finish_with_holder(&mut self, caller: Caller, timeout: Option<Error>) {
         self.look_up_holder(caller);
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire ends twice");
+        };
         match acquire.holder_lookup {
             HolderLookup::InFlight(until) if self.now < until => {
                 let timer = self.background_jobs.add(BackgroundJob::EndHolderLookup(caller), until);
@@ -114,7 +119,10 @@ impl Machine {
 
     /// Ends an acquire if it only waits for its lookup.
     pub(super) fn end_holder_lookup(&mut self, caller: Caller) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("a lookup's timer has outlived its acquire");
+        };
+        // The lookup's response may come before that of the waiter's cancel.
         let AcquireStage::NamingHolder(timer) = acquire.stage else { return };
         let timeout = acquire.error.take();
         self.background_jobs.remove(timer);

@@ -14,6 +14,7 @@ use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest,
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, Id, LeaseId, LingerId};
+use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::linger_table::{EnterOutcome, LingerEffect, LingerRequest, LingerTable};
@@ -91,7 +92,9 @@ impl Lingering {
 
     /// Schedules a lock's table to plan at `at`, unless it is already due earlier.
     fn schedule_update(&mut self, lock_id: LingerId, at: Moment) {
-        let Some(lock) = self.all.get_mut(&lock_id) else { return };
+        let Some(lock) = self.all.get_mut(&lock_id) else {
+            return impossible!("an update is scheduled for a forgotten lock");
+        };
         if at < lock.due {
             self.due.remove(&(lock.due, lock_id.key()));
             lock.due = at;
@@ -105,7 +108,11 @@ impl Lingering {
             return None;
         }
         let lock_id = self.due.pop_first().map(|(_, key)| LingerId::from_key(key))?;
-        self.all.get_mut(&lock_id)?.due = Moment::NEVER;
+        let Some(lock) = self.all.get_mut(&lock_id) else {
+            impossible!("a forgotten lock is still due");
+            return None;
+        };
+        lock.due = Moment::NEVER;
         Some(lock_id)
     }
 
@@ -113,6 +120,7 @@ impl Lingering {
     /// attempt.
     fn next_outer_request(&mut self) -> Option<(LingerId, bool)> {
         while let Some(lock_id) = self.outer_to_request.pop_front() {
+            // An idle lock may have been forgotten since it was queued.
             let Some(lock) = self.all.get_mut(&lock_id) else { continue };
             // A waiting acquire may be sent while the client's last lease is being released, as it
             // joins the queue. A single attempt would fail, so it is sent afterwards.
@@ -192,7 +200,10 @@ impl Machine {
         let acquire =
             LingerRequest { once: true, until: Moment::NEVER, max_hold: lock.options.max_hold };
         let mut effects = Vec::new();
-        let entry = self.refresh_entry_for_lock(lock_id, lock)?;
+        let Some(entry) = self.refresh_entry_for_lock(lock_id, lock) else {
+            impossible!("a lock that was just found has no entry");
+            return None;
+        };
         let taken = entry.table.take(acquire, now, &mut effects);
         let lease = taken.and_then(|(id, fence)| self.hand_to_call(lock_id, lock, id, fence));
         self.apply_linger_effects(lock_id, effects);
@@ -227,7 +238,10 @@ impl Machine {
         let acquire =
             LingerRequest { once: !wait_limit.waits(), until, max_hold: options.max_hold };
         let mut effects = Vec::new();
-        let Some(entry) = self.refresh_entry_for_lock(lock_id, lock) else { return false };
+        let Some(entry) = self.refresh_entry_for_lock(lock_id, lock) else {
+            impossible!("a lock that was just found has no entry");
+            return false;
+        };
         let entered = entry.table.enter(|| call, acquire, now, &mut effects);
         let (holder, is_first) = (entry.holder, entry.table.first() == Some(&call));
         let caller = Caller::Call(call);
@@ -270,6 +284,7 @@ impl Machine {
     /// Returns a lock's state, updated with its outer lease's expiry. No call may get a lease that
     /// has expired, or is about to because the server does not respond.
     fn refresh_entry(&mut self, lock_id: LingerId) -> Option<&mut LingeringLock> {
+        // A lost sub-lease may be released after its lock was forgotten.
         let entry = self.lingering.all.get_mut(&lock_id)?;
         if let Some(outer) = entry.outer {
             entry.table.set_usable_until(self.leases.usable_until(outer));
@@ -285,8 +300,13 @@ impl Machine {
         holder: u64,
         fence: u64,
     ) -> Option<LeaseId> {
-        let entry = self.lingering.all.get_mut(&lock_id)?;
-        let sublease = SubLease { outer: entry.outer?, lock: lock_id, holder };
+        let Some(entry @ &mut LingeringLock { outer: Some(outer), .. }) =
+            self.lingering.all.get_mut(&lock_id)
+        else {
+            impossible!("a lingering lock is handed on without an outer lease");
+            return None;
+        };
+        let sublease = SubLease { outer, lock: lock_id, holder };
         entry.is_fast = self.now.since(entry.last_handover) < SPIN_THRESHOLD;
         entry.last_handover = self.now;
         let lease = self.leases.create_sublease(lock, sublease, fence, self.now);
@@ -344,13 +364,16 @@ impl Machine {
 
     fn apply_linger_effects(&mut self, lock_id: LingerId, effects: Vec<LingerEffect<CallId>>) {
         for effect in effects {
-            let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
+            let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
+                return impossible!("a lock was forgotten before its effects were applied");
+            };
             match effect {
                 LingerEffect::Lease { caller, id, fence } => {
                     let caller = Caller::Call(caller);
                     let Some(lock) =
                         self.pending_acquires.get(&caller).map(PendingAcquire::current_lock)
                     else {
+                        impossible!("a lock is handed to a call that has ended");
                         continue;
                     };
                     let lease = self.hand_to_call(lock_id, &lock, id, fence);
@@ -366,7 +389,10 @@ impl Machine {
                 LingerEffect::TimedOut(caller) => {
                     let caller = Caller::Call(caller);
                     let obstacle = self.obstacle_of(Caller::Outer(lock_id));
-                    let Some(acquire) = self.pending_acquires.get_mut(&caller) else { continue };
+                    let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+                        impossible!("a call times out after its end");
+                        continue;
+                    };
                     acquire.cancelled_token =
                         self.attempts.get(&Caller::Outer(lock_id)).map(|outer| outer.claim.token);
                     let error = if acquire.wait_limit.waits() {
@@ -385,8 +411,13 @@ impl Machine {
                     self.give_up_attempt(Caller::Outer(lock_id));
                 }
                 LingerEffect::RefreshFences => {
+                    // The caller of an earlier effect may have given the lock back, and the client
+                    // released it.
                     let Some(lease) = entry.outer else { continue };
-                    let Some((claim, _)) = self.leases.claim_and_expiry(lease) else { continue };
+                    let Some((claim, _)) = self.leases.claim_and_expiry(lease) else {
+                        impossible!("an outer lease was removed while its lock refers to it");
+                        continue;
+                    };
                     let deadline = self.deadline_for(claim.ttl());
                     let reply_to = ReplyTo::FenceRefresh { lock: lock_id, lease, sent: self.now };
                     self.send_request(reply_to, Request::FenceRefresh { claim }, deadline);
@@ -420,7 +451,10 @@ impl Machine {
         let Some(lock_id) = self.lingering.pop_due(self.now) else { return false };
         let mut next = None;
         self.update_lingering(lock_id, |table, now, effects| next = table.plan(now, effects));
-        let Some(lock) = self.lingering.all.get(&lock_id) else { return true };
+        let Some(lock) = self.lingering.all.get(&lock_id) else {
+            impossible!("a lock was forgotten during its update");
+            return true;
+        };
         match next {
             Some(next) => self.lingering.schedule_update(lock_id, next),
             None if lock.releasing_outer.is_none() && lock.table.is_idle() => {
@@ -435,7 +469,9 @@ impl Machine {
     fn request_outer(&mut self, lock_id: LingerId, once: bool) {
         let first = self.lingering.all.get(&lock_id).and_then(|lock| lock.table.first().copied());
         let first = first.and_then(|first| self.pending_acquires.get(&Caller::Call(first)));
-        let Some(acquire) = first else { return };
+        let Some(acquire) = first else {
+            return impossible!("an outer lease is requested without a waiting call");
+        };
         let lock = Arc::new(acquire.current_lock().outer());
         let wait_limit = if once { ONCE } else { WaitLimit::Forever };
         self.begin_attempt(Caller::Outer(lock_id), &lock, wait_limit, self.now);
@@ -448,6 +484,7 @@ impl Machine {
         outcome: Result<Option<LeaseId>>,
     ) {
         let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
+            impossible!("a lock was forgotten while its outer lease was requested");
             if let Ok(Some(lease)) = outcome {
                 self.release_unreturned(lease);
             }
@@ -477,8 +514,13 @@ impl Machine {
 
     /// Handles the loss of an outer lease, which also ends the current holder's sub-lease.
     pub(super) fn handle_outer_lost(&mut self, lease: LeaseId, name: &str, reason: LossReason) {
-        let Some(lock_id) = self.lingering.names.get(name) else { return };
-        let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
+        let Some(lock_id) = self.lingering.names.get(name) else {
+            return impossible!("a lock was forgotten while its outer lease was held");
+        };
+        let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
+            return impossible!("a lingering lock's name has no entry");
+        };
+        // The report of a loss may overtake the grant, so that the lock has yet to get this lease.
         if entry.outer != Some(lease) {
             return;
         }
@@ -523,6 +565,7 @@ impl Machine {
         response: Result<Response>,
         servers: &dyn Servers,
     ) {
+        // The outer lease may have ended while the refresh was in flight.
         if self.lingering.all.get(&lock_id).is_none_or(|entry| entry.outer != Some(lease)) {
             return;
         }

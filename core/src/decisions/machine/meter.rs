@@ -9,6 +9,7 @@ use super::{Lock, Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::LeaseId;
+use crate::base::impossible::impossible;
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
 use crate::base::unhashed::Unhashed;
 use crate::protocol::Answer;
@@ -262,7 +263,7 @@ impl Machine {
             caller => Some(caller),
         };
         let Some(acquire) = caller.and_then(|it| self.pending_acquires.get_mut(&it)) else {
-            return;
+            return impossible!("a wait begins without a caller");
         };
         // A replacement joins the queue even as a single attempt.
         let queues = acquire.wait_limit.waits() || acquire.lock.options.replaces.is_some();
@@ -283,7 +284,9 @@ impl Machine {
     /// Records that a caller was offered the lock. It stops being an active waiter, as it may never
     /// resume.
     pub(super) fn note_offer(&mut self, caller: Caller) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire that has ended gets an offer");
+        };
         if acquire.wait.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
             self.meter.record_for_lock(
                 &acquire.current_lock(),
@@ -305,7 +308,9 @@ impl Machine {
     #[cold]
     fn count_acquired(&mut self, lease: LeaseId, since: Moment, wait: Option<Wait>) {
         let (meter, now) = (&mut self.meter, self.now);
-        let Some((lock, holding, is_held)) = self.leases.holding(lease) else { return };
+        let Some((lock, holding, is_held)) = self.leases.holding(lease) else {
+            return impossible!("a lease was removed before its caller got it");
+        };
         holding.waited = meter.acquire_ended(lock, "acquired", (since, wait), now);
         holding.is_counted = meter.is_on && is_held;
         if holding.is_counted {

@@ -10,6 +10,7 @@ use super::{Action, Machine, ReplyTo, Request, Response, Servers};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::expiry::ExpirySupport;
+use crate::base::impossible::impossible;
 use crate::protocol::{Protocol, unparsable_reply};
 
 impl Machine {
@@ -55,6 +56,7 @@ impl Machine {
         let mut members = vec![reply_to.clone()];
         for action in self.actions.drain(..count) {
             let Action::Request { reply_to, request: next, deadline: later, .. } = action else {
+                impossible!("an action that is no request was counted for a part");
                 continue;
             };
             match (&mut *request, next) {
@@ -62,7 +64,10 @@ impl Machine {
                 (Request::ExpireAll { requests }, Request::ExpireAll { requests: next }) => {
                     requests.extend(next);
                 }
-                _ => continue,
+                _ => {
+                    impossible!("a request of another kind was counted for a part");
+                    continue;
+                }
             }
             members.push(reply_to);
             // The timeout of one short lease must not fail the requests of the others.

@@ -16,6 +16,7 @@ use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, JobId, LeaseId, LingerId};
+use crate::base::impossible::impossible;
 use crate::base::options::LockOptions;
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
@@ -186,6 +187,7 @@ impl Machine {
         };
         let goes_on = match reply_to {
             ReplyTo::Attempt { caller: next, .. } => {
+                // The outer lease of a lingering lock has an attempt, but no acquire.
                 *next == caller && !self.pending_acquires.get(&caller)?.taken.is_empty()
             }
             ReplyTo::Replicate { caller: next, .. } => *next == caller,
@@ -245,7 +247,7 @@ impl Machine {
     /// Starts to acquire the next lock, or finishes the acquire if all locks are held.
     pub(super) fn acquire_next(&mut self, caller: Caller) {
         let Some(PendingAcquire { lock, taken, .. }) = self.pending_acquires.get(&caller) else {
-            return;
+            return impossible!("an acquire goes on after its end");
         };
         let (count, held) = (lock.count(), taken.len());
         // Offers are checked only when the caller resumes, as an expired offer's lock may still be
@@ -254,7 +256,9 @@ impl Machine {
             (held == count && count > 1 && !lock.options.waits_for_offer()).then(|| taken.clone());
         let are_held =
             checked.is_none_or(|all| all.iter().all(|&lease| self.is_held(lease, self.now)));
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire has ended while its leases were checked");
+        };
         match Step::after(held, count, are_held, |at| acquire.lock.index_after(at)) {
             Step::Take(index) => {
                 acquire.stage = AcquireStage::Acquiring;
@@ -294,6 +298,7 @@ impl Machine {
         }
         let is_offer = self.is_lease_an_offer(caller);
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            impossible!("an attempt or a wait has outlived its acquire");
             if let Ok(Some(lease)) = outcome {
                 self.release_unreturned(lease);
             }
@@ -330,7 +335,7 @@ impl Machine {
         let (Some(acquire), Some((claim, _))) =
             (self.pending_acquires.get(&caller), self.leases.claim_and_expiry(lease))
         else {
-            return;
+            return impossible!("a new lease or its acquire has no entry");
         };
         let wanted = acquire.current_lock().options.min_replicas;
         let timeout = self.timeout_for(claim.ttl());
@@ -347,6 +352,7 @@ impl Machine {
         lease: LeaseId,
         response: Result<Response>,
     ) {
+        // The caller may have given up before the response came, and the host reused its id.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         if acquire.stage != AcquireStage::Replicating(lease) {
             return;
@@ -393,7 +399,9 @@ impl Machine {
 
     /// Continues with a granted lease. For a job, looks up the done marker first.
     fn check_done_marker(&mut self, caller: Caller, lease: LeaseId) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire that has ended gets a lease");
+        };
         if acquire.current_options().is_job() {
             return self.begin_marker_stage(caller, MarkerStage::Checking(lease));
         }
@@ -420,7 +428,9 @@ impl Machine {
         if is_offer {
             self.note_offer(caller);
         }
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire that has ended gets a lease");
+        };
         acquire.taken.push(lease);
         // This lock repays its own claim, and allows one more. So free locks double the next attempt.
         acquire.claim_debt = acquire.claim_debt.saturating_sub(2);
@@ -440,6 +450,7 @@ impl Machine {
         if self.give_up_on_marker(caller) {
             return;
         }
+        // The caller may have given up during the delay.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         if !matches!(acquire.stage, AcquireStage::Delayed | AcquireStage::AwaitingPauseEnd(_)) {
             return self.send_marker_request(caller);
@@ -465,7 +476,9 @@ impl Machine {
 
     /// Ends an acquire with a lease, with `None` if a lock is taken, or with an error.
     pub(super) fn finish_acquire(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
-        let Some(mut acquire) = self.pending_acquires.remove(&caller) else { return };
+        let Some(mut acquire) = self.pending_acquires.remove(&caller) else {
+            return impossible!("an acquire ends twice");
+        };
         self.release_offers(&mut acquire);
         if !matches!(outcome, Ok(Some(_))) {
             acquire.taken.iter().for_each(|&lease| self.release_unreturned(lease));
@@ -482,7 +495,7 @@ impl Machine {
         let call = match caller {
             Caller::Call(call) => call,
             Caller::DoneMarker(call) => return self.finish_marking(call, acquire.job, outcome),
-            Caller::Outer(_) => return,
+            Caller::Outer(_) => return impossible!("an outer lease has an acquire of its own"),
         };
         let outcome = match outcome {
             Ok(None) if acquire.lock.options.adopt.is_some() => Err(not_adoptable()),
@@ -513,6 +526,7 @@ impl Machine {
 
     /// Cancels an acquire, and releases every lease that it has or would get.
     pub(super) fn cancel_acquire(&mut self, caller: Caller) -> Option<PendingAcquire> {
+        // The call may have ended before its cancel came, or be no acquire.
         let mut acquire = self.pending_acquires.remove(&caller)?;
         match acquire.stage {
             AcquireStage::Acquiring => drop(self.give_up_attempt(caller)),

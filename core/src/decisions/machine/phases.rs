@@ -16,6 +16,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::expiry::{ExpirySupport, OFFER, StoredToken};
 use crate::base::ids::LeaseId;
+use crate::base::impossible::impossible;
 use crate::base::options::{LockOptions, whole_ms};
 use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
@@ -117,6 +118,8 @@ impl Machine {
 
     /// Releases the offers of the locks after the caller's current one.
     pub(super) fn release_later_offers(&mut self, caller: Caller) {
+        // A cancel removes the acquire before it withdraws the attempt, and releases all offers
+        // itself.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         for offer in acquire.take_offers(acquire.taken.len() + 1) {
             self.release_unreturned(offer);
@@ -130,8 +133,12 @@ impl Machine {
 
     /// Begins the attempt for the next lock.
     pub(super) fn begin_next_lock_attempt(&mut self, caller: Caller) {
-        let Some(acquire) = self.pending_acquires.get(&caller) else { return };
-        let Some(phases) = &acquire.phases else { return };
+        let Some(acquire) = self.pending_acquires.get(&caller) else {
+            return impossible!("an acquire goes on after its end");
+        };
+        let Some(phases) = &acquire.phases else {
+            return impossible!("an acquire without phases begins one");
+        };
         let (lock, phase) = (acquire.current_lock(), phases.phase);
         let (wait_limit, since) = match (phase, acquire.limit(self.now)) {
             (Phase::Try, (wait_limit, _)) if wait_limit.waits() => (ONCE, self.now),
@@ -172,7 +179,10 @@ impl Machine {
 
     fn poll_pace(&self, caller: Caller, options: &LockOptions) -> Option<PollPace> {
         let interval = options.poll_interval?;
-        let acquire = self.pending_acquires.get(&caller)?;
+        let Some(acquire) = self.pending_acquires.get(&caller) else {
+            impossible!("a claim is made for an acquire that has ended");
+            return None;
+        };
         Some(PollPace { interval, until: acquire.wait_limit.until(acquire.since) })
     }
 
@@ -208,7 +218,10 @@ impl Machine {
     fn random_value(&mut self, caller: Caller) -> Result<StoredToken> {
         let phases =
             self.pending_acquires.get_mut(&caller).and_then(|acquire| acquire.phases.as_mut());
-        let Some(phases) = phases else { return Err(Error::closed()) };
+        let Some(phases) = phases else {
+            impossible!("a fixed expiry is claimed without phases");
+            return Err(Error::closed());
+        };
         let value = match phases.value.take() {
             Some(value) => value,
             None => self.tokens.next()?.as_bytes().into(),
@@ -227,6 +240,7 @@ impl Machine {
     /// Forgets the offer that an attempt with this token has claimed. Returns whether one of the
     /// offer's requests may still reach the server.
     pub(super) fn end_claimed_offer(&mut self, caller: Caller, token: Token) -> bool {
+        // The outer lease of a lingering lock has an attempt, but no acquire.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
         let Some(phases) = &mut acquire.phases else { return false };
         let Some(resumed) = phases.resumed.get_mut(acquire.taken.len()) else { return false };
@@ -238,7 +252,10 @@ impl Machine {
 
     /// Handles a single attempt that found the lock taken. Returns whether the acquire continues.
     pub(super) fn wait_after_attempt(&mut self, caller: Caller) -> bool {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            impossible!("an acquire that has ended handles an attempt's outcome");
+            return false;
+        };
         let (has_time, replaces) =
             (acquire.has_time_left(self.now), acquire.lock.options.replaces.is_some());
         let Some(phases) = &mut acquire.phases else { return false };
@@ -253,7 +270,10 @@ impl Machine {
     /// Handles a failed attempt or wait. Returns whether the acquire continues.
     pub(super) fn retry_after_error(&mut self, caller: Caller, error: &Error) -> bool {
         let now = self.now;
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            impossible!("an acquire that has ended handles an error");
+            return false;
+        };
         let (has_time, outage) =
             (acquire.has_time_left(now), acquire.lock.options.outage.unwrap_or_default());
         let Some(phases) = &mut acquire.phases else { return false };
@@ -277,7 +297,9 @@ impl Machine {
 
     /// Releases the leases acquired so far, and restarts with the first lock in the given phase.
     fn begin_phase(&mut self, caller: Caller, phase: Phase, at: Moment) {
-        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("an acquire that has ended begins a phase");
+        };
         let (offers, taken) = (acquire.take_offers(0), std::mem::take(&mut acquire.taken));
         acquire.stage = AcquireStage::Delayed;
         if let Some(phases) = &mut acquire.phases {
@@ -296,6 +318,7 @@ impl Machine {
     /// Ends the lease that an acquire replaces, once the acquire is in the queue. The server then
     /// hands the lock over, so no newcomer gets in between.
     pub(super) fn replace_if_queued(&mut self, caller: Caller, response: &Result<Answer>) {
+        // The outer lease of a lingering lock has a waiter, but no acquire.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         // In a recovery pause, the lock would not be handed over.
         if matches!(response, Ok(Answer::Queued { obstacle: Obstacle::Pause(_), .. })) {
@@ -322,6 +345,7 @@ impl Machine {
 
     /// Handles the response to the release of the replaced holder.
     pub(super) fn handle_replacement(&mut self, caller: Caller, response: Result<Response>) {
+        // The acquire may have ended or moved on before the response came, and the host reused its id.
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         let (has_time, name) = (acquire.has_time_left(self.now), acquire.lock.name.clone());
         let Some(phases) = &mut acquire.phases else { return };

@@ -10,6 +10,7 @@ use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport, MAX_EXPIRY_MS, TokenAction, needs_redis};
 use crate::base::ids::CallId;
+use crate::base::impossible::impossible;
 use crate::base::options::{DEFAULT_TTL, check_ttl, whole_ms};
 use crate::base::token::Token;
 use crate::decisions::release::Backoff;
@@ -398,7 +399,9 @@ impl Machine {
     }
 
     pub(super) fn send_token_request(&mut self, id: TokenCallId) {
-        let Some(pending) = self.token_calls.get(&id) else { return };
+        let Some(pending) = self.token_calls.get(&id) else {
+            return impossible!("a call by token goes on after its end");
+        };
         let last = pending.until.max(pending.since + self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
         let mut request = pending.request.clone();
@@ -429,7 +432,9 @@ impl Machine {
     }
 
     pub(super) fn handle_token_response(&mut self, id: TokenCallId, response: Result<Response>) {
-        let Some(pending) = self.token_calls.get_mut(&id) else { return };
+        let Some(pending) = self.token_calls.get_mut(&id) else {
+            return impossible!("a call by token has ended before its response");
+        };
         if response.as_ref().is_ok_and(|response| pending.may_hide_loss(response)) {
             self.log_records.extend(self.warnings.possibly_lost(&pending.name, self.now));
         }

@@ -16,6 +16,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::{Expiry, StoredToken, TokenAction};
 use crate::base::ids::CallId;
+use crate::base::impossible::impossible;
 
 /// By how much an expiry that is restored may be later than it was.
 const UNDO_PRECISION: Duration = Duration::from_millis(50);
@@ -174,7 +175,9 @@ impl Machine {
         result: Result<Option<Duration>>,
         undo: Option<ExpiryUndo>,
     ) {
-        let Some(set) = self.token_sets.get_mut(&call) else { return };
+        let Some(set) = self.token_sets.get_mut(&call) else {
+            return impossible!("a set has ended before the result of one of its locks");
+        };
         set.changed.extend(undo.map(|undo| (index, undo)));
         match result {
             _ if set.step == Step::Undo => {}
@@ -230,7 +233,10 @@ impl Machine {
                 left => Expiry::After(left.max(Duration::from_millis(1))),
             };
             let request = set.request(index, TokenAction::Set(expiry), self.now);
-            let mut member = self.new_token_call(request, true).ok()??;
+            let Ok(Some(mut member)) = self.new_token_call(request, true) else {
+                impossible!("a backend that has set an expiry can't restore it");
+                return None;
+            };
             member.make_undo(undo);
             Some((index, member))
         };

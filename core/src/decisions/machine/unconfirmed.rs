@@ -124,6 +124,7 @@ impl Unconfirmed {
 
     /// Removes a request, and returns the attempts that waited only for it.
     fn remove(&mut self, lock: &str, undo: Undo) -> Vec<Caller> {
+        // A release that its holder waits for has no entry, and a repeated cancel is confirmed twice.
         let Some(of_lock) = self.by_lock.get_mut(lock) else { return Vec::new() };
         if !self.all.remove(&undo) {
             return Vec::new();
@@ -171,6 +172,7 @@ impl Machine {
             return Undos::default();
         };
         self.background_jobs.remove(timeout_job);
+        // The lock's entry is removed once its last request is confirmed.
         let Some(of_lock) = by_lock.get_mut(&lock) else { return Undos::default() };
         of_lock.held_back.remove(&(last, caller));
         of_lock.up_to(last)

@@ -12,6 +12,7 @@ use super::{Machine, ReplyTo, Request, Response, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::ids::{Id, JobId, ListenerId, WaitLoopId};
+use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
@@ -99,7 +100,9 @@ impl Machine {
     /// Wakes the wait loops that are due.
     pub(super) fn wake_waits(&mut self) {
         while self.waits.next_deadline() <= self.now {
-            let Some((_, id)) = self.waits.due.pop_first() else { return };
+            let Some((_, id)) = self.waits.due.pop_first() else {
+                return impossible!("a wait loop is due without a timer");
+            };
             self.waits.wake(WaitLoopId::from_key(id));
         }
     }
@@ -138,7 +141,10 @@ impl Machine {
         for effect in effects {
             match effect {
                 WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight } => {
-                    let Some(attempt) = self.attempts.remove(&waiter.caller) else { continue };
+                    let Some(attempt) = self.attempts.remove(&waiter.caller) else {
+                        impossible!("a waiter has outlived its attempt");
+                        continue;
+                    };
                     let (ticket, claim) = (waiter.ticket(), waiter.claim);
                     let lease = self.create_lease(
                         &attempt.lock,
@@ -189,8 +195,12 @@ impl Machine {
     /// Logs a long wait for a lock that has no expiry, or that this client holds.
     fn warn_of_long_wait(&mut self, name: &Arc<str>, is_endless: bool) {
         let Waits { loops, names, held_names: held, .. } = &mut self.waits;
-        let wait_loop = names.get(name).and_then(|id| loops.get_mut(&id));
-        let Some(wait_loop) = wait_loop.filter(|of| !*of.has_warned) else { return };
+        let Some(wait_loop) = names.get(name).and_then(|id| loops.get_mut(&id)) else {
+            return impossible!("a long wait has no wait loop");
+        };
+        if *wait_loop.has_warned {
+            return;
+        }
         held.take_if(|(at, _)| self.now.since(*at) >= HELD_NAMES_LIFETIME);
         let (_, held) = held.get_or_insert_with(|| (self.now, self.leases.held_names()));
         let (what, text) = if is_endless {
@@ -208,7 +218,9 @@ impl Machine {
 
     /// Runs one step of a lock's wait loop, which may send a join or a poll.
     pub(super) fn run_wait_loop(&mut self, id: WaitLoopId) {
-        let Some(wait_loop) = self.waits.loops.get_mut(&id) else { return };
+        let Some(wait_loop) = self.waits.loops.get_mut(&id) else {
+            return impossible!("a wait loop was woken after its end");
+        };
         let name = wait_loop.name.clone();
         self.waits.due.remove(&(wait_loop.next, id.key()));
         (wait_loop.next, wait_loop.is_woken) = (Moment::NEVER, false);
@@ -291,7 +303,7 @@ impl Machine {
     /// Sends the request of a [`BackgroundJob::CancelOnTimeout`].
     pub(super) fn send_timeout_cancel(&mut self, job: JobId) {
         let Some(BackgroundJob::CancelOnTimeout(waiter)) = self.background_jobs.get(job) else {
-            return;
+            return impossible!("a timeout's cancel has no job");
         };
         let (claim, caller) = (waiter.claim.clone(), waiter.caller);
         let is_failing = waiter.last_error.is_some();
@@ -315,7 +327,7 @@ impl Machine {
     pub(super) fn handle_cancel_response(&mut self, job: JobId, is_confirmed: bool) {
         let Some(BackgroundJob::CancelOnTimeout(mut waiter)) = self.background_jobs.remove(job)
         else {
-            return;
+            return impossible!("a timeout's cancel has no job");
         };
         let (error, withdrawal) = waiter.expired(is_confirmed, self.now);
         if let Some(withdrawal) = withdrawal {

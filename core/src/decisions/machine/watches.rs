@@ -9,6 +9,7 @@ use super::{Event, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{CallId, JobId};
+use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
 
 /// The pause between a response and the next inspection.
@@ -44,7 +45,9 @@ impl Machine {
     }
 
     pub(super) fn send_watch_request(&mut self, call: CallId) {
-        let Some(watch) = self.watches.get_mut(&call) else { return };
+        let Some(watch) = self.watches.get_mut(&call) else {
+            return impossible!("a watch's timer has outlived it");
+        };
         watch.job = None;
         let name = watch.name.clone();
         // A caller that knows no holder yet wants the present one, which a watch may lag behind.
@@ -57,6 +60,7 @@ impl Machine {
     }
 
     pub(super) fn handle_watch_response(&mut self, call: CallId, response: Result<Response>) {
+        // The caller may have given up before the response came.
         let Some(watch) = self.watches.get_mut(&call) else { return };
         let was_failing = std::mem::replace(&mut watch.is_failing, response.is_err());
         let pause = match response {

@@ -11,6 +11,7 @@ use super::{Event, LeasePhase, Machine, Numbered};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, Id, LeaseId, SetId};
+use crate::base::impossible::impossible;
 
 /// The loss of one lease of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -143,6 +144,7 @@ impl Machine {
 
     /// Whether a lease of a set is still held, as far as the client has noticed.
     pub(crate) fn has_held_member(&mut self, id: SetId) -> bool {
+        // The host may ask after it has forgotten the set.
         let Some(set) = self.leases.sets.all.get_mut(&id) else { return false };
         while let Some(lease) = set.members.get(set.first_held) {
             if self.leases.all.get(lease).is_some_and(super::Lease::is_held) {
@@ -231,7 +233,9 @@ impl Machine {
     /// Records the loss of a lease in its sets. `is_news` is false if the lease's own release reports
     /// the loss, so that it needs no event.
     pub(super) fn note_member_lost(&mut self, lease: LeaseId, reason: LossReason, is_news: bool) {
-        let Some(name) = self.leases.name(lease) else { return };
+        let Some(name) = self.leases.name(lease) else {
+            return impossible!("a lease was removed before its sets learned of its loss");
+        };
         let sets = &mut self.leases.sets;
         for (set, index) in sets.sets_of(lease).collect::<Vec<_>>() {
             if let Some(found) = sets.all.get_mut(&set) {
@@ -257,6 +261,7 @@ impl Machine {
         let failure = failure.filter(|error| error.loss().is_some() || end == SetEnd::Release);
         self.now = now;
         let mut left: Vec<_> = (self.set_members(id).iter())
+            // A lease that was released alone has no entry any more.
             .filter_map(|lease| Some((*lease, self.leases.all.get(lease)?)))
             .filter(|(_, found)| {
                 matches!(found.state.phase, LeasePhase::Held | LeasePhase::Lost(_))

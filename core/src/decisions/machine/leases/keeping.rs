@@ -7,6 +7,7 @@ use super::{
     Servers, Token, VecDeque, check_replicas, renewal_timeout,
 };
 use crate::base::ids::{CallId, Id, LeaseId};
+use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
 use crate::decisions::urgency::Urgency;
 use crate::protocol::Restorable;
@@ -148,6 +149,7 @@ impl Machine {
 
     pub(super) fn begin_renewal(&mut self, lease: LeaseId) {
         let found = self.leases.all.get_mut(&lease);
+        // A loss that the last renewal has shown may have removed the lease.
         let Some(found) = found.filter(|found| !found.renew_calls.is_empty()) else { return };
         let (claim, wanted) = (found.claim.clone(), found.lock.options.min_replicas);
         // If a renewal is in flight, `end_renewals` starts another after it.
@@ -252,6 +254,7 @@ impl Machine {
     ) {
         let (now, id) = (self.now, self.leases.schedule.get(&claim.token).copied());
         let lease = id.and_then(|id| self.leases.all.get(&id));
+        // An offer may have been claimed while its renewal was in flight.
         if lease.is_some_and(|lease| lease.has_replaced_offer(claim)) {
             return;
         }
@@ -269,6 +272,7 @@ impl Machine {
         }
         let response = response.map(|until| until.map(|until| until.min(max_until)));
         let outcome = self.leases.schedule.handle_renewal_response(&claim.token, response, now);
+        // The lease may have ended while its renewal was in flight.
         let Some(id) = id else { return };
         let mut result = Ok(());
         match outcome {
@@ -302,6 +306,7 @@ impl Machine {
 
     /// Ends the calls that waited for this renewal, and starts another for calls that came later.
     fn end_renewals(&mut self, id: LeaseId, result: &Result<()>) {
+        // A lease that is lost or left to lapse may be removed before its renewal ends.
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         if lease.renew_calls.is_empty() {
             return;
@@ -364,17 +369,21 @@ impl Machine {
         lease: LeaseId,
         servers: &dyn Servers,
     ) -> LossReason {
+        // A lease that was left to lapse may be removed before its renewal is refused.
         let Some(lease) = self.leases.all.get(&lease) else { return LossReason::Refused };
         servers.loss_reason_of(&lease.claim.name, lease.state.valid_until() - lease.lasts)
     }
 
     /// Marks a held lease as lost, and notifies its holder.
     pub(in crate::decisions::machine) fn mark_lost(&mut self, id: LeaseId, reason: LossReason) {
+        // A lease that is lost or left to lapse may be removed before it leaves the schedule.
         let Some(lease) = self.leases.all.get(&id) else { return };
         // If the lease has also passed its deadline, that reason takes precedence.
         let reason =
             lease.loss_reason(self.leases.state(lease).overdue(self.now).unwrap_or(reason));
-        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some(lease) = self.leases.all.get_mut(&id) else {
+            return impossible!("a lease is gone while its loss is recorded");
+        };
         if lease.end(LeaseEvent::Lost(reason), &mut self.meter, self.now) && !lease.is_offer {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renew_calls = std::mem::take(&mut lease.renew_calls);
@@ -414,7 +423,9 @@ impl Machine {
 
     /// Counts and logs the loss of a caller's lease.
     pub(in crate::decisions::machine) fn report_loss(&mut self, id: LeaseId, reason: LossReason) {
-        let Some(name) = self.leases.name(id) else { return };
+        let Some(name) = self.leases.name(id) else {
+            return impossible!("the loss of a removed lease is reported");
+        };
         self.count_loss(id, reason);
         let warning = self.warnings.lost(&name, reason, self.now);
         self.log_lease_warning(id, warning);
@@ -422,6 +433,7 @@ impl Machine {
 
     /// Logs that the retry of a release has found the lease gone.
     pub(in crate::decisions::machine) fn warn_of_possible_loss(&mut self, id: LeaseId) {
+        // A lost lease may be removed before its release in the background ends.
         let Some(name) = self.leases.name(id) else { return };
         let warning = self.warnings.possibly_lost(&name, self.now);
         self.log_lease_warning(id, warning);
@@ -436,7 +448,9 @@ impl Machine {
     /// Withdraws the token of an ended lease if a request with it may still be in flight. That
     /// request would take the lock with no caller to release it.
     pub(super) fn withdraw_late_request(&mut self, id: LeaseId) {
-        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some(lease) = self.leases.all.get_mut(&id) else {
+            return impossible!("a lease was removed before its token was withdrawn");
+        };
         if std::mem::take(&mut lease.maybe_in_flight) {
             let claim = lease.claim.clone();
             let at = lease.state.withdrawal_due(claim.ttl(), self.now);
@@ -458,7 +472,9 @@ impl Machine {
             }
             _ => {}
         }
-        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some(lease) = self.leases.all.get_mut(&id) else {
+            return impossible!("a lease was removed while its release was in flight");
+        };
         let (name, waiting) = (lease.claim.name.clone(), lease.release_call.take());
         let result = match ReleaseOutcome::from_response(response, lease.job.is_recorded()) {
             ReleaseOutcome::Done(result) => {
@@ -516,6 +532,7 @@ impl Machine {
         id: LeaseId,
         result: Result<()>,
     ) {
+        // A lost lease may be removed before its release in the background ends.
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         let Some((call, until)) = lease.release_call.take() else { return };
         lease.has_handle &= result.is_err();
@@ -526,6 +543,7 @@ impl Machine {
 
     /// Finishes a release, because the server has confirmed it or the lease has expired.
     pub(in crate::decisions::machine) fn finish_release(&mut self, id: LeaseId) {
+        // A lost lease may be removed before its release in the background ends.
         let Some(lease) = self.leases.all.get_mut(&id) else { return };
         lease.state.step(LeaseEvent::Released);
         let claim = lease.claim.clone();
@@ -539,7 +557,9 @@ impl Machine {
 
     /// Removes a lease that has ended, once the host has no handle to it.
     pub(super) fn remove_if_unused(&mut self, id: LeaseId) {
-        let Some(lease) = self.leases.all.get(&id) else { return };
+        let Some(lease) = self.leases.all.get(&id) else {
+            return impossible!("a lease is removed twice");
+        };
         if !lease.has_handle
             && !matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Releasing)
         {

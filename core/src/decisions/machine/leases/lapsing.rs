@@ -98,6 +98,7 @@ impl Machine {
         call: Option<CallId>,
         lapse: Lapse,
     ) {
+        // The host may discard its handle after a release has removed the lease.
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
         found.has_handle = false;
         if found.end(LeaseEvent::LeftToLapse, &mut self.meter, self.now) {

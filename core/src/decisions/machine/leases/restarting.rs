@@ -1,6 +1,7 @@
 //! Restarts the time limits of a lease, for a further call that shares it.
 
 use super::{Duration, LeaseId, Machine, Moment};
+use crate::base::impossible::impossible;
 
 impl Machine {
     /// Makes `max_hold` count from now, with the longer of the lease's own and the given one. The
@@ -12,7 +13,9 @@ impl Machine {
         if !self.is_held(id, now) {
             return;
         }
-        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some(lease) = self.leases.all.get_mut(&id) else {
+            return impossible!("a held lease has no entry");
+        };
         let options = &lease.lock.options;
         let end_after = |time: Option<Duration>| time.map_or(Moment::NEVER, |time| now + time);
         let hold_end = end_after(options.max_hold).max(end_after(max_hold));
