@@ -1,5 +1,5 @@
 //! Requests about several locks. A set has the model's lock between two *companions*, so that lock can
-//! be a request's first or a follower. The other rules watch only the model's lock.
+//! be a request's first or a further one. The other rules watch only the model's lock.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ fn waiter_passed(name: &str, text: &str) -> String {
     replace_in("acquire_set", name, text, "call('EXISTS', L, Q) > 0", "call('EXISTS', L) > 0")
 }
 
-fn last_follower_kept(name: &str, text: &str) -> String {
+fn last_further_claim_kept(name: &str, text: &str) -> String {
     replace_in("cancel", name, text, "\nif held then", "\nif held and L ~= 'b' then")
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn set_bugs() -> Vec<Control> {
         control(
             "a set whose last lock is not withdrawn",
             "two sets",
-            Scripts(last_follower_kept),
+            Scripts(last_further_claim_kept),
             &[Rule::NothingLeftBehind],
         ),
     ]

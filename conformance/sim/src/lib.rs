@@ -38,7 +38,7 @@ pub mod zookeeper;
 pub use defect::Defect;
 pub use direct::Direct;
 pub use host::FUNCTIONS;
-pub use pile_up::Crowd;
+pub use pile_up::Overload;
 pub use plan::{BACKENDS, Backend, Fault, Feature, Load, Plan};
 pub use search::{Failure, Search, shrink};
 pub use tally::Tally;

@@ -23,7 +23,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --periodic    runs only the seeds with a periodic job
 --pause       runs only the seeds with recovery_pause
 --sets        runs only the seeds in which most acquires have several locks
---load NAME   tests flow control: PileUp has a crowd on slow servers, SmallWindow a window of 1
+--load NAME   tests flow control: PileUp overloads slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
 --bug NAME    plants a bug in the client, if run by `scripts/test/planted_bugs.py sim`";
 
@@ -189,8 +189,9 @@ fn search(options: &Options) -> bool {
                 options.print(&shrink(plan, violation));
                 break;
             }
-            let crowd = plan.crowd.map(|crowd| format!(" {crowd:?}")).unwrap_or_default();
-            println!("{} {}{crowd}: {violation}", plan.backend.name, plan.seed);
+            let overload =
+                plan.overload.map(|overload| format!(" {overload:?}")).unwrap_or_default();
+            println!("{} {}{overload}: {violation}", plan.backend.name, plan.seed);
         }
         ([search.runs, search.leases, failures], search.tally)
     };

@@ -10,7 +10,7 @@ use crate::faults::{
     AIMING_TIME, CLOSE_IDLE_LANES, CUT_AFTER_REQUEST, LOSSY_LINKS, LOST_PACKETS, STRANDED_REQUESTS,
 };
 use crate::kubernetes::Kubernetes;
-use crate::pile_up::Crowd;
+use crate::pile_up::Overload;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, Topology};
 use crate::rng::Rng;
@@ -126,7 +126,7 @@ pub enum Load {
     /// The usual callers and faults, with a window of one request. Calls then take longer than the
     /// rules expect, so only those about safety count.
     SmallWindow,
-    /// A [`Crowd`] on slow servers, in place of the usual callers and faults.
+    /// An [`Overload`] on slow servers, in place of the usual callers and faults.
     PileUp,
 }
 
@@ -186,7 +186,7 @@ pub struct Plan {
     /// The number of clients.
     pub clients: usize,
     /// Whether the callers wait patiently for one lock, so that its queue is long.
-    pub is_crowded: bool,
+    pub has_long_queue: bool,
     /// The features that the clients use.
     pub features: Vec<Feature>,
     /// The faults, in the order of their start.
@@ -194,7 +194,7 @@ pub struct Plan {
     /// A bug that a test has planted outside the client.
     pub defect: Option<Defect>,
     /// Set for a [`Load::PileUp`].
-    pub crowd: Option<Crowd>,
+    pub overload: Option<Overload>,
 }
 
 impl Plan {
@@ -227,11 +227,11 @@ impl Plan {
             seed,
             backend,
             clients: 2 + rng.index(3),
-            is_crowded: rng.one_in(4),
+            has_long_queue: rng.one_in(4),
             features,
             faults,
             defect: None,
-            crowd: None,
+            overload: None,
         }
         .with_long_fault()
         .with_lagging_replicas(profile.faults)
@@ -259,7 +259,7 @@ impl Plan {
             Load::Usual => {}
             Load::SmallWindow => self.features.push(Feature::SmallWindow),
             Load::PileUp => {
-                (self.crowd, self.clients) = (Some(Crowd::of(&self)), 1);
+                (self.overload, self.clients) = (Some(Overload::of(&self)), 1);
                 (self.features, self.faults) = (Vec::new(), Vec::new());
             }
         }
@@ -376,8 +376,8 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let url = self.backend.deploy(self.seed).url();
         writeln!(f, "seed {}: {} clients of {url}", self.seed, self.clients)?;
-        if let Some(crowd) = self.crowd {
-            return write!(f, "a pile-up: {crowd:?}");
+        if let Some(overload) = self.overload {
+            return write!(f, "a pile-up: {overload:?}");
         }
         write!(f, "features: {:?}", self.features)?;
         for Fault { name, at, length, .. } in &self.faults {

@@ -157,7 +157,7 @@ impl Task {
         let longest_hold = rng.pick(&[2, 100, 1_000, 1_000, 6_000]);
         let hold = rng.millis(0..longest_hold);
         let mut task = Self::plain(rng.pick(&EXCLUSIVE_LOCKS), ttl, wait, hold);
-        if plan.is_crowded && !rng.one_in(4) {
+        if plan.has_long_queue && !rng.one_in(4) {
             task.names[0] = EXCLUSIVE_LOCKS[0].into();
             (task.wait, task.hold) = (Wait::Forever, rng.millis(200..1_500));
         }
@@ -182,8 +182,9 @@ impl Task {
             }
             return task;
         }
-        // A stale queue gives a holder another slot only if the semaphore is crowded.
-        let slots_one_in = if plan.is_crowded && plan.has(Feature::OlderClient) { 1 } else { 4 };
+        // A stale queue gives a holder another slot only if the semaphore has a long queue.
+        let slots_one_in =
+            if plan.has_long_queue && plan.has(Feature::OlderClient) { 1 } else { 4 };
         if is_set {
             // Short holds leave the locks of a set free often enough.
             task.hold /= 4;

@@ -63,8 +63,8 @@ pub fn check_early_ends(tally: &Tally, runs: u64) -> Result<(), String> {
 }
 
 fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
-    if let Some(crowd) = plan.crowd {
-        return crate::pile_up::run(plan, crowd, has_timeline);
+    if let Some(overload) = plan.overload {
+        return crate::pile_up::run(plan, overload, has_timeline);
     }
     let mut outcome = World::new(plan, has_timeline).run();
     // What is left at the very end is no matter of timing.

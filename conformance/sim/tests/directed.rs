@@ -26,7 +26,7 @@ pub(crate) fn plans(
         }
         Plan {
             clients: 4,
-            is_crowded: false,
+            has_long_queue: false,
             features: features.to_vec(),
             faults,
             ..Plan::new(seed, Some(Backend::named(backend).unwrap()))

@@ -255,8 +255,8 @@ fn one_seed_gives_one_digest() {
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    let plans =
-        plans("redis", &[], &[("short-stall", 2)]).map(|plan| Plan { is_crowded: true, ..plan });
+    let plans = plans("redis", &[], &[("short-stall", 2)])
+        .map(|plan| Plan { has_long_queue: true, ..plan });
     assert_finds(Bug::Client(PlantedBug::UnsubscribedInStall), Rule::Order, plans.skip(15));
 }
 

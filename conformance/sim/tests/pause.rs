@@ -72,7 +72,7 @@ fn finds_a_forced_release_that_leaves_no_record() {
 #[test]
 fn finds_a_renewal_that_keeps_the_slot_of_a_stale_hand_over() {
     let plans = plans("redis", &[RecoveryPause, OlderClient, Slots], STALE_RESTART)
-        .map(|plan| Plan { is_crowded: true, ..plan });
+        .map(|plan| Plan { has_long_queue: true, ..plan });
     let bug = Bug::Script(
         "reclaim",
         "if not is_held then return 0 end",
@@ -89,7 +89,7 @@ fn finds_a_waiter_that_accepts_a_hand_over_in_the_pause() {
         &[("snapshot", 2), ("restart-stale", 0), ("partition", 2), ("reset", 6)],
     )
     .map(with_early_partitions)
-    .map(|plan| Plan { is_crowded: true, ..plan });
+    .map(|plan| Plan { has_long_queue: true, ..plan });
     let bug = Bug::Client(PlantedBug::GrantInPause);
     assert_finds(bug, Rule::Exclusion, plans);
 }

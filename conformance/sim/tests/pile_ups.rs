@@ -2,23 +2,29 @@
 
 use fencelock_reference::planted::PlantedBug;
 use fencelock_sim::{
-    BACKENDS, Backend, Crowd, Defect, Load, Plan, Rule, Search, check_early_ends, run, shrink,
+    BACKENDS, Backend, Defect, Load, Overload, Plan, Rule, Search, check_early_ends, run, shrink,
 };
 use fencelock_testserver::report::{BROKEN_PROMISE, seed};
 
 use crate::directed::assert_no_rule_is_broken;
 use crate::planted::{Bug, assert_finds};
 
-fn pile_ups(backend: &str, crowd: Crowd, first_seed: u64) -> impl Iterator<Item = Plan> {
+fn pile_ups(backend: &str, overload: Overload, first_seed: u64) -> impl Iterator<Item = Plan> {
     let plan = move |seed| Plan::new(seed, Backend::named(backend)).under(Load::PileUp);
-    (first_seed..).map(move |seed| Plan { crowd: Some(crowd), ..plan(seed) })
+    (first_seed..).map(move |seed| Plan { overload: Some(overload), ..plan(seed) })
 }
 
 #[test]
-fn no_crowd_costs_a_lease() {
+fn no_overload_costs_a_lease() {
     for backend in BACKENDS {
-        for crowd in [Crowd::Tries, Crowd::Waiters, Crowd::Queue, Crowd::Leavers, Crowd::Holders] {
-            assert_no_rule_is_broken(pile_ups(backend.name, crowd, seed()).take(1));
+        for overload in [
+            Overload::Tries,
+            Overload::Waiters,
+            Overload::Queue,
+            Overload::Leavers,
+            Overload::Holders,
+        ] {
+            assert_no_rule_is_broken(pile_ups(backend.name, overload, seed()).take(1));
         }
     }
 }
@@ -26,8 +32,9 @@ fn no_crowd_costs_a_lease() {
 #[test]
 fn bursts_succeed_and_overload_gets_work_done() {
     for backend in ["redis", "sentinel", "cluster", "proxy", "postgres", "pooler"] {
-        for (crowd, runs) in [(Crowd::Burst, 8), (Crowd::Surge, 1), (Crowd::Stream, 1)] {
-            assert_no_rule_is_broken(pile_ups(backend, crowd, seed()).take(runs));
+        for (overload, runs) in [(Overload::Burst, 8), (Overload::Surge, 1), (Overload::Stream, 1)]
+        {
+            assert_no_rule_is_broken(pile_ups(backend, overload, seed()).take(runs));
         }
     }
 }
@@ -35,14 +42,14 @@ fn bursts_succeed_and_overload_gets_work_done() {
 #[test]
 fn a_surge_costs_no_lease_after_the_server_has_refused_the_spare_connection() {
     for backend in ["redis", "postgres"] {
-        assert_no_rule_is_broken(pile_ups(backend, Crowd::AtFullServer, seed()).take(2));
+        assert_no_rule_is_broken(pile_ups(backend, Overload::AtFullServer, seed()).take(2));
     }
 }
 
 #[test]
 fn a_callers_timeout_ends_no_connection_to_a_cluster() {
     for seed in [13, 94] {
-        assert_no_rule_is_broken(pile_ups("cluster", Crowd::Stream, seed).take(1));
+        assert_no_rule_is_broken(pile_ups("cluster", Overload::Stream, seed).take(1));
     }
 }
 
@@ -61,7 +68,7 @@ fn resent_and_batched_requests_do_not_pass_for_a_distant_server() {
 fn a_panic_in_a_pile_up_names_its_seed() {
     // The simulated Redis panics at a script that doesn't compile.
     let defect = Some(Defect::Script { name: "extend", from: "local call", to: "local (" });
-    let plan = Plan { defect, ..pile_ups("redis", Crowd::Holders, 7).next().unwrap() };
+    let plan = Plan { defect, ..pile_ups("redis", Overload::Holders, 7).next().unwrap() };
     let violation = run(&plan).violation.unwrap();
     let report = shrink(plan, violation).to_string();
     assert!(report.contains("NoCrash") && report.contains("SEED=7 "), "{report}");
@@ -78,10 +85,10 @@ fn faults_break_no_rule_of_safety_if_most_requests_wait_in_a_backlog() {
 
 /// Each line has a test, its bug, the plans from a seed that finds it, and the rule that it breaks.
 macro_rules! finds {
-    ($($test:ident: $bug:ident, $backend:literal, $crowd:ident, $seed:literal, $rule:ident;)*) => {$(
+    ($($test:ident: $bug:ident, $backend:literal, $overload:ident, $seed:literal, $rule:ident;)*) => {$(
         #[test]
         fn $test() {
-            let plans = pile_ups($backend, Crowd::$crowd, $seed).take(30);
+            let plans = pile_ups($backend, Overload::$overload, $seed).take(30);
             assert_finds(Bug::Client(PlantedBug::$bug), Rule::$rule, plans);
         }
     )*};
@@ -90,7 +97,7 @@ macro_rules! finds {
 finds! {
     finds_a_client_without_a_window: WindowUnlimited, "redis", Holders, 1, LeaseIsKept;
     finds_a_window_that_grows_slowly: NoLeap, "redis", Burst, 6, ErrorHasCause;
-    finds_renewals_behind_a_leap: NoSpare, "redis", Surge, 3, LeaseIsKept;
+    finds_renewals_behind_a_fast_start: NoSpare, "redis", Surge, 3, LeaseIsKept;
     finds_work_for_callers_that_give_up: OldestFirst, "redis", Stream, 0, NoWaste;
     finds_a_patient_call_that_starves: NewestFirst, "redis", Stream, 0, Progress;
     finds_renewals_behind_other_requests: RenewalsLast, "redis", Waiters, 0, LeaseIsKept;

@@ -38,12 +38,14 @@ struct ClientSet {
 #[must_use = "dropping it ends the reports"]
 pub struct LossWatch(#[expect(dead_code, reason = "it is only dropped")] Vec<SetWatch>);
 
-/// The outcome of a release so far. The first loss takes precedence, and then the first other error.
+/// The outcome of a set's release, gathered from its clients. The first loss takes precedence, and
+/// then the first other error.
 struct ReleaseResult(Result<()>);
 
 impl ReleaseResult {
     fn add<T>(&mut self, result: Result<T>) {
-        // A client that has no lease left is no failure if another one has.
+        // One client's `NotHeld` is no failure, as another may have leases left. `start` checks
+        // whether the whole set has none.
         let Some(error) = result.err().filter(|error| error.kind() != ErrorKind::NotHeld) else {
             return;
         };

@@ -17,7 +17,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
 use crate::client::{self, AcquireParams, ONCE, wait_limit};
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::order;
+use crate::decisions::lock_order;
 use crate::native::Shared;
 
 /// A named lock with its options, created by [`Client::lock`](crate::Client::lock).
@@ -98,7 +98,7 @@ impl Lock {
     pub(crate) fn and(self, others: impl IntoIterator<Item = Self>) -> Self {
         let mut description = (*self.description).clone();
         // The iterator may be endless. One lock above the limit is enough for the check to fail.
-        let others = others.into_iter().take(order::MAX_LOCKS_WITH_PERMITS);
+        let others = others.into_iter().take(lock_order::MAX_LOCKS_WITH_PERMITS);
         description.others.extend(others.map(|lock| lock.description));
         let mut checked = group::check(&description);
         if checked.is_ok() && group::needs_one_client(&description) {

@@ -1,4 +1,5 @@
-//! The rules of an acquire of several locks: all of them, or none.
+//! The rules of an acquire of several locks, which gets all of them or none. It takes them in the
+//! order of `lock_order.rs`, and restarts if a lease is lost during the wait for a later lock.
 //!
 //! [`Step::after`] gives the next step, and [`limit_after_restart`] the wait limit after a restart.
 //! The machine applies them to the locks of one client. Locks of different clients share no
@@ -51,8 +52,8 @@ impl Step {
     }
 }
 
-/// The wait limit of an acquire that restarts with its first lock, and the moment it counts from.
-/// After the time limit, each lock gets a single attempt.
+/// Returns the wait limit of an acquire that restarts with its first lock, and the moment from
+/// which it counts. Once the caller's time limit has passed, each lock gets a single attempt.
 pub(crate) fn limit_after_restart(
     limit: WaitLimit,
     since: Moment,
@@ -83,8 +84,9 @@ impl GroupAcquire {
         AcquireParams::new(self.wait_limit, self.is_try, self.since)
     }
 
-    /// Whether the caller, who may run long after [`Step::Done`], gets the leases. If not, they are
-    /// released, and the acquire is [restarted](Self::restart).
+    /// Whether the acquire may return its leases. The caller may run long after [`Step::Done`], so
+    /// they may have ended since. If it may not, they are released, and the acquire is
+    /// [restarted](Self::restart).
     pub(crate) fn accepts(&self, are_held: bool) -> bool {
         are_held || !self.wait_limit.waits()
     }

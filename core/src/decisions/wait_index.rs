@@ -71,7 +71,7 @@ impl WaitIndex {
     /// The moments and ids of a list, in order.
     pub(super) fn entries(&self, list: List) -> impl Iterator<Item = (Moment, u64)> {
         let rest = self.0.range((list, Moment::PAST, 0)..);
-        rest.map_while(move |&(of, at, id)| (of == list).then_some((at, id)))
+        rest.map_while(move |&(its_list, at, id)| (its_list == list).then_some((at, id)))
     }
 
     /// The first moment of a list; `NEVER` if it is empty.

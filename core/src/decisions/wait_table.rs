@@ -302,7 +302,10 @@ impl<C> WaitTable<C> {
 
     /// The ids in one of a lock's lists, up to and including this moment.
     fn due_by(&self, name: &str, list: List, moment: Moment) -> Vec<u64> {
-        self.loops.get(name).map(|of| of.index.due_by(list, moment)).unwrap_or_default()
+        self.loops
+            .get(name)
+            .map(|wait_loop| wait_loop.index.due_by(list, moment))
+            .unwrap_or_default()
     }
 
     /// The ids of all matching waiters, in order.
@@ -439,7 +442,7 @@ impl<C> WaitTable<C> {
     pub(crate) fn poll_lock_now(&mut self, name: &str, now: Moment) -> Option<WaitEffect<C>> {
         let mut ids = self.due_by(name, List::Timers, Moment::NEVER);
         let is_affected =
-            |id: &&u64| self.waiters.get(id).is_some_and(|of| &*of.claim.name == name);
+            |id: &&u64| self.waiters.get(id).is_some_and(|waiter| &*waiter.claim.name == name);
         ids.extend(self.attempting.keys().filter(is_affected));
         for id in ids {
             self.update(id, |waiter| waiter.poll_soon(now));

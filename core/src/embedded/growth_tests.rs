@@ -1,4 +1,4 @@
-//! A claim costs the file store the same in a large crowd as in a small one.
+//! A claim costs the file store the same among many claims as among few.
 
 use std::ffi::{c_int, c_void};
 
@@ -69,7 +69,7 @@ fn writers_try_and_wait_behind_readers() {
 }
 
 #[test]
-fn a_crowd_gets_the_lowest_free_slot_without_a_copy_of_its_leases() {
+fn many_holders_get_the_lowest_free_slot_without_a_copy_of_their_leases() {
     let store = counting_store();
     let take = || match acquire(&store, Mode::Slots(500), false) {
         ClaimStatus::Held(granted) => Some(granted.slot),

@@ -311,7 +311,8 @@ impl Lock {
         done: impl FnOnce() -> D,
     ) -> Result<Started<Lease>> {
         let description = &self.0.description;
-        let serves_threads = description.shared.session().is_ok_and(|of| of.serves_threads());
+        let serves_threads =
+            description.shared.session().is_ok_and(|session| session.serves_threads());
         if !serves_threads || !description.others.is_empty() {
             return self.begin_acquire_or_try(event_loop, if_taken, done()).map(Started::Begun);
         }

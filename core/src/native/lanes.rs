@@ -98,7 +98,7 @@ pub(super) fn open(
         let opened = connect(&session, &dial).await.and_then(|(bytes, connected)| {
             let socket = Socket::new(bytes);
             let lane = match &event_loop {
-                Some(of) => LoopLane::new(&session, connection, socket, of).map(Opened::Loop),
+                Some(owner) => LoopLane::new(&session, connection, socket, owner).map(Opened::Loop),
                 None => ThreadLane::new(connection, socket).map(Opened::Thread),
             };
             Ok((lane.map_err(|error| session.dialer.diagnose(&error))?, connected))

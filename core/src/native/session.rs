@@ -132,7 +132,8 @@ impl Session {
         fork::watch();
         let session = Arc::new_cyclic(|session: &std::sync::Weak<Self>| {
             let (wake, session) = (Arc::new(Notify::new()), session.clone());
-            let sink = move |signal| session.upgrade().map_or((), |of| of.handle_signal(signal));
+            let sink =
+                move |signal| session.upgrade().map_or((), |session| session.handle_signal(signal));
             let Backend { settings, mut protocol, store, dialer } =
                 backend(Arc::new(NotifyWaker(wake.clone())).into(), Arc::new(sink));
             let (settings, has_lanes) = (Arc::new(settings), protocol.lanes().is_some());
@@ -336,9 +337,9 @@ impl Session {
     }
 
     /// Gives an outcome's lease a handle, which releases it when it is dropped.
-    fn with_handle(self: &Arc<Self>, outcome: client::Outcome, of: &Client) -> Result<Outcome> {
+    fn with_handle(self: &Arc<Self>, outcome: client::Outcome, owner: &Client) -> Result<Outcome> {
         Ok(match outcome {
-            client::Outcome::Lease(lease) => Outcome::Lease(LeaseHandle::new(self, of, lease)?),
+            client::Outcome::Lease(lease) => Outcome::Lease(LeaseHandle::new(self, owner, lease)?),
             client::Outcome::Busy => Outcome::Busy,
             client::Outcome::Done => Outcome::Done,
             client::Outcome::Held(time) => Outcome::Held(time),

@@ -8,7 +8,7 @@ use crate::base::error::{Error, Result};
 use crate::client::{AcquireParams, wait_limit};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::group::{GroupAcquire, Step};
-use crate::decisions::order::{Member, SortKey, check_count, order};
+use crate::decisions::lock_order::{Member, SortKey, check_count, order};
 
 /// Gives a host the steps of one acquire of several locks.
 #[derive(Debug)]

@@ -90,14 +90,16 @@ impl Client {
     /// Reads a lane in the place of its blocked loop.
     fn read_blocked(&mut self, lane: ConnectionId, now: Moment) {
         let unread = self.callers.unread.iter_mut();
-        for (_, bytes) in unread.flat_map(|all| all.extract_if(.., |(of, _)| *of == lane)) {
+        for (_, bytes) in
+            unread.flat_map(|all| all.extract_if(.., |(its_lane, _)| *its_lane == lane))
+        {
             self.inner.lane_received(lane, &bytes, now);
         }
     }
 
     /// Ends an event loop, and so its lanes.
     pub fn end_loop(&mut self, event_loop: u32, now: Moment) {
-        let lanes = self.callers.loops.iter().filter(|(_, of)| of.0 == event_loop);
+        let lanes = self.callers.loops.iter().filter(|(_, owner)| owner.0 == event_loop);
         for lane in lanes.map(|(lane, _)| *lane).collect::<Vec<_>>() {
             self.with_client(now, |client| client.lane_abandoned(lane, now));
         }
@@ -130,7 +132,9 @@ impl Client {
 
     /// Notes that no thread blocks for this call any more.
     pub(super) fn end_call(&mut self, call: CallId) {
-        for (lane, _) in self.callers.borrowed.iter().filter(|(_, of)| *of == Some(call)) {
+        for (lane, _) in
+            self.callers.borrowed.iter().filter(|(_, borrower)| *borrower == Some(call))
+        {
             self.inner.stop_waiting_on(*lane);
         }
         if self.callers.keeps_lanes && !std::mem::replace(&mut self.callers.has_opened_lanes, true)
@@ -178,7 +182,7 @@ impl Client {
                 self.with_client(now, |client| client.lane_connected(connection, socket, now));
             }
             Input::Received(lane, bytes) if self.inner.is_lane(lane) => {
-                let has_loop = self.callers.loops.iter().any(|(of, _)| *of == lane);
+                let has_loop = self.callers.loops.iter().any(|(loop_lane, _)| *loop_lane == lane);
                 match self.callers.unread.as_mut().filter(|_| has_loop) {
                     Some(unread) => unread.push((lane, bytes.to_vec())),
                     None => self.with_client(now, |client| client.lane_received(lane, bytes, now)),

@@ -465,7 +465,7 @@ impl Client {
 
     /// Drops a connection's unsent bytes. Returns its state if it was still being opened.
     fn forget_connection(&mut self, connection: ConnectionId) -> Option<Opening> {
-        self.output.retain(|(of, _)| *of != connection.0);
+        self.output.retain(|(target, _)| *target != connection.0);
         self.take_opening(connection)
     }
 
@@ -539,7 +539,7 @@ impl Client {
 
     /// Reports that the host has taken the first `count` pending bytes of a connection.
     pub fn written(&mut self, connection: u32, count: usize) {
-        if let Some((_, bytes)) = self.output.iter_mut().find(|(of, _)| *of == connection) {
+        if let Some((_, bytes)) = self.output.iter_mut().find(|(target, _)| *target == connection) {
             bytes.drain(..count.min(bytes.len()));
         }
         self.output.retain(|(_, bytes)| !bytes.is_empty());
@@ -579,7 +579,7 @@ impl Client {
         if self.output.is_empty() {
             *self.output_since = self.now;
         }
-        match self.output.iter_mut().find(|(of, _)| *of == connection) {
+        match self.output.iter_mut().find(|(target, _)| *target == connection) {
             Some((_, unsent)) => unsent.append(bytes),
             None => self.output.push((connection, std::mem::take(bytes))),
         }

@@ -22,8 +22,9 @@ pub(crate) enum Request {
     /// Takes the lock if it is free. Otherwise joins the queue, if `queue` is set. Idempotent per
     /// token. A claim that [adopts](Claim::adopts) a lease is `Busy` unless that lease is valid.
     ///
-    /// With [followers](Claim::followers), the response is [`Response::Set`]. It is
-    /// [`Response::Attempt`] if the claim has joined the queue, or if the followers were ignored.
+    /// With [further claims](Claim::further_claims), the response is [`Response::Set`]. It is
+    /// [`Response::Attempt`] if the claim has joined the queue, or if the further claims were
+    /// ignored.
     Attempt { claim: Arc<Claim>, queue: bool },
     /// Returns the state of claims in one lock's queue, and serves as their heartbeat.
     Poll { claims: Vec<Arc<Claim>> },
@@ -48,7 +49,7 @@ pub(crate) enum Request {
     /// Returns the holders, and the number of waiters.
     Inspect { name: Arc<str> },
     /// As `Inspect`, for a holder that is about to renew its lease by token. Like that renewal, it
-    /// may pass a crowd on a spare connection.
+    /// may overtake a burst on a spare connection.
     InspectOwn { name: Arc<str> },
     /// As `Inspect`, for a caller that asks several times a second. A backend that watches the lock
     /// may respond from memory.
@@ -165,7 +166,7 @@ impl Request {
     /// The locks of a request about a set, without the [first](Self::lock).
     pub(crate) fn further_locks(&self) -> impl Iterator<Item = &Arc<str>> {
         let claims = match self {
-            Self::Attempt { claim, .. } => claim.followers(),
+            Self::Attempt { claim, .. } => claim.further_claims(),
             Self::ReleaseAll { claims } => claims.get(1..).unwrap_or_default(),
             _ => &[],
         };

@@ -50,8 +50,8 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
         ServerStatus::default()
     }
 
-    /// Whether renewals can pass a crowd of requests to this server, on a spare connection. False
-    /// from a failure to open that connection until one has opened.
+    /// Whether renewals can overtake a burst of requests to this server, on a spare connection.
+    /// False from a failure to open that connection until one has opened.
     fn allows_spare(&self, _server: ServerId) -> bool {
         false
     }
@@ -97,7 +97,7 @@ pub(crate) struct Capabilities {
     /// renewal however late that comes. On `ZooKeeper`, a handshake or an election prolongs a session.
     pub(crate) expires_leases: bool,
     /// How many locks one request may acquire or release. It is 1 if the backend takes no sets: no
-    /// followers, no [`Request::ReleaseAll`] and no [`Request::ExpireAll`].
+    /// further claims, no [`Request::ReleaseAll`] and no [`Request::ExpireAll`].
     pub(crate) max_set_size: usize,
     /// Fails if the backend can't serve a lock with these options.
     pub(crate) check_options: fn(&LockOptions) -> Result<()>,

@@ -80,7 +80,7 @@ pub struct Claim {
     pub pace: Option<PollPace>,
     /// The claims on further exclusive locks that an attempt requests in the same step, in order.
     /// Any other request ignores them.
-    pub followers: Option<Arc<Vec<Arc<Claim>>>>,
+    pub further_claims: Option<Arc<Vec<Arc<Claim>>>>,
 }
 
 /// What Redis stores for a claim with a fixed expiry.
@@ -198,18 +198,18 @@ impl Claim {
             supersedes: None,
             grant: None,
             pace: None,
-            followers: None,
+            further_claims: None,
         }
     }
 
     /// The claims that an attempt requests together with this one.
-    pub(crate) fn followers(&self) -> &[Arc<Self>] {
-        self.followers.as_deref().map_or(&[], Vec::as_slice)
+    pub(crate) fn further_claims(&self) -> &[Arc<Self>] {
+        self.further_claims.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// This claim, and then its followers.
-    pub(crate) fn with_followers(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(self.followers().iter().map(|claim| &**claim))
+    /// This claim, and then its further claims.
+    pub(crate) fn all_claims(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.further_claims().iter().map(|claim| &**claim))
     }
 
     /// Returns a copy whose cancel keeps the grant with this fence; `None` without a fixed expiry.
@@ -270,7 +270,8 @@ pub enum Answer {
     Gone,
 }
 
-/// The result of an attempt that was served together with its [followers](Claim::followers).
+/// The result of an attempt that was served together with its [further
+/// claims](Claim::further_claims).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SetAnswer {
     /// The grant of each claim, and until when its lease is valid. For a caller that waits, the list

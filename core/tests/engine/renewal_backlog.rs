@@ -1,4 +1,4 @@
-//! Renewals that meet a crowd. The server is real, and the client's time is simulated.
+//! Renewals that meet a burst. The server is real, and the client's time is simulated.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::hash::{BuildHasher, RandomState};
@@ -84,9 +84,9 @@ fn a_renewal_that_fits_no_batch_stays_in_the_backlog() {
     assert!(leases.is_empty(), "{} leases were not renewed", leases.len());
 }
 
-/// A client that holds the lock `held`, and has asked for a crowd of others. The server gets those
+/// A client that holds the lock `held`, and has asked for a burst of others. The server gets those
 /// requests only when the test serves the shared connection.
-struct Crowded {
+struct Burst {
     stage: Stage,
     client: Client,
     lease: u32,
@@ -100,10 +100,10 @@ struct Crowded {
 
 const SHARED: usize = 0;
 const SPARE: usize = 1;
-const CROWD: std::ops::Range<u32> = 100..200;
+const BURST: std::ops::Range<u32> = 100..200;
 const BY_TOKEN: u32 = 2;
 
-impl Crowded {
+impl Burst {
     fn new() -> Self {
         Self::before_renewal(TTL / 4)
     }
@@ -120,13 +120,13 @@ impl Crowded {
         };
         let now = START + client.remaining(lease, START) - TTL * 2 / 3 - time;
         let (sockets, unsent, ended_calls) = (vec![socket.unwrap()], [vec![], vec![]], vec![]);
-        let mut crowded = Self { stage, client, lease, now, sockets, unsent, ended_calls };
-        for call in CROWD {
-            let lock = crowded.client.lock(&call.to_string(), &settings).unwrap();
-            crowded.client.try_acquire(call, &lock.into(), None, now);
+        let mut burst = Self { stage, client, lease, now, sockets, unsent, ended_calls };
+        for call in BURST {
+            let lock = burst.client.lock(&call.to_string(), &settings).unwrap();
+            burst.client.try_acquire(call, &lock.into(), None, now);
         }
-        crowded.advance_ms(0);
-        crowded
+        burst.advance_ms(0);
+        burst
     }
 
     fn act(&mut self, action: TokenAction) {
@@ -179,11 +179,11 @@ impl Crowded {
 
 #[test]
 fn a_renewal_passes_requests_that_the_server_has_yet_to_read() {
-    let mut crowded = Crowded::before_renewal(Duration::from_millis(10));
-    crowded.advance_ms(10);
-    crowded.advance_ms(200);
-    crowded.serve_until(SPARE, |of| of.client.remaining(of.lease, of.now) > TTL * 9 / 10);
-    assert!(crowded.ended_calls.is_empty());
+    let mut burst = Burst::before_renewal(Duration::from_millis(10));
+    burst.advance_ms(10);
+    burst.advance_ms(200);
+    burst.serve_until(SPARE, |of| of.client.remaining(of.lease, of.now) > TTL * 9 / 10);
+    assert!(burst.ended_calls.is_empty());
 }
 
 fn new_expiries(time: Duration) -> [TokenAction; 2] {
@@ -193,43 +193,43 @@ fn new_expiries(time: Duration) -> [TokenAction; 2] {
 #[test]
 fn the_late_copy_of_a_new_expiry_spares_another_clients_extension() {
     for action in new_expiries(TTL / 2) {
-        let mut crowded = Crowded::new();
-        crowded.act(action);
-        crowded.advance_ms(200);
-        crowded.serve_until(SPARE, Crowded::has_acted);
-        assert!(crowded.time_left() <= TTL / 2, "{action:?}");
+        let mut burst = Burst::new();
+        burst.act(action);
+        burst.advance_ms(200);
+        burst.serve_until(SPARE, Burst::has_acted);
+        assert!(burst.time_left() <= TTL / 2, "{action:?}");
 
-        let (mut other, now) = (new_client(&crowded.stage), crowded.now);
-        let token = crowded.client.owner_token(crowded.lease);
+        let (mut other, now) = (new_client(&burst.stage), burst.now);
+        let token = burst.client.owner_token(burst.lease);
         let longer = TokenAction::Replace(TTL * 10);
         other.token_action(1, ("held", token.as_bytes()), Ok(longer), None, now);
         assert!(matches!(serve(&mut other, &mut None, now), Event::Done { .. }));
 
         // The backlog's last requests follow the late copy.
-        crowded.serve_until(SHARED, |of| of.ended_calls.len() > CROWD.len());
-        assert!(crowded.time_left() > TTL * 9, "[broken promise] {action:?} ran again");
+        burst.serve_until(SHARED, |of| of.ended_calls.len() > BURST.len());
+        assert!(burst.time_left() > TTL * 9, "[broken promise] {action:?} ran again");
     }
 }
 
 #[test]
-fn a_new_expiry_in_a_crowd_shortens_or_prolongs_the_lock() {
+fn a_new_expiry_behind_a_burst_shortens_or_prolongs_the_lock() {
     for time in [TTL / 2, TTL * 2] {
         for action in new_expiries(time) {
-            let mut crowded = Crowded::new();
-            crowded.act(action);
-            crowded.serve_until(SHARED, Crowded::has_acted);
-            assert!((time * 2 / 3..=time).contains(&crowded.time_left()), "{action:?}");
+            let mut burst = Burst::new();
+            burst.act(action);
+            burst.serve_until(SHARED, Burst::has_acted);
+            assert!((time * 2 / 3..=time).contains(&burst.time_left()), "{action:?}");
         }
     }
 }
 
 #[test]
-fn a_lock_without_an_expiry_gets_one_in_a_crowd_only_by_set() {
+fn a_lock_without_an_expiry_gets_one_behind_a_burst_only_by_set() {
     for (action, expires) in new_expiries(TTL).into_iter().zip([true, false]) {
-        let mut crowded = Crowded::new();
-        crowded.stage.query::<()>("PERSIST held");
-        crowded.act(action);
-        crowded.serve_until(SHARED, Crowded::has_acted);
-        assert_eq!(crowded.stage.query::<i64>("PTTL held") > 0, expires, "{action:?}");
+        let mut burst = Burst::new();
+        burst.stage.query::<()>("PERSIST held");
+        burst.act(action);
+        burst.serve_until(SHARED, Burst::has_acted);
+        assert_eq!(burst.stage.query::<i64>("PTTL held") > 0, expires, "{action:?}");
     }
 }

@@ -17,7 +17,7 @@ use fencelock::Error;
 use fencelock::portable::{CallerKind, Event};
 
 use self::process::{Process, moment};
-pub use self::script::Crowd;
+pub use self::script::Overload;
 use self::script::{PROMPT, SLOW_AT, Script, Step, Wish};
 use self::throttle::{Throttled, name_of};
 use crate::deployment::{Deployment, Handover};
@@ -66,10 +66,10 @@ struct PileUp {
     leases: u64,
 }
 
-pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
+pub(crate) fn run(plan: &Plan, overload: Overload, has_timeline: bool) -> Outcome {
     host::seed_clients(plan.seed);
     let servers = plan.backend.deploy(plan.seed);
-    let script = Script::new(plan, crowd, &*servers);
+    let script = Script::new(plan, overload, &*servers);
     let mut run = PileUp {
         processes: [0, 1].map(|number| Process::new(number, &servers.url())),
         servers: Throttled::new(servers, script.time_per_name / script.speed_up),
@@ -92,7 +92,7 @@ pub(crate) fn run(plan: &Plan, crowd: Crowd, has_timeline: bool) -> Outcome {
     run.io.network.distance = run.script.round_trip / 2;
     client.set_caller(*caller);
     window.inspect(|size| client.set_window(*size));
-    secrets::record_log(matches!(crowd, Crowd::Tries | Crowd::AtFullServer));
+    secrets::record_log(matches!(overload, Overload::Tries | Overload::AtFullServer));
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run_to_end())) {
         run.io.fail_by_panic(&*panic);
     }
@@ -237,7 +237,7 @@ impl PileUp {
         // On Kubernetes, a request is given up with its connection.
         if self.io.now > SLOW_AT
             && self.io.now > self.broken_at + PROMPT
-            && self.script.crowd != Crowd::AtSilentNode
+            && self.script.overload != Overload::AtSilentNode
             && self.servers.profile().handover != Handover::Watch
         {
             let message = "the client replaces a connection that answers".to_owned();
@@ -253,7 +253,7 @@ impl PileUp {
             _ => LATEST_END,
         };
         if self.io.now > call.since + limit {
-            self.fail(Rule::Progress, call.lock, "has a call that waited behind the crowd");
+            self.fail(Rule::Progress, call.lock, "has a call that waited behind the backlog");
         }
         Some(call)
     }
@@ -278,7 +278,7 @@ impl PileUp {
 
     fn check_error(&mut self, id: u32, error: &Error) {
         let Some(call) = self.end_call(id) else { return };
-        let is_silent = self.script.crowd == Crowd::AtSilentNode;
+        let is_silent = self.script.overload == Overload::AtSilentNode;
         self.late_tries += usize::from(!is_silent && !error.to_string().contains("backlog"));
         self.has_overflowed |= error.to_string().contains("could not be sent in time");
         match call.wish {

@@ -10,17 +10,17 @@ use crate::ms;
 use crate::plan::{Feature, Plan};
 use crate::rng::Rng;
 
-/// When the servers become twenty times slower, and the crowd comes.
+/// When the servers become twenty times slower, and the overload comes.
 pub(super) const SLOW_AT: Duration = ms(8_000);
 /// How many seconds of the servers' time one request of each caller takes in all. That is more than
 /// the response timeout, and than a short lease's TTL.
-const CROWD_SECONDS: u32 = 7;
+const OVERLOAD_SECONDS: u32 = 7;
 /// How long a call may take that has to pass a backlog.
 pub(super) const PROMPT: Duration = ms(3_000);
 
 /// What the callers of a pile-up do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crowd {
+pub enum Overload {
     /// Each tries a free lock, with a timeout.
     Tries,
     /// Each waits for a lock of its own, and the connections break.
@@ -89,7 +89,7 @@ pub(super) enum Step {
 /// All that a seed chooses for a pile-up.
 #[derive(Debug)]
 pub(super) struct Script {
-    pub(super) crowd: Crowd,
+    pub(super) overload: Overload,
     /// About how many of the client's requests a node serves in a second.
     pub(super) rate: u32,
     pub(super) time_per_name: Duration,
@@ -104,9 +104,9 @@ pub(super) struct Script {
     pub(super) steps: Vec<(Duration, Step)>,
 }
 
-impl Crowd {
+impl Overload {
     pub(crate) fn of(plan: &Plan) -> Self {
-        use Crowd::{AtSilentNode, Holders, Leavers, Queue, Tries, Waiters};
+        use Overload::{AtSilentNode, Holders, Leavers, Queue, Tries, Waiters};
         let mut rng = Rng::new(plan.seed, 22);
         if !matches!(plan.backend.name, "zookeeper" | "kubernetes") && rng.one_in(3) {
             return rng.pick(&[Self::Burst, Self::Surge, Self::Stream, Self::Stream]);
@@ -117,27 +117,28 @@ impl Crowd {
 }
 
 impl Script {
-    pub(super) fn new(plan: &Plan, crowd: Crowd, servers: &dyn Deployment) -> Self {
+    pub(super) fn new(plan: &Plan, overload: Overload, servers: &dyn Deployment) -> Self {
         let mut rng = Rng::new(plan.seed, 21);
         // Replicas get 1 s for a new lease, which waits for the window in flight and then for its own.
         let least = if servers.profile().waits_for_replicas { 150 } else { 0 };
         let rate = rng.pick(&[50, 50, 100, 150]).max(least);
         let names_per_request = match plan.backend.name {
             "postgres" | "pooler" => 1,
-            _ if crowd == Crowd::Leavers => 7,
-            "cluster" | "proxy" if crowd == Crowd::Burst => 6,
+            _ if overload == Overload::Leavers => 7,
+            "cluster" | "proxy" if overload == Overload::Burst => 6,
             _ => 4,
         };
         let callers = [CallerKind::Hosted, CallerKind::Loop(1), CallerKind::Thread];
         let mut script = Self {
-            crowd,
+            overload,
             rate,
             time_per_name: ms(1_000) / (rate * names_per_request),
             speed_up: 20,
             round_trip: Duration::ZERO,
             // Threads have no order among each other.
             caller: rng.pick(
-                &callers[..if matches!(crowd, Crowd::Queue | Crowd::Stream) { 2 } else { 3 }],
+                &callers
+                    [..if matches!(overload, Overload::Queue | Overload::Stream) { 2 } else { 3 }],
             ),
             window: rng.pick(&[None, None, Some(8)]),
             steps: vec![(SLOW_AT, Step::SlowDown)],
@@ -149,15 +150,15 @@ impl Script {
             (first..).filter(is_there)
         };
         let callers = on_shard(0, 1_000);
-        let others = on_shard(usize::from(crowd == Crowd::AtSilentNode), 0);
+        let others = on_shard(usize::from(overload == Overload::AtSilentNode), 0);
         let others: Vec<_> = others.take(15).collect();
-        if crowd == Crowd::AtFullServer {
+        if overload == Overload::AtFullServer {
             script.add_surge_at_full_server(callers, &others);
-        } else if matches!(crowd, Crowd::Burst | Crowd::Surge | Crowd::Stream) {
+        } else if matches!(overload, Overload::Burst | Overload::Surge | Overload::Stream) {
             script.add_traffic(plan, callers, &others, servers, &mut rng);
         } else {
-            let callers: Vec<_> = callers.take((rate * CROWD_SECONDS) as usize).collect();
-            let busy_at = script.add_crowd(&callers, servers, &mut rng);
+            let callers: Vec<_> = callers.take((rate * OVERLOAD_SECONDS) as usize).collect();
+            let busy_at = script.add_overload(&callers, servers, &mut rng);
             script.add_bystanders(&others, busy_at, servers, &mut rng);
         }
         script.steps.sort_by_key(|(at, _)| *at);
@@ -173,23 +174,23 @@ impl Script {
         self.add(at, locks, |lock| Step::Acquire { lock, ttl: ms(ttl_ms), wish });
     }
 
-    /// Adds the crowd's steps, and returns when its longest backlog begins.
-    fn add_crowd(&mut self, locks: &[u32], servers: &dyn Deployment, rng: &mut Rng) -> Duration {
+    /// Adds the overload's steps, and returns when its longest backlog begins.
+    fn add_overload(&mut self, locks: &[u32], servers: &dyn Deployment, rng: &mut Rng) -> Duration {
         let after = |seconds: u64| SLOW_AT + Duration::from_secs(seconds);
-        match self.crowd {
-            Crowd::Tries | Crowd::AtSilentNode => {
-                if self.crowd == Crowd::AtSilentNode {
+        match self.overload {
+            Overload::Tries | Overload::AtSilentNode => {
+                if self.overload == Overload::AtSilentNode {
                     self.steps.push((SLOW_AT, Step::StallFirstNode(ms(8_000))));
                 }
                 self.acquire(SLOW_AT, locks, 30_000, Wish::Try(ms(rng.pick(&[1_000, 5_000]))));
             }
-            Crowd::Waiters => {
+            Overload::Waiters => {
                 self.add(ms(500), locks, Step::Block);
                 self.acquire(SLOW_AT, locks, 30_000, Wish::Wait);
                 self.steps.push((after(rng.number(8..14)), Step::BreakConnections));
                 self.add(after(20), locks, Step::Unblock);
             }
-            Crowd::Queue => {
+            Overload::Queue => {
                 // On the other backends, each turn takes a poll, or reads the whole queue.
                 let is_pushed = servers.profile().handover == Handover::Message;
                 let (lock, count) = (&locks[..1], if is_pushed { locks.len() } else { 30 });
@@ -201,7 +202,7 @@ impl Script {
                 }
                 self.add(after(20), lock, Step::Unblock);
             }
-            Crowd::Leavers => {
+            Overload::Leavers => {
                 let (at_once, later) = locks.split_at(locks.len() / 4);
                 self.add(ms(500), locks, Step::Block);
                 self.acquire(ms(5_000), later, 30_000, Wish::Wait);
@@ -213,10 +214,10 @@ impl Script {
                 self.add(after(36), locks, Step::Unblock);
                 return after(5);
             }
-            Crowd::Burst | Crowd::Surge | Crowd::AtFullServer | Crowd::Stream => {
+            Overload::Burst | Overload::Surge | Overload::AtFullServer | Overload::Stream => {
                 unreachable!("see `traffic.rs`")
             }
-            Crowd::Holders => {
+            Overload::Holders => {
                 let is_shared = !servers.profile().unsupported.contains(&Feature::Readers);
                 // A session may last only 10 s, and the servers can't renew all leases that often.
                 let part = if servers.profile().handover == Handover::Session { 4 } else { 1 };
@@ -232,7 +233,7 @@ impl Script {
         SLOW_AT
     }
 
-    /// Adds the calls that the crowd must not hurt.
+    /// Adds the calls that the overload must not hurt.
     fn add_bystanders(
         &mut self,
         locks: &[u32],
@@ -249,14 +250,17 @@ impl Script {
             self.acquire(ms(4_000), spare, 30_000, hold);
             self.acquire(ms(4_000 + 100 * round), warm, 30_000, Wish::Probe);
             self.add(at, spare, Step::Release);
-            // A cancel waits behind a crowd's cancels, and an attempt behind its attempts.
-            if matches!(self.crowd, Crowd::Waiters | Crowd::Queue | Crowd::Holders) {
+            // A cancel waits behind the backlog's cancels, and an attempt behind its attempts.
+            if matches!(self.overload, Overload::Waiters | Overload::Queue | Overload::Holders) {
                 self.add(ms(500), waited, Step::Block);
                 self.acquire(ms(4_000), waited, 30_000, Wish::Wait);
                 self.add(at, waited, Step::GiveUp);
                 self.add(at + PROMPT, waited, Step::ExpectNoWaiter);
             }
-            if matches!(self.crowd, Crowd::Leavers | Crowd::Holders | Crowd::AtSilentNode) {
+            if matches!(
+                self.overload,
+                Overload::Leavers | Overload::Holders | Overload::AtSilentNode
+            ) {
                 self.acquire(at, free, 30_000, Wish::Probe);
             }
         }

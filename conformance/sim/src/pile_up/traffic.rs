@@ -1,10 +1,10 @@
-//! The crowds that show what flow control costs: many calls for free locks, on distant servers too.
+//! The overloads that show what flow control costs: many calls for free locks, on distant servers too.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use super::PileUp;
-use super::script::{Crowd, PROMPT, SLOW_AT, Script, Step, Wish};
+use super::script::{Overload, PROMPT, SLOW_AT, Script, Step, Wish};
 use crate::deployment::Deployment;
 use crate::ms;
 use crate::plan::Plan;
@@ -19,7 +19,7 @@ const LASTING: Range<Duration> = ms(18_000)..STREAM_END;
 const JITTER: Duration = ms(10);
 
 impl Script {
-    /// Adds a crowd that uses these `locks`, and leases on the `others`, which must not be lost.
+    /// Adds an overload that uses these `locks`, and leases on the `others`, which must not be lost.
     pub(super) fn add_traffic(
         &mut self,
         plan: &Plan,
@@ -31,7 +31,7 @@ impl Script {
         self.window = None;
         let is_plain = plan.backend.name != "pooler" && !servers.profile().waits_for_replicas;
         // A surge fills the shared connection with several seconds of work.
-        let ttl_ms = if self.crowd == Crowd::Surge && is_plain { 2_500 } else { 10_000 };
+        let ttl_ms = if self.overload == Overload::Surge && is_plain { 2_500 } else { 10_000 };
         for lock in others.chunks(1) {
             self.acquire(rng.millis(0..3_000), lock, ttl_ms, Wish::Hold { is_shared: false });
         }
@@ -40,9 +40,9 @@ impl Script {
         self.round_trip = ms(rng.pick(&[0, 20, 80, 300][..if is_plain { 4 } else { 2 }]));
         // The simulated PostgreSQL copies its tables for each commit, so it gets fewer locks.
         let scale = if matches!(plan.backend.name, "postgres" | "pooler") { 1 } else { 3 };
-        match self.crowd {
-            Crowd::Burst => self.add_burst(locks, is_plain, rng),
-            Crowd::Surge => {
+        match self.overload {
+            Overload::Burst => self.add_burst(locks, is_plain, rng),
+            Overload::Surge => {
                 // The later the server turns slow, the more requests are ahead of the renewals.
                 let (round_trips, rate) = rng.pick(&[(1, 200), (2, 200), (3, 300), (9, 900)]);
                 self.set_rate(rate);
@@ -72,11 +72,11 @@ impl Script {
         self.acquire(ms(1_000), others, 3_000, Wish::Hold { is_shared: false });
         self.acquire(ms(1_000), &[999], 30_000, Wish::Wait);
         self.steps.push((ms(2_250), Step::RefuseConnections));
-        // Each stall keeps a crowd in flight. Together they cover all phases of the renewals, so that
+        // Each stall keeps a burst in flight. Together they cover all phases of the renewals, so that
         // one of those asks for the spare connection.
         for at in [2_250, 3_500, 4_750, 6_000].map(ms) {
-            let crowd: Vec<_> = locks.by_ref().take(200).collect();
-            self.acquire(at, &crowd, 30_000, Wish::Wait);
+            let burst: Vec<_> = locks.by_ref().take(200).collect();
+            self.acquire(at, &burst, 30_000, Wish::Wait);
             self.steps.push((at + self.round_trip, Step::StallFirstNode(ms(650))));
         }
         self.steps[0] = (SLOW_AT + (self.round_trip + JITTER) * 2, Step::SlowDown);

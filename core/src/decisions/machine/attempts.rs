@@ -75,16 +75,18 @@ impl Attempt {
     /// The lock that the attempt has found taken: its index, its name, and what was overtaken.
     fn taken_lock(&mut self) -> (usize, Arc<str>, &mut Overtaken) {
         match self.set.as_deref_mut() {
-            Some(SetAttempt { claim, overtaken, taken_at: index @ 1.., .. }) => {
-                (*index, claim.followers()[*index - 1].name.clone(), &mut overtaken[*index - 1])
-            }
+            Some(SetAttempt { claim, overtaken, taken_index: index @ 1.., .. }) => (
+                *index,
+                claim.further_claims()[*index - 1].name.clone(),
+                &mut overtaken[*index - 1],
+            ),
             _ => (0, self.claim.name.clone(), &mut self.overtaken),
         }
     }
 
     fn overtaken_by_lock(&mut self) -> impl Iterator<Item = &mut Overtaken> {
-        let followers = self.set.iter_mut().flat_map(|set| &mut set.overtaken);
-        std::iter::once(&mut self.overtaken).chain(followers)
+        let further_claims = self.set.iter_mut().flat_map(|set| &mut set.overtaken);
+        std::iter::once(&mut self.overtaken).chain(further_claims)
     }
 }
 
@@ -101,7 +103,7 @@ impl Machine {
         if let (Caller::DoneMarker(_), Ok(claim)) = (caller, &mut claim) {
             claim.is_marker = true;
             claim.supersedes =
-                self.pending_acquires.get(&caller).and_then(|of| of.supersedes.clone());
+                self.pending_acquires.get(&caller).and_then(|acquire| acquire.supersedes.clone());
         }
         self.begin_claim(caller, lock, claim, wait_limit, since);
     }
@@ -167,7 +169,7 @@ impl Machine {
         let Some(attempt) = self.attempts.get_mut(&caller) else {
             return impossible!("an attempt leaves a backlog after it has ended");
         };
-        let claims = std::iter::once(claim).chain(claim.followers().iter().map(Arc::as_ref));
+        let claims = std::iter::once(claim).chain(claim.further_claims().iter().map(Arc::as_ref));
         for (overtaken, claim) in attempt.overtaken_by_lock().zip(claims) {
             overtaken.undos = self.unconfirmed.remaining(&claim.name, overtaken.undos);
         }
@@ -224,7 +226,7 @@ impl Machine {
         }
         let decision = attempt.wait_limit.decide(response, attempt.is_retry);
         if let Some(mut set) = attempt.set.take_if(|_| !matches!(decision, Decision::Retry(_))) {
-            self.withdraw_followers(caller, &mut set);
+            self.withdraw_further_claims(caller, &mut set);
             match &decision {
                 Decision::Granted { .. } => self.stop_taking_sets(caller),
                 // The server may refuse only the set, or one of its locks, which the error must name.
@@ -334,7 +336,7 @@ impl Machine {
 
     fn fail_attempt(&mut self, caller: Caller, attempt: Attempt, error: Error, withdraw: bool) {
         if let Some(mut set) = attempt.set {
-            self.withdraw_followers(caller, &mut set);
+            self.withdraw_further_claims(caller, &mut set);
         }
         let effect = attempt.waiter.and_then(|waiter| self.waits.table.give_up(waiter));
         self.apply_wait_effects(effect);
@@ -359,7 +361,7 @@ impl Machine {
         response: &Result<Response>,
     ) {
         let undo = Undo::Cancel(request_id);
-        self.handle_followers_cancelled(&claim, request_id, response);
+        self.handle_further_claims_cancelled(&claim, request_id, response);
         if matches!(
             response,
             Ok(Response::Done
@@ -381,12 +383,12 @@ impl Machine {
         let sent = attempt.sent_claim().clone();
         let Attempt { claim, waiter, request_id, is_retry, set, .. } = attempt;
         if let Some(mut set) = set {
-            self.withdraw_followers(caller, &mut set);
+            self.withdraw_further_claims(caller, &mut set);
         }
         self.stop_holding_back(caller);
         if let Some(request_id) = request_id {
             self.unconfirmed.add(&claim.name, Undo::Cancel(request_id));
-            self.note_followers_cancelled(&sent, request_id);
+            self.note_further_claims_cancelled(&sent, request_id);
             let reply_to =
                 ReplyTo::Cancel { claim: sent, request_id, may_be_queued: waiter.is_some() };
             self.actions.push_back(Action::Cancel { request_id, reply_to });

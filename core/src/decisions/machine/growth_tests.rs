@@ -1,4 +1,4 @@
-//! A caller costs the same in a large crowd as in a small one, and a crowd logs few warnings.
+//! A caller costs the same among many callers as among few, and many callers log few warnings.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -182,7 +182,7 @@ fn waiters_rejoin_in_their_order_after_an_outage() {
             let grant = Granted::alone(call.into());
             stage.signal(Signal::Granted { name: "a".into(), token: claim.token, grant });
             let event = stage.machine.poll_event();
-            assert!(matches!(event, Some(Event::Acquired { call: of, .. }) if of == CallId(call)));
+            assert!(matches!(event, Some(Event::Acquired { call: id, .. }) if id == CallId(call)));
         }
     });
 }

@@ -1,8 +1,10 @@
-//! Joins the requests about several locks into *parts*, each of which is one request to the server.
+//! Batches the releases or extensions of several locks. Each batch is one request to the server,
+//! and is called a *part*, as a large set needs several.
 //!
 //! The machine releases or extends each lock by itself, with its own retries and its own result. If
-//! one step of the machine asks for several such requests in a row, the host sends them together. So
-//! a set, a close, an undone acquire and the retries of each take one request for each part.
+//! one step of the machine asks for several such requests in a row, the client sends them together.
+//! This serves the release of a set, a close, the clean-up of a failed acquire, and the retries of
+//! these.
 
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ impl Machine {
         }
     }
 
+    /// Turns a request into a part, and moves the next queued requests that fit into it.
     #[cold]
     fn make_part(
         &mut self,
@@ -37,7 +40,8 @@ impl Machine {
         protocol: &impl Protocol,
     ) {
         let is_expiry = matches!(request, Request::ExpireAll { .. });
-        // A lease can't be shortened again, so only one request can extend all of a set or none.
+        // A backend that has only leases can't shorten one, and so can't roll an extension back. To
+        // extend all locks of a set or none, it needs them in one request.
         let is_unlimited = is_expiry && self.expiries == ExpirySupport::Lease;
         let room = if is_unlimited { usize::MAX } else { self.max_set_size - 1 };
         let fits = |next: &&Action| match next {
@@ -76,7 +80,8 @@ impl Machine {
         *reply_to = ReplyTo::Part(members.into());
     }
 
-    /// Hands each lock of a part its result.
+    /// Splits the response to a part, and handles each lock's result as the response to its own
+    /// request.
     pub(super) fn handle_part_response(
         &mut self,
         members: &Arc<[ReplyTo]>,

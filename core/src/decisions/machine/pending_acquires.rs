@@ -61,11 +61,12 @@ pub(super) struct PendingAcquire {
     pub(super) taken: Vec<LeaseId>,
     /// Whether an attempt may request the next locks, too.
     pub(super) takes_sets: bool,
-    /// How many locks the waiting attempts have requested, less two for each lock that was granted.
-    /// It limits their size (`sets.rs`).
-    pub(super) claim_debt: usize,
-    /// How many of the last leases in `taken` were granted together with the current lock's.
-    pub(super) granted_together: usize,
+    /// How much of its budget of claims a waiting caller has spent (`sets.rs`): one for each lock
+    /// that it has requested, less two for each that was granted.
+    pub(super) spent_claim_budget: usize,
+    /// How many of the last leases in `taken` were granted by the same attempt as the current
+    /// lock's. One wait for replicas confirms or fails all of them.
+    pub(super) earlier_grants_in_attempt: usize,
     /// How many free locks a failed attempt has left alone before the taken one, which is then the
     /// current lock.
     pub(super) skipped: usize,
@@ -112,8 +113,8 @@ impl PendingAcquire {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             wait_limit: lock.wait_limit(params.wait_limit),
             takes_sets: lock.count() > 1,
-            claim_debt: 0,
-            granted_together: 0,
+            spent_claim_budget: 0,
+            earlier_grants_in_attempt: 0,
             skipped: 0,
             lock,
             since: params.since,
@@ -262,7 +263,7 @@ impl Machine {
         match Step::after(held, count, are_held, |at| acquire.lock.index_after(at)) {
             Step::Take(index) => {
                 acquire.stage = AcquireStage::Acquiring;
-                acquire.granted_together = 0;
+                acquire.earlier_grants_in_attempt = 0;
                 acquire.skipped = 0;
                 if acquire.phases.is_some() {
                     return self.begin_next_lock_attempt(caller);
@@ -367,7 +368,7 @@ impl Machine {
         let error = match counted {
             Ok(counted) if counted.until.is_none() => Error::lost(LossReason::Refused),
             Ok(counted) if counted.count >= wanted => {
-                let together = acquire.taken.iter().rev().take(acquire.granted_together);
+                let together = acquire.taken.iter().rev().take(acquire.earlier_grants_in_attempt);
                 for &lease in together.chain([&lease]) {
                     self.leases.note_replicas(lease, counted.count);
                 }
@@ -382,7 +383,7 @@ impl Machine {
         let retry_at =
             acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
         acquire.stage = AcquireStage::Delayed;
-        let first = acquire.taken.len() - std::mem::take(&mut acquire.granted_together);
+        let first = acquire.taken.len() - std::mem::take(&mut acquire.earlier_grants_in_attempt);
         for unreplicated in acquire.taken.split_off(first) {
             self.release_unreturned(unreplicated);
         }
@@ -432,8 +433,9 @@ impl Machine {
             return impossible!("an acquire that has ended gets a lease");
         };
         acquire.taken.push(lease);
-        // This lock repays its own claim, and allows one more. So free locks double the next attempt.
-        acquire.claim_debt = acquire.claim_debt.saturating_sub(2);
+        // A grant earns back its own claim and one more, so attempts double while the locks are
+        // free.
+        acquire.spent_claim_budget = acquire.spent_claim_budget.saturating_sub(2);
         if is_offer {
             let has_more_locks = acquire.taken.len() < acquire.lock.count();
             self.make_offer(lease, has_more_locks);

@@ -160,9 +160,10 @@ impl Machine {
         lock: &Lock,
         position: usize,
     ) -> Result<Claim> {
-        let phases = self.pending_acquires.get(&caller).and_then(|of| of.phases.as_ref());
+        let phases = self.pending_acquires.get(&caller).and_then(|acquire| acquire.phases.as_ref());
         let phase = phases.map(|phases| phases.phase);
-        let resumed = phases.and_then(|of| of.resumed.get(position)).copied().unwrap_or_default();
+        let resumed =
+            phases.and_then(|phases| phases.resumed.get(position)).copied().unwrap_or_default();
         let offered = resumed.offer.filter(|&offer| self.is_held(offer, self.now));
         let token = match offered.and_then(|offer| self.token(offer)) {
             Some(token) => token,

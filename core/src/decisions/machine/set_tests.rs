@@ -75,7 +75,7 @@ impl Host {
     /// Grants the first `most` locks of the next attempt. Returns the attempt's claim.
     fn grant(&mut self, most: usize) -> Arc<Claim> {
         let (reply_to, claim) = self.next_attempt();
-        let grants = claim.with_followers().take(most).map(|_| (Granted::alone(1), self.now + TTL));
+        let grants = claim.all_claims().take(most).map(|_| (Granted::alone(1), self.now + TTL));
         self.respond(reply_to, Response::Set(SetAnswer::Granted(grants.collect())));
         claim
     }
@@ -141,7 +141,7 @@ fn a_set_whose_locks_become_free_one_by_one_sends_a_few_times_its_size() {
         let mut sent = 0;
         for _ in 0..count {
             let claim = host.queue();
-            sent += claim.with_followers().count();
+            sent += claim.all_claims().count();
             host.hand_over(&claim);
         }
         host.acquired();

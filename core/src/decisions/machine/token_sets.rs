@@ -1,10 +1,10 @@
-//! Calls by token on several locks, as a drop-in extends or releases a set.
+//! Calls that act on several locks by their owner tokens. A drop-in extends or releases its set so.
 //!
 //! Each lock has its own [`TokenCall`], whose requests are joined into parts (`parts.rs`). This file
-//! gathers their results, and makes a new expiry all or none:
+//! gathers their results, and makes sure that all locks get a new expiry, or none:
 //!
 //! - The server changes the locks of one part only if all of them are held.
-//! - If one of several parts fails, the others get their old expiries back.
+//! - If one of several parts fails, the others are rolled back to their old expiries.
 //! - Where the server takes no sets, all locks are checked before any is changed.
 
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use crate::base::expiry::{Expiry, StoredToken, TokenAction};
 use crate::base::ids::CallId;
 use crate::base::impossible::impossible;
 
-/// By how much an expiry that is restored may be later than it was.
+/// By how much a rollback may leave an expiry later than it was. Old expiries within this time
+/// share one request, as each was measured from its own response. The exact value is only a
+/// trade-off between requests and precision.
 const UNDO_PRECISION: Duration = Duration::from_millis(50);
 
 /// The arguments of a call on several locks by their tokens.
@@ -64,20 +66,26 @@ pub(super) struct TokenSet {
     pending: usize,
     held: HeldLocks,
     error: Option<Error>,
-    /// The locks that have their new expiry, by index.
+    /// The index of each lock that has its new expiry, and what would roll that back.
     changed: Vec<(u32, ExpiryUndo)>,
 }
 
+/// A step of a call on several locks. Each sends its requests, and waits for all of their results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Step {
+    /// Asks whether all locks are held, where the server can't change them by one request.
     Check,
+    /// Carries out the caller's action.
     Act,
+    /// Rolls the new expiries back, as not all locks got one.
     Undo,
 }
 
+/// The result at the start of a step. Each held lock raises `count`, and can lower `valid`.
 const NONE_HELD_YET: HeldLocks = HeldLocks { count: 0, valid: Duration::MAX };
 
 impl TokenSet {
+    /// Whether the action must change all locks or none. That holds for a new expiry.
     fn is_all_or_none(&self) -> bool {
         matches!(self.action, TokenAction::Set(_) | TokenAction::Replace(_))
     }
@@ -128,7 +136,8 @@ impl Machine {
             error: None,
             changed: Vec::new(),
         };
-        // A waiting set queues at its first name. If that is released last, it finds the others free.
+        // The names are sorted in reverse. A caller that waits for the same set is queued at its
+        // first name. If that lock is released last, the caller finds the others free.
         set.locks.sort_by(|one, other| other.0.cmp(&one.0));
         let mut members = self.members_of(&set, set.action)?;
         if set.is_all_or_none() && members.len() < set.locks.len() {
@@ -168,7 +177,8 @@ impl Machine {
         }
     }
 
-    /// Records for how long one lock of a set is held. The last result ends the step.
+    /// Records the result for one lock of a set: for how long its token holds it, if at all. The
+    /// last result ends the current step.
     pub(super) fn note_member_result(
         &mut self,
         TokenCallId { call, index }: TokenCallId,
@@ -197,6 +207,7 @@ impl Machine {
         }
     }
 
+    /// Begins the next step once each lock has a result, or ends the call.
     fn end_step(&mut self, call: CallId, mut set: TokenSet) {
         match set.step {
             Step::Check if !set.has_failed() => {
@@ -218,8 +229,9 @@ impl Machine {
         }
     }
 
-    /// Prepares the requests that give the changed locks their old expiries back. Those that expired
-    /// at about the same time get the latest of these, so that they share a request.
+    /// Prepares the requests that give the changed locks their old expiries back. Locks whose old
+    /// expiries are within [`UNDO_PRECISION`] all get the latest of them, so that they share a
+    /// request.
     fn undoing_members(&self, set: &TokenSet) -> Vec<(u32, TokenCall)> {
         let mut changed = set.changed.clone();
         changed.sort_by_key(|(index, undo)| (std::cmp::Reverse(undo.expires_at), *index));

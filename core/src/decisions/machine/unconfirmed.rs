@@ -33,8 +33,9 @@ pub(super) enum Undo {
     Unreturned(LeaseId),
     /// The cancel behind the attempt with this request id.
     Cancel(u64),
-    /// The withdrawal of the follower with this index, of the attempt with this request id.
-    Follower(u64, u32),
+    /// The withdrawal of one of an attempt's further claims: the attempt's request id, and the
+    /// claim's index.
+    FurtherClaim(u64, u32),
     /// The cancel that this background job sends.
     Withdrawal(JobId),
 }
@@ -82,7 +83,8 @@ impl LockUndos {
 
     /// The unconfirmed requests up to and including this number.
     fn up_to(&self, last: u64) -> Undos {
-        let has_any = |queue: &VecDeque<(u64, Undo)>| queue.front().is_some_and(|of| of.0 <= last);
+        let has_any =
+            |queue: &VecDeque<(u64, Undo)>| queue.front().is_some_and(|first| first.0 <= last);
         let has_cancelled_acquire = has_any(&self.cancels);
         let last = if has_cancelled_acquire || has_any(&self.releases) { last } else { 0 };
         Undos { last, has_cancelled_acquire }
@@ -114,12 +116,12 @@ impl Unconfirmed {
         if self.by_lock.is_empty() {
             return Undos::default();
         }
-        self.by_lock.get(lock).map(|of| of.up_to(*self.last_number)).unwrap_or_default()
+        self.by_lock.get(lock).map(|requests| requests.up_to(*self.last_number)).unwrap_or_default()
     }
 
     /// Returns those of a lock's requests that are still unconfirmed.
     pub(super) fn remaining(&self, lock: &str, undos: Undos) -> Undos {
-        self.by_lock.get(lock).map(|of| of.up_to(undos.last)).unwrap_or_default()
+        self.by_lock.get(lock).map(|requests| requests.up_to(undos.last)).unwrap_or_default()
     }
 
     /// Removes a request, and returns the attempts that waited only for it.
@@ -153,7 +155,7 @@ impl Machine {
     ) {
         let last = undos.last;
         let of_lock = self.unconfirmed.by_lock.get_mut(&lock);
-        let Some(of_lock) = of_lock.filter(|of| !of.up_to(last).is_empty()) else {
+        let Some(of_lock) = of_lock.filter(|requests| !requests.up_to(last).is_empty()) else {
             return self.retry_attempt(caller);
         };
         of_lock.held_back.insert((last, caller));

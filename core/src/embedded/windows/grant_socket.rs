@@ -88,11 +88,11 @@ fn make_mailslot(process: &str) -> io::Result<OwnedHandle> {
     let (name, private) = (wide(address(process)), Private::new()?);
     let longest = u32::try_from(message::MAX_MESSAGE_BYTES).unwrap_or(0);
     // SAFETY: the name ends with a 0. The call returns no handle, or one that nobody else closes.
-    let made = unsafe {
-        let made = CreateMailslotW(name.as_ptr(), longest, INFINITE, private.attributes());
-        HandleOrInvalid::from_raw_handle(made)
+    let mailslot = unsafe {
+        let mailslot = CreateMailslotW(name.as_ptr(), longest, INFINITE, private.attributes());
+        HandleOrInvalid::from_raw_handle(mailslot)
     };
-    made.try_into().map_err(|_| io::Error::last_os_error())
+    mailslot.try_into().map_err(|_| io::Error::last_os_error())
 }
 
 fn post(process: &str, message: &[u8]) -> io::Result<()> {

@@ -172,7 +172,7 @@ fn make_private_dir(dir: &Path) -> io::Result<()> {
     // SAFETY: the name ends with a 0, and the list lives for the length of the call.
     match check(unsafe { CreateDirectoryW(name.as_ptr(), private.attributes()) }) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        made => made,
+        result => result,
     }
 }
 

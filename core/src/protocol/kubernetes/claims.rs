@@ -125,7 +125,7 @@ impl Leases {
             return Ok(Answer::Gone);
         }
         let is_queued =
-            |view: &View| view.record.as_ref().is_some_and(|of| of.rank_of(&id).is_some());
+            |view: &View| view.record.as_ref().is_some_and(|record| record.rank_of(&id).is_some());
         let mut view = self.first_view(lock, claim, entry, deadline).await?;
         // An error after a successful write must make the engine withdraw the claim.
         let mut has_written = false;

@@ -191,7 +191,7 @@ impl Leases {
         if let Some(first) = needed.first() {
             let rules = self.named_rules(deadline).await?;
             let allows =
-                |verb: &str, name: &str| rules.get(verb).is_some_and(|of| of.contains(name));
+                |verb: &str, name: &str| rules.get(verb).is_some_and(|names| names.contains(name));
             let names = rules.get(*first).into_iter().flatten().map(String::as_str);
             let names: Vec<_> =
                 names.filter(|name| needed.iter().all(|verb| allows(verb, name))).collect();

@@ -61,7 +61,7 @@ impl<E: TransactionError> Ledger<'_, E> {
         if others.first().is_some_and(|&other| !is_same_kind(other, mode)) {
             return Ok(None);
         }
-        // In a crowd, the holders that have ended are searched only when their room is needed.
+        // Among many holders, those that have ended are searched only when their room is needed.
         let may_be_full = match mode {
             _ if others.len() < usize::from(MAX_SHARERS_READ) => false,
             Mode::Shared => !self.tables.reserve_reader(name, most.into())?,

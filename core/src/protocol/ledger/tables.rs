@@ -81,7 +81,8 @@ pub(crate) trait Tables<E> {
         visit: &mut dyn FnMut(&LeaseRow) -> ControlFlow<()>,
     ) -> Result<(), E>;
     fn count_sharers(&self, name: &str) -> Result<u64, E>;
-    /// Whether a lock has fewer than `most` readers. Call it before each grant to a reader in a crowd.
+    /// Whether a lock has fewer than `most` readers. Call it before each grant to one of many
+    /// readers.
     fn reserve_reader(&mut self, name: &str, most: u64) -> Result<bool, E> {
         Ok(self.count_sharers(name)? < most)
     }

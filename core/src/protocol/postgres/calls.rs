@@ -132,7 +132,7 @@ impl PostgresService {
     /// Sends `use()` ahead of an acquire if the server may have been idle. The reply `unready` would
     /// cost each call of a burst two more round trips.
     pub(super) fn record_ttl_ahead(self: &Arc<Self>, claim: &Claim, deadline: Moment) {
-        let ttl_ms = longest_ttl(claim.with_followers());
+        let ttl_ms = longest_ttl(claim.all_claims());
         let mut readiness = self.readiness.lock();
         let (until, longest) = *readiness;
         if now() < until && ttl_ms <= longest {
@@ -194,11 +194,13 @@ impl PostgresService {
             let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
             let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);
             match (CancelOnDrop { service: self, claim, acquire: Some(acquire) }).outcome().await {
-                // A set that waits keeps its grants, and its next request begins with the unready lock.
+                // "unready" asks for the lock's TTL to be recorded first. A waiting set whose later
+                // lock is unready needs no retry here: it keeps its grants, and its next request
+                // begins with that lock.
                 Ok(reply)
                     if reply.text() == "unready" || !queue && reply.text().ends_with("unready") =>
                 {
-                    let ttl_ms = claim.with_followers().nth(reply.text().matches(',').count());
+                    let ttl_ms = claim.all_claims().nth(reply.text().matches(',').count());
                     let ttl_ms = ttl_ms.map_or(claim.ttl_ms, |unready| unready.ttl_ms);
                     self.record_ttl_in_use(&self.main, ttl_ms, deadline).await?;
                 }
@@ -215,7 +217,7 @@ impl PostgresService {
                     } else {
                         Response::Attempt(self.read(reply.text(), claim, sent, reply.push)?)
                     };
-                    return self.record_longer_ttls(claim, response, deadline).await;
+                    return self.renew_claimed_offers(claim, response, deadline).await;
                 }
                 Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
                 Err(failure) => return Err(failure.error),
@@ -223,8 +225,8 @@ impl PostgresService {
         }
     }
 
-    /// Reads the answers for a claim that was granted, and for its followers up to the first taken
-    /// lock.
+    /// Reads the answers for a claim that was granted, and for its further claims up to the first
+    /// taken lock.
     fn read_set(
         &self,
         reply: &Reply,
@@ -233,14 +235,14 @@ impl PostgresService {
         sent: Moment,
     ) -> Result<SetAnswer> {
         let mut grants = Vec::new();
-        for (text, claim) in reply.text().split(',').zip(first.with_followers()) {
+        for (text, claim) in reply.text().split(',').zip(first.all_claims()) {
             match read_claim_status(text, claim, sent, reply.push) {
                 Ok(Answer::Granted { grant, valid_until }) => grants.push((grant, valid_until)),
                 _ if waits && !grants.is_empty() => break,
                 answer => return answer.map(|_| SetAnswer::Taken(grants.len())),
             }
         }
-        for (claim, (grant, _)) in first.with_followers().zip(&grants) {
+        for (claim, (grant, _)) in first.all_claims().zip(&grants) {
             self.context.grants.note(claim.token, *grant, claim.ttl());
         }
         Ok(SetAnswer::Granted(grants))
@@ -248,7 +250,7 @@ impl PostgresService {
 
     /// Renews the leases whose offers were claimed. `acquire()` moves a lease's end, but keeps the
     /// offer's TTL. The server would take the later end for a step back of its clock, and cut it.
-    async fn record_longer_ttls(
+    async fn renew_claimed_offers(
         self: &Arc<Self>,
         claim: &Arc<Claim>,
         response: Response,
@@ -259,7 +261,7 @@ impl PostgresService {
             Response::Set(SetAnswer::Granted(grants)) => grants.len(),
             _ => 0,
         };
-        let claims = std::iter::once(claim).chain(claim.followers()).take(granted);
+        let claims = std::iter::once(claim).chain(claim.further_claims()).take(granted);
         let claimed: Vec<_> = claims.filter(|claim| claim.follows_offer).cloned().collect();
         if claimed.is_empty() {
             return Ok(response);
@@ -376,12 +378,13 @@ impl Drop for CancelOnDrop<'_> {
                 acquire.outcome().await.is_err_and(|failure| failure.error.is_ambiguous());
             let is_cancelled = cancel.outcome().await.is_ok();
             service.context.grants.end(&claim.token);
-            // The machine withdraws the followers, but can't know that the acquire may arrive later.
-            for follower in claim.followers().iter().filter(|_| straggles) {
-                let follower = follower.clone();
+            // The machine withdraws the further claims, but can't know that the acquire may arrive
+            // later.
+            for further in claim.further_claims().iter().filter(|_| straggles) {
+                let further = further.clone();
                 let service = service.clone();
                 let guard = service.background.guard();
-                spawn(async move { service.withdraw(&follower, true, guard).await });
+                spawn(async move { service.withdraw(&further, true, guard).await });
             }
             if straggles || !is_cancelled {
                 service.withdraw(&claim, straggles, guard).await;

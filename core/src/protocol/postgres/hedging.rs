@@ -1,4 +1,5 @@
-//! Hedged requests: a call that a lease depends on is repeated on the other link if it takes long.
+//! Hedged requests: a call that a lease depends on is repeated on the other link if it takes long,
+//! and the first success counts. A client has two links to its server, the main one and the spare.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,7 +11,9 @@ use crate::base::error::Result;
 use crate::protocol::tasks::{now, sleep};
 
 /// If a call has no reply after this time, or after a quarter of its timeout, it is also sent on
-/// the other link. The first link may be dead, or busy with other calls.
+/// the other link. The first link may be dead, or busy with other calls. The exact value is tuned:
+/// a healthy server should answer sooner, and so get no second copy. The quarter leaves a short
+/// lease time for several calls in a row.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// The links that the calls of one request may use.
@@ -41,7 +44,8 @@ impl<'a> Links<'a> {
     }
 
     /// As [`hedge`](Self::hedge), for a call that may keep a healthy server busy for the time
-    /// `work`. A copy within that time would only wait for the same rows.
+    /// `work`. The delay is longer by that time, as an earlier copy would only wait for the rows
+    /// that the first call has locked.
     pub(super) async fn hedge_slow_call<T, F: Future<Output = Result<T>>>(
         &mut self,
         call: impl Fn(&'a Link) -> F,
@@ -50,8 +54,8 @@ impl<'a> Links<'a> {
     ) -> Result<T> {
         let first = self.first;
         let Some(second) = self.second else { return call(first).await };
-        // A drop-in's extension makes up to four calls in a row, and its lock can't outlast a delay
-        // for each.
+        // If the first link is already slow, the copy is sent at once. A drop-in's extension makes
+        // up to four calls in a row, and its lock would expire if each waited for the delay.
         let delay = if first.longest_wait() >= HEDGE_DELAY {
             Duration::ZERO
         } else {

@@ -74,7 +74,7 @@ impl Pending {
 pub(super) struct QueuedCall {
     /// The call to send. `None` sends nothing, and completes once the link is connected.
     call: Option<Call>,
-    made: Moment,
+    created_at: Moment,
     pub(super) deadline: Moment,
     /// `None` once the outcome was sent.
     caller: Option<oneshot::Sender<Outcome>>,
@@ -83,7 +83,7 @@ pub(super) struct QueuedCall {
 impl QueuedCall {
     pub(super) fn new(call: Option<Call>, deadline: Moment) -> (Self, Pending) {
         let (caller, outcome) = oneshot::channel();
-        (Self { call, made: now(), deadline, caller: Some(caller) }, Pending(outcome))
+        (Self { call, created_at: now(), deadline, caller: Some(caller) }, Pending(outcome))
     }
 
     pub(super) fn complete(&mut self, outcome: Outcome) {
@@ -119,8 +119,8 @@ pub(super) struct Queue {
     waiting_since: WaitingSince,
     /// How many calls are pipelined at most, apart from the urgent ones.
     limit: usize,
-    /// How many calls were written after the last one that must not arrive late.
-    harmless_writes: usize,
+    /// How many of the last written calls in a row may safely reach the server late.
+    late_safe_call_count: usize,
     /// A lower bound of all deadlines. The timer is reset only when this gets earlier, which is
     /// rare.
     wake_at: Moment,
@@ -142,7 +142,7 @@ impl Queue {
             sent: VecDeque::new(),
             waiting_since,
             limit,
-            harmless_writes: 0,
+            late_safe_call_count: 0,
             wake_at,
             timer,
             is_closed: false,
@@ -153,7 +153,7 @@ impl Queue {
     /// fails the overdue calls and returns true. Cancel-safe.
     pub(super) async fn next_event(&mut self, late: impl Fn() -> Error) -> bool {
         let next = self.sent.front().or(self.unsent.front());
-        *self.waiting_since.lock() = next.map(|call| call.made);
+        *self.waiting_since.lock() = next.map(|call| call.created_at);
         tokio::select! {
             biased;
             () = &mut self.timer => {}
@@ -198,7 +198,7 @@ impl Queue {
 
     /// Whether a call that must not arrive late has no reply.
     pub(super) fn needs_reset(&self) -> bool {
-        self.sent.len() > self.harmless_writes
+        self.sent.len() > self.late_safe_call_count
     }
 
     pub(super) fn fail_unsent(&mut self, error: &Error) {
@@ -255,8 +255,8 @@ impl Queue {
             if !info.pooled {
                 output.sync();
             }
-            self.harmless_writes =
-                if call.may_arrive_late { self.harmless_writes.saturating_add(1) } else { 0 };
+            self.late_safe_call_count =
+                if call.may_arrive_late { self.late_safe_call_count.saturating_add(1) } else { 0 };
             self.sent.push_back(request);
         }
         if info.pooled && !self.sent.is_empty() {

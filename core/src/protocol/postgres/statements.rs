@@ -181,11 +181,11 @@ impl CommandBuilder {
                 AND k.until > fencelock.clock()), fencelock.acquire($1, $2, $3, $4, 0, NULL, NULL))";
             return Call::unprepared(sql, [name, text(&claim.token), ttl, label, old.to_string()]);
         }
-        let mut call = if claim.followers.is_some() {
-            let names = array(claim.with_followers().map(|claim| self.key(&claim.name)));
-            let tokens = array(claim.with_followers().map(|claim| text(&claim.token)));
-            let ttls = array(claim.with_followers().map(|claim| claim.ttl_ms));
-            let labels = array(claim.with_followers().map(|claim| escaped(&claim.label)));
+        let mut call = if claim.further_claims.is_some() {
+            let names = array(claim.all_claims().map(|claim| self.key(&claim.name)));
+            let tokens = array(claim.all_claims().map(|claim| text(&claim.token)));
+            let ttls = array(claim.all_claims().map(|claim| claim.ttl_ms));
+            let labels = array(claim.all_claims().map(|claim| escaped(&claim.label)));
             Call::new(ACQUIRE_SET, [names, tokens, ttls, labels, ticket])
         } else {
             Call::new(statement, [name, text(&claim.token), ttl, label, ticket])

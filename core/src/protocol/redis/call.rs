@@ -27,8 +27,8 @@ pub struct Call {
     pub(super) may_arrive_late: bool,
     /// Whether the call renews leases, so that its timeout restarts with each reply ahead of it.
     pub(super) is_renewal: bool,
-    /// Whether the call may take the spare connection, to pass a crowd.
-    pub(super) may_pass: bool,
+    /// Whether the call may take the spare connection, to overtake a burst.
+    pub(super) may_use_spare: bool,
     /// Whether the call sets an expiry whatever the lock has, so that a late copy would undo the
     /// changes since.
     pub(super) overwrites_expiry: bool,
@@ -55,7 +55,7 @@ impl Call {
             once: false,
             may_arrive_late: false,
             is_renewal: false,
-            may_pass: false,
+            may_use_spare: false,
             overwrites_expiry: false,
             asking: false,
             watermark: WatermarkKey::Absent,

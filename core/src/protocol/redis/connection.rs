@@ -11,7 +11,7 @@
 //! A reply belongs to the oldest outstanding request, even if nobody waits for it any more.
 
 mod bundles;
-mod crowd;
+mod burst;
 mod silence;
 
 use std::collections::VecDeque;

@@ -257,7 +257,7 @@ impl CommandBuilder {
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified
     /// of grants. Any other listener is notified by messages.
     pub fn acquire(&self, claim: &Claim, queue: bool, mode: PushMode) -> Call {
-        if claim.followers.is_some() && self.takes_with_followers(claim) {
+        if claim.further_claims.is_some() && self.can_take_together(claim) {
             return self.acquire_set(claim, queue, mode);
         }
         if let Some(fixed) = &claim.fixed {

@@ -158,10 +158,10 @@ impl Exchange {
     }
 }
 
-/// Reads the reply to an attempt, with or without its followers.
+/// Reads the reply to an attempt, with or without its further claims.
 #[inline]
 pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<Response> {
-    let count = 1 + claim.followers().len();
+    let count = 1 + claim.further_claims().len();
     let read_grant = |pair: &[Reply]| {
         Some((Granted::alone(pair.first()?.unsigned()?), exchange.held_until(pair.get(1)?.int()?)?))
     };
@@ -193,7 +193,7 @@ fn read_quick_grants(
     let step = step.unsigned()?.min(1);
     let until = exchange.valid_until(Duration::from_millis(requested_ms(claim)));
     let grant = |index: u64| (Granted::alone(first_fence + index * step), until);
-    Some((0..=claim.followers().len() as u64).map(grant).collect())
+    Some((0..=claim.further_claims().len() as u64).map(grant).collect())
 }
 
 /// Reads the reply to an acquire.

@@ -101,7 +101,9 @@ impl KnownPrimary {
             |primary: &Primary| reported.iter().filter(|other| other.is_same(primary)).count();
         let is_known = |host: &Host| self.primary.as_ref().is_some_and(|known| known.host == *host);
         let all = reported.iter().map(|primary| (primary, agree(primary)));
-        all.max_by_key(|(of, agree)| (of.epoch, *agree, is_known(&of.host), &of.host))
+        all.max_by_key(|(primary, agree)| {
+            (primary.epoch, *agree, is_known(&primary.host), &primary.host)
+        })
     }
 }
 
@@ -130,7 +132,8 @@ pub(crate) fn several_groups(names: &str) -> Error {
 
 /// Lists the names of the primaries' groups, each once.
 pub(crate) fn group_names(primaries: &[Primary]) -> String {
-    let mut names: Vec<Arc<str>> = primaries.iter().map(|of| (*of.group).into()).collect();
+    let mut names: Vec<Arc<str>> =
+        primaries.iter().map(|primary| (*primary.group).into()).collect();
     names.sort_unstable();
     names.dedup();
     names.join(", ")

@@ -102,7 +102,8 @@ impl Streams {
     }
 
     pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
-        let (&id, buffers) = self.buffers.iter_mut().find(|(_, of)| !of.output.is_empty())?;
+        let (&id, buffers) =
+            self.buffers.iter_mut().find(|(_, buffers)| !buffers.output.is_empty())?;
         out.append(&mut buffers.output);
         Some(id)
     }
@@ -163,7 +164,12 @@ impl Stream {
 
     /// Whether the driver has taken all bytes that were written.
     pub(crate) fn is_flushed(&self) -> bool {
-        self.shared.streams.lock().buffers.get(&self.id).is_none_or(|of| of.output.is_empty())
+        self.shared
+            .streams
+            .lock()
+            .buffers
+            .get(&self.id)
+            .is_none_or(|buffers| buffers.output.is_empty())
     }
 
     /// Waits for bytes, and appends them. Cancel-safe.
@@ -212,7 +218,9 @@ impl Stream {
     /// Queues bytes for the driver. If the connection has failed, the next read says so.
     pub(crate) fn write(&self, bytes: &[u8]) {
         let mut streams = self.shared.streams.lock();
-        if let Some(buffers) = streams.buffers.get_mut(&self.id).filter(|of| of.failure.is_none()) {
+        if let Some(buffers) =
+            streams.buffers.get_mut(&self.id).filter(|buffers| buffers.failure.is_none())
+        {
             buffers.output.extend_from_slice(bytes);
         }
     }

@@ -217,7 +217,7 @@ impl Contender {
         let offset = known.unwrap_or(session.fences.get());
         let label = |offset| Label::of(&self.claim, offset).to_string().into_bytes();
         // The requests are pipelined, as the server executes them in order.
-        let made = session.send(Request::Create {
+        let creation = session.send(Request::Create {
             path: self.path(&self.node_prefix()),
             data: label(offset),
             kind: NodeKind::InLine,
@@ -227,7 +227,7 @@ impl Contender {
         let fences = known.is_none().then(|| session.send(read()));
         let queue = session.send(Request::Children(self.lock.clone()));
         *node = Node::Unknown;
-        let (path, stat) = match made.reply().await {
+        let (path, stat) = match creation.reply().await {
             Ok(Reply::Created { path, stat }) => (path, stat),
             Err(Failure::Refused(Code::NO_NODE)) => {
                 *node = Node::NotCreated;

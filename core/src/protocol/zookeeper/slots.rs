@@ -106,14 +106,14 @@ impl SlotTaker<'_> {
     /// slot. That is this claim's also after a try whose reply was lost, and empty if it is unknown.
     async fn create(&self, slot: u16) -> Result<String> {
         let path = slot_node(self.lock, slot);
-        let made = self.session.send(Request::Create {
+        let creation = self.session.send(Request::Create {
             path: path.clone(),
             data: self.node.as_bytes().to_vec(),
             kind: NodeKind::OfSession,
             others: self.session.others(),
         });
         let read = self.session.send(Request::Read { path, watch: false });
-        match (made.reply().await, read.reply().await) {
+        match (creation.reply().await, read.reply().await) {
             (Ok(_), _) => Ok(self.node.to_owned()),
             (Err(Failure::Refused(Code::NODE_EXISTS)), Ok(Reply::Data { data, .. })) => {
                 Ok(String::from_utf8_lossy(&data).into_owned())

@@ -511,7 +511,7 @@ fn administration_sees_grants_and_waiters_of_other_servers() {
     let forced = respond(Request::ForceRelease { name: "x".into() });
     assert_eq!(format!("{forced:?}"), format!("{:?}", Response::forced(true)));
     let inspected = respond(Request::Inspect { name: "x".into() });
-    assert!(matches!(&inspected, Response::Inspection(of) if of.waiters == 1), "{inspected:?}");
+    assert!(matches!(&inspected, Response::Inspection(seen) if seen.waiters == 1), "{inspected:?}");
     let waiters = respond(Request::Waiters { name: "x".into() });
     assert!(matches!(&waiters, Response::Waiters(all) if all.len() == 1), "{waiters:?}");
     let names = respond(Request::Names);

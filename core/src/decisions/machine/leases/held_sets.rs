@@ -33,7 +33,7 @@ impl SetLoss {
 /// How a set ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetEnd {
-    /// Waits for each release. It fails if no lease is left.
+    /// Waits for each release, and fails if no lease is left to release.
     Release,
     /// The end of a scope, which waits only for the locks that have `confirm_release`.
     Leave,
@@ -178,7 +178,8 @@ impl Machine {
     ///
     /// The set's first loss. `Unsupported` if a lock lingers.
     pub(crate) fn fenced_members(&mut self, id: SetId, now: Moment) -> Result<Vec<(String, u64)>> {
-        // Another client may still hold leases of the program's set.
+        // It is no error if all leases here are released: the program's set may have others on
+        // another client.
         self.check_set(id, now).or_else(|error| error.loss().map_or(Ok(()), |_| Err(error)))?;
         let members = self.set_members(id).iter().filter_map(|lease| self.leases.all.get(lease));
         let describe = |found: &super::Lease| {
@@ -230,9 +231,14 @@ impl Machine {
         valid_until
     }
 
-    /// Records the loss of a lease in its sets. `is_news` is false if the lease's own release reports
-    /// the loss, so that it needs no event.
-    pub(super) fn note_member_lost(&mut self, lease: LeaseId, reason: LossReason, is_news: bool) {
+    /// Records the loss of a lease in its sets. `needs_event` is false if the lease's own release
+    /// reports the loss.
+    pub(super) fn note_member_lost(
+        &mut self,
+        lease: LeaseId,
+        reason: LossReason,
+        needs_event: bool,
+    ) {
         let Some(name) = self.leases.name(lease) else {
             return impossible!("a lease was removed before its sets learned of its loss");
         };
@@ -241,7 +247,7 @@ impl Machine {
             if let Some(found) = sets.all.get_mut(&set) {
                 found.losses.push(SetLoss { index, name: name.clone(), reason, at: self.now });
             }
-            if is_news {
+            if needs_event {
                 self.events.push_back(Event::MemberLost { set, index, reason });
             }
         }
@@ -275,10 +281,12 @@ impl Machine {
                 (Reverse(found.claim.name.clone()), lease, waits || !found.is_held())
             })
             .collect();
-        // A waiting set queues at its first name. If that is released last, it finds the others free.
+        // The names are sorted in reverse. A caller that waits for the same set is queued at its
+        // first name. If that lock is released last, the caller finds the others free.
         left.sort_unstable();
         left.dedup();
-        // The extra count keeps the call from ending before all releases have begun.
+        // A release can end at once. So `pending` has one more, which the last line removes, to
+        // keep the call from ending before all releases have begun.
         let pending = 1 + left.iter().filter(|(.., waits)| *waits).count();
         self.leases.sets.releases.insert(call, SetRelease { pending, failure });
         for (_, lease, waits) in left {

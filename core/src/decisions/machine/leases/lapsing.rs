@@ -14,8 +14,9 @@ use crate::base::options::{MAX_TTL, MIN_TTL, whole_ms};
 use crate::protocol::why;
 use crate::protocol::withdrawal::Withdrawal;
 
-/// How many lapsing leases are protected from a late message of their grant.
-const MAX_LAPSING: usize = 1024;
+/// For how many leases that were left to lapse the client remembers the grant. A late message about
+/// a forgotten grant would be cancelled, which frees the lock. The value only bounds the memory.
+const MAX_REMEMBERED_GRANTS: usize = 1024;
 /// The advice after a detach that a stalled server may still carry out.
 const FAILED_DETACH: &str = "keep the client open, which releases the lock when the server is back; \
     otherwise it may stay taken for keep, so release it by force";
@@ -104,7 +105,7 @@ impl Machine {
         if found.end(LeaseEvent::LeftToLapse, &mut self.meter, self.now) {
             let (claim, sublease) = (found.claim.clone(), found.sublease);
             if found.ticket != 0 || found.maybe_in_flight {
-                if self.leases.lapsing.len() == MAX_LAPSING {
+                if self.leases.lapsing.len() == MAX_REMEMBERED_GRANTS {
                     self.leases.lapsing.pop_front();
                 }
                 self.leases.lapsing.push_back((claim.token, found.grant.fence));

@@ -126,7 +126,7 @@ impl Config {
     /// The command that logs in to a Sentinel, if Sentinels have a login of their own.
     pub(super) fn sentinel_login(&self) -> Result<Option<Command>> {
         let sentinel = self.url.sentinel.as_ref();
-        let own = sentinel.map(|of| of.login.auth_command(|path| self.password(path)));
+        let own = sentinel.map(|sentinel| sentinel.login.auth_command(|path| self.password(path)));
         own.transpose().map(Option::flatten)
     }
 

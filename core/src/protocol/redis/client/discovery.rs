@@ -307,7 +307,8 @@ impl Discovery {
     }
 
     pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
-        let (&connection, running) = self.all.iter_mut().find(|(_, of)| !of.unsent.is_empty())?;
+        let (&connection, running) =
+            self.all.iter_mut().find(|(_, running)| !running.unsent.is_empty())?;
         out.append(&mut running.unsent);
         Some(connection)
     }

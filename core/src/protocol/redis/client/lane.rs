@@ -310,7 +310,9 @@ impl LaneSource for RedisProtocol {
     fn delivers_grants(&self, group: LaneGroup) -> bool {
         let server =
             self.servers.server_of_group(group).and_then(|number| self.servers.all.get(&number));
-        server.is_some_and(|of| of.link.is_some() && !of.resp2 && of.mode != PushMode::None)
+        server.is_some_and(|server| {
+            server.link.is_some() && !server.resp2 && server.mode != PushMode::None
+        })
     }
 
     fn report(&mut self, group: LaneGroup, report: LaneReport, now: Moment) {

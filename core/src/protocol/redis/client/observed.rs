@@ -20,7 +20,7 @@ impl RedisProtocol {
                 | Request::Withdraw { claim }
                 | Request::Release { claim }
                 | Request::RetryRelease { claim },
-            ) => claim.with_followers().any(|claim| claim.token == *token),
+            ) => claim.all_claims().any(|claim| claim.token == *token),
             Operation::Request(Request::ReleaseAll { claims }) => {
                 claims.iter().any(|claim| claim.token == *token)
             }
@@ -30,7 +30,8 @@ impl RedisProtocol {
 
     /// Whether a request waits for a reply or a connection.
     pub(crate) fn is_awaited(&self) -> bool {
-        let mut states = self.servers.connections.values().filter_map(|of| of.state.as_ref());
+        let mut states =
+            self.servers.connections.values().filter_map(|connection| connection.state.as_ref());
         !self.waiting.is_empty()
             || !self.delayed.is_empty()
             || states.any(ConnectionState::is_awaited)

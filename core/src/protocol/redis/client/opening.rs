@@ -276,10 +276,9 @@ impl Servers {
                 }
             }
             Sent::Tracking => {
-                self.all
-                    .get_mut(&server)
-                    .into_iter()
-                    .for_each(|of| of.is_tracking_unanswered = false);
+                if let Some(entry) = self.all.get_mut(&server) {
+                    entry.is_tracking_unanswered = false;
+                }
             }
             _ => {}
         }

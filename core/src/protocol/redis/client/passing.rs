@@ -1,9 +1,11 @@
-//! Decides which requests may pass a crowd on the spare connection (`servers/spare.rs`): those by
-//! which a holder keeps its lock.
+//! Decides which requests may overtake a burst on the spare connection (`servers/spare.rs`): those
+//! by which a holder keeps its lock.
 //!
 //! Such a request may be repeated on the spare. Its first copy then runs late, perhaps after another
-//! client has extended the lock, so that copy must never shorten it. A renewal never does. A new
-//! expiry joins a crowd as a *prolongation*, and is sent again if the lock had more time left.
+//! client has extended the lock, so that copy must never shorten it. A renewal never does, but a
+//! drop-in's new expiry could. So behind a burst, a new expiry is sent as a *prolongation*, which
+//! only ever adds time. If the reply shows that the lock had more time left, the original request
+//! follows to shorten it.
 
 use std::sync::Arc;
 
@@ -18,18 +20,20 @@ use crate::base::token::Token;
 use crate::protocol::redis::replies::{number_of_expire, numbers_of_expire_set};
 use crate::protocol::{Change, Claim, ExpiryRequest, Request};
 
-/// How an operation was last sent.
+/// The form in which a request for a new expiry was last sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Form {
-    AsAsked,
-    /// As a prolongation to this many ms.
+    /// As the caller made it. Any other operation has this form, too.
+    Unchanged,
+    /// As a prolongation: the lock gets at least this many ms.
     Prolonging(u64),
-    /// As asked, since a prolongation has found more time left.
+    /// As the caller made it, after a prolongation has found more time left than was asked for.
     Shortening,
 }
 
 impl Pending {
-    /// Returns the prolongation to send in place of a new expiry, if that `may_be_repeated`.
+    /// Chooses the form of a request for a new expiry. If the request `may_be_repeated` on the
+    /// spare, returns the prolongation to send in its place.
     pub(super) fn choose_form(&mut self, may_be_repeated: bool) -> Option<Operation> {
         let Operation::Request(request) = &self.operation else { return None };
         let first = request.expiries().first()?;
@@ -41,7 +45,7 @@ impl Pending {
             Change::Replace { ms, number } => (ms, number),
             _ => return None,
         };
-        self.form = if may_be_repeated { Form::Prolonging(ms) } else { Form::AsAsked };
+        self.form = if may_be_repeated { Form::Prolonging(ms) } else { Form::Unchanged };
         let change = Change::Prolong { ms, number };
         let prolong =
             |request: &ExpiryRequest| Arc::new(ExpiryRequest { change, ..request.clone() });
@@ -69,21 +73,22 @@ impl Pending {
 }
 
 impl RedisProtocol {
-    /// Whether an operation that is about to be sent to this server may pass.
-    pub(super) fn may_pass(&self, number: u64, server: ServerId) -> bool {
+    /// Whether an operation that is about to be sent to this server may use the spare connection.
+    pub(super) fn may_use_spare(&self, number: u64, server: ServerId) -> bool {
         let Some(pending) = self.pending.get(&number) else { return false };
         let requests = match &pending.operation {
             Operation::Request(Request::Extend { .. } | Request::InspectOwn { .. }) => return true,
-            // While its slot migrates, a lock is apart from its record.
+            // While a slot migrates, a lock's key and its record may be on different nodes, and its
+            // requests stay on the shared connection.
             Operation::Request(request) if !pending.route.is_split => request.expiries(),
             _ => return false,
         };
         requests.first().is_some_and(|first| keeps_lock(first))
-            && !(self.servers.is_crowded(server) && self.follows_holder(number, requests))
+            && !(self.servers.has_burst(server) && self.follows_holder(number, requests))
     }
 
-    /// Whether an earlier request of the same holder may still wait in the crowd. A program need not
-    /// await its calls on one lock, so they have to keep their order.
+    /// Whether an earlier request of the same holder may still wait in the burst. A program need
+    /// not await its calls on one lock, so they have to keep their order.
     fn follows_holder(&self, number: u64, own: &[Arc<ExpiryRequest>]) -> bool {
         let own: FxHashSet<_> = own.iter().map(|request| holder_of(request)).collect();
         let is_own = |claim: &Claim| {
@@ -96,7 +101,7 @@ impl RedisProtocol {
                 Request::Attempt { claim, .. }
                 | Request::Release { claim }
                 | Request::RetryRelease { claim },
-            ) => claim.with_followers().any(is_own),
+            ) => claim.all_claims().any(is_own),
             Operation::Request(Request::ReleaseAll { claims }) => {
                 claims.iter().any(|claim| is_own(claim))
             }
@@ -107,19 +112,21 @@ impl RedisProtocol {
         })
     }
 
-    /// Sends an operation again that has waited in a crowd.
-    pub(super) fn send_past_crowd(&mut self, number: u64, now: Moment) {
+    /// Sends an operation again that has waited behind a late burst. It now takes the spare.
+    pub(super) fn resend_on_spare(&mut self, number: u64, now: Moment) {
         if let Some(Pending {
             operation: Operation::Request(Request::Extend { .. }), times, ..
         }) = self.pending.get_mut(&number)
         {
-            // Each reply to the crowd has restarted its timeout, so its deadline may have passed.
+            // Each reply to the burst has restarted the renewal's timeout on the connection, so its
+            // original deadline may have passed. The copy gets the whole timeout again.
             times.deadline = now + times.deadline.since(times.sent);
         }
         self.send(number, now);
     }
 }
 
+/// Whether a holder keeps its lock by this request, so that a delay could cost it the lock.
 fn keeps_lock(request: &ExpiryRequest) -> bool {
     !matches!(request.change, Change::Touch | Change::Release | Change::Add { ms: ..0, .. })
 }
@@ -129,7 +136,7 @@ fn holder_of(request: &ExpiryRequest) -> (&str, &[u8]) {
     (&request.name, request.value.as_bytes())
 }
 
-/// Whether the request changes the expiry of a lock with a chosen value.
+/// Whether the request changes the expiry of a lock whose value the program has chosen.
 fn may_lack_record(request: &ExpiryRequest) -> bool {
     request.change.sets_expiry()
         && !request.reads_limit()

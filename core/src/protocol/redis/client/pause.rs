@@ -47,7 +47,8 @@ impl Servers {
         if self.config.url.recovery_pause_ms.is_none() {
             return Ok(());
         }
-        if self.all.get(&server).is_some_and(|of| of.hello_hang_up == HelloHangUp::Confirmed) {
+        if self.all.get(&server).is_some_and(|entry| entry.hello_hang_up == HelloHangUp::Confirmed)
+        {
             return Err(no_history_error("a proxy such as twemproxy hides it"));
         }
         // A proxy passes the script on, but may keep this connection through a fail-over. Most
@@ -60,7 +61,8 @@ impl Servers {
     fn send_history_script(&mut self, server: ServerId, has_memo: bool, now: Moment) {
         let mut script = Command::new("EVAL");
         script.arg(HISTORY_SCRIPT);
-        match self.all.get(&server).and_then(|of| of.memo_tag.as_deref()).filter(|_| has_memo) {
+        match self.all.get(&server).and_then(|entry| entry.memo_tag.as_deref()).filter(|_| has_memo)
+        {
             Some(tag) => {
                 script.arg("1").joined_arg(&[&self.config.prefix, "{", tag, "}history:fl:w"]);
             }
@@ -144,7 +146,9 @@ impl RedisProtocol {
             Operation::Admit { .. } => Ok(Response::Done),
             _ => return false,
         };
-        if let Some(ReplyTo::Caller(id)) = self.pending.remove(&number).and_then(|of| of.reply_to) {
+        if let Some(ReplyTo::Caller(id)) =
+            self.pending.remove(&number).and_then(|pending| pending.reply_to)
+        {
             self.respond(id, response);
         }
         true

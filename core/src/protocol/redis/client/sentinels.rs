@@ -201,7 +201,8 @@ impl Sentinels {
                     self.refresh_at = self.refresh_at.min(trusted_from);
                 }
                 // A fail-over needs a majority of the Sentinels, so the slowest one may delay it.
-                let down_after_ms = reported.iter().filter_map(|of| of.down_after_ms).max();
+                let down_after_ms =
+                    reported.iter().filter_map(|primary| primary.down_after_ms).max();
                 now >= trusted_from
                     && self.known.learn(Primary { down_after_ms, ..chosen.clone() }, now)
             }

@@ -65,7 +65,7 @@ impl Client {
         self.sentinels.refresh(&mut self.discovery, at(second + 5), at(second));
         self.sentinels.wake(&mut self.discovery, at(second));
         let outcomes = replies.map(|reply| self.report(Query::Primary, reply, second));
-        outcomes.into_iter().find(|of| !matches!(of, SentinelOutcome::Nothing)).unwrap()
+        outcomes.into_iter().find(|outcome| !matches!(outcome, SentinelOutcome::Nothing)).unwrap()
     }
 
     fn port(&self) -> Option<u16> {

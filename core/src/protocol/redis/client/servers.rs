@@ -75,8 +75,8 @@ pub(super) enum ServerEvent {
     Lost {
         server: ServerId,
     },
-    /// A renewal was abandoned in a crowd, and has to be sent again, which takes it to the spare.
-    Crowded {
+    /// A renewal has waited behind a late burst. Sending it again takes it to the spare connection.
+    ResendOnSpare {
         request: u64,
     },
     /// The reply to a request.
@@ -383,7 +383,7 @@ impl Servers {
         times: Times,
         now: Moment,
     ) -> Option<(ConnectionId, RequestId)> {
-        let spare = if call.may_pass { self.spare_for_renewal(server, now) } else { None };
+        let spare = if call.may_use_spare { self.spare_for_renewal(server, now) } else { None };
         let server = self.all.get_mut(&server)?;
         let number = spare.unwrap_or(server.link?.requests);
         server.idle_checks = 0;
@@ -517,10 +517,11 @@ impl Servers {
             state.expect_shard();
         } else if self.has_sentinels {
             state.expect_primary();
-        } else if self.all.get(&server).is_some_and(|of| of.is_known && of.is_standalone) {
+        } else if self.all.get(&server).is_some_and(|entry| entry.is_known && entry.is_standalone) {
             state.expect_standalone();
         }
-        let is_suspected = |of: &Server| matches!(of.hello_hang_up, HelloHangUp::Suspected(_));
+        let is_suspected =
+            |entry: &Server| matches!(entry.hello_hang_up, HelloHangUp::Suspected(_));
         // Requests wait for the last reply. After a failed login, they would run as another user or
         // in another database.
         if let Some(server) = self.all.get(&server).filter(|_| checks_identity) {
@@ -545,7 +546,7 @@ impl Servers {
         // With Sentinels, always send HELLO: its reply shows whether the server is a replica.
         let has_sentinels = number == ServerId::ONLY && self.has_sentinels;
         let queries_kind = has_sentinels
-            || server.is_none_or(|of| !of.is_known && of.hello_hang_up.allows_hello());
+            || server.is_none_or(|entry| !entry.is_known && entry.hello_hang_up.allows_hello());
         let by_hello = has_sentinels || !server.is_some_and(|server| server.resp2);
         Ok(self.config.url.login_commands(self.config.login()?, queries_kind, by_hello))
     }

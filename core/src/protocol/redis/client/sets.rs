@@ -30,7 +30,7 @@ fn may_send_apart(request: &Request, error: &Error) -> bool {
 }
 
 impl Pending {
-    /// The request, if it can be divided into one for each of its locks.
+    /// The operation's request, if it can be divided into one for each of its locks.
     fn divisible(&self) -> Option<&Request> {
         match &self.operation {
             Operation::Request(request @ Request::ReleaseAll { .. }) => Some(request),
@@ -55,8 +55,8 @@ impl RedisProtocol {
         let Some(pending) = self.pending.get(&number) else { return false };
         let Some(request) = pending.divisible() else { return false };
         let first = request.lock().unwrap_or_default();
-        let is_near = |other: &std::sync::Arc<str>| self.shares_script(server, first, other);
-        if !pending.route.is_split && request.further_locks().all(is_near) {
+        let shares_script = |other: &std::sync::Arc<str>| self.shares_script(server, first, other);
+        if !pending.route.is_split && request.further_locks().all(shares_script) {
             return false;
         }
         let unknown = vec![None; 1 + request.further_locks().count()];

@@ -1,4 +1,4 @@
-//! Tests the spare connection. The server works off a crowd on the shared one only when told to.
+//! Tests the spare connection. The server works off a burst on the shared one only when told to.
 
 use super::*;
 use crate::base::expiry::Expiry;
@@ -13,23 +13,26 @@ fn claim(number: u64) -> Claim {
 
 impl TestDriver {
     /// Connects, and sends this many attempts that the server leaves unread, and then a renewal.
-    fn with_crowd(attempts: u64, locks_each: u64) -> Self {
+    fn with_burst(attempts: u64, locks_each: u64) -> Self {
         let mut driver = Self::new("redis://h:1");
         driver.connect();
         // A set is one call only if all locks are known to be on one server.
         let server = driver.client.servers.all.get_mut(&ServerId::ONLY).unwrap();
         server.commands.watermark = WatermarkScope::Server;
-        driver.add_crowd(100..100 + attempts, locks_each);
+        driver.add_burst(100..100 + attempts, locks_each);
         driver.renew(RENEWAL);
         driver
     }
 
-    fn add_crowd(&mut self, ids: std::ops::Range<RequestId>, locks_each: u64) {
+    fn add_burst(&mut self, ids: std::ops::Range<RequestId>, locks_each: u64) {
         self.stalled = Some(self.open[0]);
         for id in ids {
-            let followers = (1..locks_each).map(|at| Arc::new(claim(id * 1000 + at))).collect();
-            let claim =
-                Claim { followers: (locks_each > 1).then(|| Arc::new(followers)), ..claim(id) };
+            let further_claims =
+                (1..locks_each).map(|at| Arc::new(claim(id * 1000 + at))).collect();
+            let claim = Claim {
+                further_claims: (locks_each > 1).then(|| Arc::new(further_claims)),
+                ..claim(id)
+            };
             self.submit(id, Request::Attempt { claim: claim.into(), queue: false });
         }
     }
@@ -53,7 +56,7 @@ impl TestDriver {
         spare
     }
 
-    fn work_off_crowd(&mut self) {
+    fn work_off_burst(&mut self) {
         let (shared, unread) = (self.stalled.take().unwrap(), std::mem::take(&mut self.unread));
         self.serve(shared, &unread);
         self.settle();
@@ -80,14 +83,14 @@ impl TestDriver {
 }
 
 #[test]
-fn a_renewal_passes_a_crowd_on_a_spare_that_closes_when_idle() {
+fn a_renewal_passes_a_burst_on_a_spare_that_closes_when_idle() {
     for (attempts, locks_each) in [(65, 1), (4, 20)] {
-        let mut driver = TestDriver::with_crowd(attempts, locks_each);
+        let mut driver = TestDriver::with_burst(attempts, locks_each);
         driver.advance_ms(100);
         assert_eq!((driver.replies_to(RENEWAL), driver.open.len()), (1, 2));
         driver.renew(RENEWAL + 1);
         assert_eq!(driver.replies_to(RENEWAL + 1), 1, "the next renewal does not wait");
-        driver.work_off_crowd();
+        driver.work_off_burst();
         driver.advance(29);
         assert_eq!((driver.replies_to(RENEWAL), driver.open.len()), (1, 2));
         driver.advance(2);
@@ -96,19 +99,19 @@ fn a_renewal_passes_a_crowd_on_a_spare_that_closes_when_idle() {
 }
 
 #[test]
-fn a_prompt_server_or_a_small_crowd_gets_no_spare() {
+fn a_prompt_server_or_a_small_burst_gets_no_spare() {
     for (attempts, time_ms) in [(1000, 99), (64, 800)] {
-        let mut driver = TestDriver::with_crowd(attempts, 1);
+        let mut driver = TestDriver::with_burst(attempts, 1);
         driver.advance_ms(time_ms);
-        driver.work_off_crowd();
+        driver.work_off_burst();
         driver.advance(1);
         assert_eq!((driver.replies_to(RENEWAL), driver.open.len()), (1, 1));
     }
 }
 
 #[test]
-fn a_renewal_stays_in_the_crowd_if_the_server_is_full() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+fn a_renewal_stays_in_the_burst_if_the_server_is_full() {
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.max_clients = 1;
     let before = driver.round_trips;
     for id in 1..8 {
@@ -116,25 +119,25 @@ fn a_renewal_stays_in_the_crowd_if_the_server_is_full() {
         driver.renew(RENEWAL + id);
     }
     assert_eq!(driver.round_trips - before, 1, "the next login waits");
-    driver.work_off_crowd();
+    driver.work_off_burst();
     assert_eq!((driver.replies_to(RENEWAL), driver.signals()), (1, vec![]));
 }
 
 #[test]
 fn a_renewal_returns_to_the_shared_connection_if_the_spare_breaks() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.advance_ms(100);
     let renewal = Request::Extend { claims: vec![claim(1).into()] };
     driver.client.submit(RENEWAL + 1, renewal, driver.now + Duration::from_secs(3), driver.now);
     driver.hang_up(driver.open[1]);
     assert_eq!(driver.replies_to(RENEWAL + 1), 0);
-    driver.work_off_crowd();
+    driver.work_off_burst();
     assert_eq!((driver.replies_to(RENEWAL + 1), driver.signals()), (1, vec![]));
 }
 
 #[test]
 fn a_spare_ends_with_its_shared_connection() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.advance_ms(100);
     assert_eq!(driver.open.len(), 2);
     driver.hang_up(driver.open[0]);
@@ -143,10 +146,10 @@ fn a_spare_ends_with_its_shared_connection() {
 
 #[test]
 fn a_spare_that_is_still_opening_ends_with_its_shared_connection() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.dial_spare();
     // A request that is left would reconnect, which closes the spare as well.
-    driver.work_off_crowd();
+    driver.work_off_burst();
     driver.hang_up(driver.open[0]);
     assert_eq!(driver.open, []);
     assert!(!driver.client.servers.has_warned_of_spare);
@@ -154,7 +157,7 @@ fn a_spare_that_is_still_opening_ends_with_its_shared_connection() {
 
 #[test]
 fn closing_does_not_count_as_a_failure_of_a_spare_that_is_still_opening() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.dial_spare();
     driver.client.handle(Input::Shutdown { until: driver.now }, driver.now);
     driver.settle();
@@ -166,7 +169,7 @@ fn closing_does_not_count_as_a_failure_of_a_spare_that_is_still_opening() {
 fn a_server_that_has_refused_the_spare_allows_none_until_one_opens() {
     let refusals = ["-ERR max number of clients reached\r\n", "-WRONGPASS invalid password\r\n"];
     for refusal in refusals {
-        let mut driver = TestDriver::with_crowd(100, 1);
+        let mut driver = TestDriver::with_burst(100, 1);
         let connection = driver.dial_spare();
         assert!(driver.client.allows_spare(ServerId::ONLY));
         driver.client.handle(Input::Connected { connection, local: None }, driver.now);
@@ -175,10 +178,10 @@ fn a_server_that_has_refused_the_spare_allows_none_until_one_opens() {
         assert!(!driver.client.allows_spare(ServerId::ONLY), "{refusal}");
         assert!(driver.client.servers.has_warned_of_spare, "{refusal}");
 
-        driver.work_off_crowd();
+        driver.work_off_burst();
         driver.advance(2);
         assert!(!driver.client.allows_spare(ServerId::ONLY), "{refusal}");
-        driver.add_crowd(1000..1100, 1);
+        driver.add_burst(1000..1100, 1);
         driver.renew(RENEWAL + 1);
         driver.advance_ms(100);
         assert_eq!(driver.replies_to(RENEWAL + 1), 1, "{refusal}");
@@ -188,7 +191,7 @@ fn a_server_that_has_refused_the_spare_allows_none_until_one_opens() {
 
 #[test]
 fn a_spare_that_reaches_another_server_has_the_client_reconnect() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+    let mut driver = TestDriver::with_burst(100, 1);
     let shared = driver.open[0];
     driver.subscribers = 0;
     driver.advance_ms(100);
@@ -197,11 +200,11 @@ fn a_spare_that_reaches_another_server_has_the_client_reconnect() {
 }
 
 #[test]
-fn an_open_spare_is_used_only_once_the_crowd_is_late() {
-    let mut driver = TestDriver::with_crowd(100, 1);
+fn an_open_spare_is_used_only_once_the_burst_is_late() {
+    let mut driver = TestDriver::with_burst(100, 1);
     driver.advance_ms(100);
-    driver.work_off_crowd();
-    driver.add_crowd(1000..1100, 1);
+    driver.work_off_burst();
+    driver.add_burst(1000..1100, 1);
     driver.renew(RENEWAL + 1);
     driver.advance_ms(99);
     assert_eq!((driver.replies_to(RENEWAL + 1), driver.open.len()), (0, 2));
@@ -217,7 +220,7 @@ fn expire(value: &[u8], change: Change, limit: Limit) -> Request {
 }
 
 #[test]
-fn a_drop_ins_request_passes_a_crowd_only_if_it_keeps_the_lock() {
+fn a_drop_ins_request_passes_a_burst_only_if_it_keeps_the_lock() {
     let (token, read) = (claim(1).token, Limit::Read { age_ms: 0 });
     let own = token.as_bytes();
     let cases = [
@@ -234,7 +237,7 @@ fn a_drop_ins_request_passes_a_crowd_only_if_it_keeps_the_lock() {
     for (request, expected) in cases {
         // The request is sent before the spare is open, or after.
         let replies = [0, 100].map(|time_ms| {
-            let mut driver = TestDriver::with_crowd(100, 1);
+            let mut driver = TestDriver::with_burst(100, 1);
             driver.advance_ms(time_ms);
             driver.submit(RENEWAL + 1, request.clone());
             driver.advance_ms(500);
@@ -258,7 +261,7 @@ fn a_drop_ins_request_does_not_pass_its_holders_earlier_calls() {
         (Request::Release { claim: claim(1).into() }, token.as_bytes(), 0),
     ];
     for (earlier, value, replies) in cases {
-        let mut driver = TestDriver::with_crowd(100, 1);
+        let mut driver = TestDriver::with_burst(100, 1);
         driver.submit(RENEWAL + 1, earlier.clone());
         driver.submit(RENEWAL + 2, expire(value, Change::Check, Limit::None));
         driver.advance_ms(500);
@@ -271,7 +274,7 @@ fn a_removal_of_the_expiry_is_not_repeated() {
     let removal = Change::Set { expiry: Expiry::Never, number: 1 };
     // The request is sent before the spare is open, or after.
     let replies = [0, 100].map(|time_ms| {
-        let mut driver = TestDriver::with_crowd(100, 1);
+        let mut driver = TestDriver::with_burst(100, 1);
         driver.advance_ms(time_ms);
         driver.submit(RENEWAL + 1, expire(CHOSEN, removal, Limit::Fence(7)));
         driver.advance_ms(500);

@@ -38,7 +38,7 @@ pub(super) struct RecentReleases {
     /// The locks whose inspection or release has failed, and when they are inspected again.
     failed: Option<(Moment, Vec<Vec<Arc<Claim>>>)>,
     /// When the last fail-over was noticed. Failures are retried for [`REMEMBER_FOR`] after it.
-    queued_at: Option<Moment>,
+    fail_over_noticed_at: Option<Moment>,
 }
 
 impl RecentReleases {
@@ -65,12 +65,12 @@ impl RecentReleases {
             }
         }
         (self.to_inspect, self.permits) = (locks.into(), MAX_IN_FLIGHT);
-        self.queued_at = Some(now);
+        self.fail_over_noticed_at = Some(now);
     }
 
     /// Has a lock inspected again after a pause, unless the fail-over is long past.
     pub(super) fn retry(&mut self, claims: Vec<Arc<Claim>>, error: &Error, now: Moment) {
-        if self.queued_at.is_some_and(|then| now.since(then) < REMEMBER_FOR) {
+        if self.fail_over_noticed_at.is_some_and(|then| now.since(then) < REMEMBER_FOR) {
             self.failed.get_or_insert((now + RETRY_PAUSE, Vec::new())).1.push(claims);
         } else {
             log!(

@@ -187,7 +187,10 @@ fn an_idle_node_is_disconnected() {
     driver.advance(90);
     assert_eq!(driver.open.len(), 0);
     assert!(
-        driver.events.iter().any(|event| matches!(event, Event::EndLanes(of, _) if *of == group))
+        driver
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::EndLanes(ended, _) if *ended == group))
     );
     assert_eq!(driver.client.poll_timeout(), Moment::NEVER);
     driver.connect();

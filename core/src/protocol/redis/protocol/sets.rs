@@ -11,7 +11,8 @@ use super::{
 use crate::protocol::redis::correlation::CorrelationId;
 use crate::protocol::redis::slots::slot_of;
 
-/// About how many bytes each lock adds to a command.
+/// About how many bytes each lock adds to a command, with its four keys and its token. The estimate
+/// only sizes the buffer.
 const BYTES_PER_LOCK: usize = 192;
 
 /// The value that a lock with a fixed expiry stores; empty for a lease.
@@ -20,8 +21,8 @@ fn value_of(claim: &Claim) -> &[u8] {
 }
 
 impl CommandBuilder {
-    /// Whether one script can reach both locks. That is so if they share a watermark, which needs the
-    /// same proof.
+    /// Whether one script can reach both locks. That is so if they share a watermark, as one is
+    /// only shared by keys that are known to be on one server.
     pub(crate) fn shares_server(&self, lock: &str, other: &str) -> bool {
         match self.watermark {
             WatermarkScope::None => false,
@@ -30,9 +31,9 @@ impl CommandBuilder {
         }
     }
 
-    /// Whether one script can take the locks of a claim and its followers.
-    pub(super) fn takes_with_followers(&self, first: &Claim) -> bool {
-        first.followers().iter().all(|other| {
+    /// Whether one script can take the locks of a claim and of its further claims.
+    pub(super) fn can_take_together(&self, first: &Claim) -> bool {
+        first.further_claims().iter().all(|other| {
             self.shares_server(&first.name, &other.name) && value_of(other) == value_of(first)
         })
     }
@@ -58,13 +59,13 @@ impl CommandBuilder {
         Call { watermark, ..Call::new(script, command) }
     }
 
-    /// Takes the locks of a claim and its followers. The other arguments are as for
+    /// Takes the locks of a claim and of its further claims. The other arguments are as for
     /// [`acquire`](Self::acquire).
     pub(super) fn acquire_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
-        let names = first.with_followers().map(|claim| &*claim.name);
+        let names = first.all_claims().map(|claim| &*claim.name);
         let mut call = self.set_call(scripts::acquire_set(), names);
         call.correlation_id = CorrelationId::Owner(first.token);
-        for claim in first.with_followers() {
+        for claim in first.all_claims() {
             call.command.arg(claim.token.as_bytes());
         }
         if queue {
@@ -72,17 +73,18 @@ impl CommandBuilder {
         } else {
             call.command.arg(if first.fixed.is_some() { "fixed" } else { "" });
         }
-        // Each argument costs the server time, and ElastiCache Serverless allows only 3,999.
+        // If all locks have the same TTL and label, those are sent once. Each argument costs the
+        // server time, and ElastiCache Serverless allows only 3,999.
         let is_alike = |other: &Claim| {
             requested_ms(other) == requested_ms(first) && other.label == first.label
         };
-        let count = 1 + first.followers().len();
-        let terms = if first.with_followers().all(is_alike) { 1 } else { count };
-        call.command.arg(value_of(first)).number(terms as u64);
-        for claim in first.with_followers().take(terms) {
+        let count = 1 + first.further_claims().len();
+        let ttl_count = if first.all_claims().all(is_alike) { 1 } else { count };
+        call.command.arg(value_of(first)).number(ttl_count as u64);
+        for claim in first.all_claims().take(ttl_count) {
             call.command.number(requested_ms(claim)).arg(&*claim.label);
         }
-        self.with_retention(call, count + 3 + 2 * terms)
+        self.with_retention(call, count + 3 + 2 * ttl_count)
     }
 
     /// Releases exclusive leases that [share a server](Self::shares_server), in their order.
