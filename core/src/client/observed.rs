@@ -33,7 +33,7 @@ impl Client {
             Receiver::Machine(
                 ReplyTo::Attempt { claim, .. } | ReplyTo::Cancel { claim, .. },
                 _,
-            ) => claim.with_followers().any(|claim| claim.token == *token),
+            ) => claim.all_claims().any(|claim| claim.token == *token),
             receiver => matches!(receiver, Receiver::Machine(ReplyTo::Token { .. }, _)),
         });
         is_on_lane || self.protocol.redis().knows(token) || self.machine.knows(token)

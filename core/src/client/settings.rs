@@ -8,7 +8,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, LockOptions, check_name};
 use crate::base::url::{self, Url};
 use crate::decisions::done_markers::{check_tick, job_lock_name, mark_of};
-use crate::decisions::order::{check_count, order};
+use crate::decisions::lock_order::{check_count, order};
 use crate::decisions::periodic::periodic_marker_of;
 use crate::protocol::Capabilities;
 
