@@ -50,11 +50,11 @@ use crate::base::measurement::Measurement;
 use crate::base::numbered::Numbered;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::listing::Listing;
-use crate::decisions::machine::Machine;
 pub(crate) use crate::decisions::machine::{
     AcquireParams, LeaseInfo, ONCE, SetLoss, TokenRequest, TokenSetRequest, Tokens, released,
 };
 pub use crate::decisions::machine::{HeldLocks, Lock, SetEnd};
+use crate::decisions::machine::{Machine, MachineConfig};
 use crate::decisions::urgency::Urgency;
 use crate::protocol::factory::AnyProtocol;
 pub(crate) use crate::protocol::redis::fenced_set::FencedLocks;
@@ -108,15 +108,19 @@ impl Client {
         now: Moment,
     ) -> Self {
         let backend = settings.backend;
-        let mut machine =
-            Machine::new(settings.response_timeout, backend.lingers, backend.expiries, tokens, now);
-        machine.set_backend(backend.name);
-        machine.set_expires_leases(backend.expires_leases);
-        machine.set_max_set_size(backend.max_set_size);
-        machine.set_prefix(&settings.prefix);
-        machine.set_url(&settings.server);
-        machine.set_default_label(label);
-        machine.set_recovery_pause(settings.defaults.recovery_pause);
+        let config = MachineConfig {
+            response_timeout: settings.response_timeout,
+            prefix: settings.prefix.as_str().into(),
+            default_label: label,
+            recovery_pause: settings.defaults.recovery_pause,
+            url: settings.server.as_str().into(),
+            backend: backend.name,
+            lets_linger: backend.lingers,
+            expiries: backend.expiries,
+            expires_leases: backend.expires_leases,
+            max_set_size: backend.max_set_size,
+        };
+        let machine = Machine::new(config, tokens, now);
         Self {
             settings: Unhashed(settings),
             now,

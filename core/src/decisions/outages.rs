@@ -16,7 +16,7 @@ use crate::protocol::Response;
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
 /// The servers of one client whose last request has failed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Outages {
     /// The client's URL without its password.
     url: Arc<str>,
@@ -58,8 +58,8 @@ impl<'a> Contact<'a> {
 }
 
 impl Outages {
-    pub(crate) fn set_url(&mut self, url: &str) {
-        self.url = url.into();
+    pub(crate) fn new(url: Arc<str>) -> Self {
+        Self { url, failing: Vec::new() }
     }
 
     /// Whether [`note`](Self::note) would ignore this contact.
@@ -127,9 +127,7 @@ mod tests {
 
     impl Log {
         fn new() -> Self {
-            let mut outages = Outages::default();
-            outages.set_url("redis://h");
-            Self(outages)
+            Self(Outages::new("redis://h".into()))
         }
 
         fn note(

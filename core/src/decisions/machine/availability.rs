@@ -11,11 +11,6 @@ use crate::decisions::outages::Contact;
 use crate::decisions::wait_table::WaitTask;
 
 impl Machine {
-    /// Sets the URL that the log names in an outage. It must have no password.
-    pub(crate) fn set_url(&mut self, url: &str) {
-        self.outages.set_url(url);
-    }
-
     /// Notes the response to a request about `lock` that the host has sent by itself.
     pub(crate) fn note_host_response(
         &mut self,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    AcquireParams, Action, Event, Lock, Machine, ONCE, ReplyTo, Request, Response, Servers, Tokens,
+    AcquireParams, Action, Event, Lock, Machine, MachineConfig, ONCE, ReplyTo, Request, Response,
+    Servers, Tokens,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
@@ -54,7 +55,14 @@ impl Stage {
     fn new() -> Self {
         let now = Moment::from_nanos(1);
         Self {
-            machine: Machine::new(5 * SECOND, true, ExpirySupport::Lease, Tokens::draw(), now),
+            machine: Machine::new(
+                MachineConfig {
+                    lets_linger: true,
+                    ..MachineConfig::plain(5 * SECOND, ExpirySupport::Lease)
+                },
+                Tokens::draw(),
+                now,
+            ),
             now,
             options: LockOptions { ttl: HOUR, ..LockOptions::default() },
             last_call: 0,

@@ -49,7 +49,7 @@ pub(crate) struct RequestTimer {
 }
 
 /// The measurements of one client that its host has not taken yet.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Meter {
     is_on: bool,
     backend: &'static str,
@@ -61,6 +61,10 @@ fn billionths(time: Duration) -> i64 {
 }
 
 impl Meter {
+    pub(super) fn new(backend: &'static str) -> Self {
+        Self { is_on: false, backend, measurements: Vec::new() }
+    }
+
     #[cold]
     fn record(
         &mut self,
@@ -163,11 +167,6 @@ impl Meter {
 
 /// The host's calls for measuring.
 impl Machine {
-    /// Sets the value of the attribute `fencelock.backend`.
-    pub(crate) fn set_backend(&mut self, backend: &'static str) {
-        self.meter.backend = backend;
-    }
-
     /// Turns measuring on or off.
     pub(crate) fn set_measuring(&mut self, is_on: bool) {
         self.meter.is_on = is_on;

@@ -20,6 +20,11 @@ pub struct Held {
 }
 
 impl Machine {
+    /// Changes how many locks one request may have, so that a small set takes several.
+    pub(crate) fn set_max_set_size(&mut self, size: usize) {
+        self.max_set_size = size;
+    }
+
     /// The leases that the machine believes it holds, including expired ones that it has not
     /// noticed.
     pub(crate) fn held_leases(&self) -> impl Iterator<Item = Held> {

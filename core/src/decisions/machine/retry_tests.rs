@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireParams, Action, Event, Lock, Machine, Request, Response, Tokens};
+use super::{
+    AcquireParams, Action, Event, Lock, Machine, MachineConfig, Request, Response, Tokens,
+};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::ExpirySupport;
@@ -30,7 +32,8 @@ struct Stage {
 impl Stage {
     fn new(fails: fn(&Request) -> bool) -> Self {
         let timeout = Duration::from_secs(5);
-        let machine = Machine::new(timeout, false, ExpirySupport::Lease, Tokens::draw(), START);
+        let config = MachineConfig::plain(timeout, ExpirySupport::Lease);
+        let machine = Machine::new(config, Tokens::draw(), START);
         Self { machine, now: START, latency: Duration::ZERO, fails, failures: 0, releases: 0 }
     }
 

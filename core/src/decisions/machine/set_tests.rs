@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    AcquireParams, Action, Event, Lock, Machine, ReplyTo, Request, Response, SetEnd, Tokens,
+    AcquireParams, Action, Event, Lock, Machine, MachineConfig, ReplyTo, Request, Response, SetEnd,
+    Tokens,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{LossReason, Result};
@@ -29,8 +30,9 @@ struct Host {
 impl Host {
     /// Begins to wait for `count` locks.
     fn acquiring(count: usize, options: &LockOptions) -> Self {
-        let mut machine = Machine::new(TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
-        machine.set_max_set_size(500);
+        let config = MachineConfig::plain(TTL, ExpirySupport::Stored);
+        let mut machine = Machine::new(config, Tokens::draw(), START);
+        machine.max_set_size = 500;
         let lock = |at: usize| Lock::single(format!("{at:04}").into(), options.clone());
         let all =
             lock(0).and((1..count).map(|at| Arc::new(lock(at))).collect(), (0..count).collect());

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireParams, Action, Event, Lock, Machine, ONCE, ReplyTo, Response, Tokens};
+use super::{
+    AcquireParams, Action, Event, Lock, Machine, MachineConfig, ONCE, ReplyTo, Response, Tokens,
+};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind};
 use crate::base::expiry::ExpirySupport;
@@ -24,7 +26,8 @@ impl Stage {
     /// A machine whose calls from 1 to `count` are in the queue.
     fn with_waiters(count: u32) -> Self {
         let now = Moment::from_nanos(1);
-        let machine = Machine::new(TIMEOUT, false, ExpirySupport::Lease, Tokens::draw(), now);
+        let config = MachineConfig::plain(TIMEOUT, ExpirySupport::Lease);
+        let machine = Machine::new(config, Tokens::draw(), now);
         let mut stage = Self { machine, now };
         for call in 1..=count {
             let attempt = stage.acquire(call, WaitLimit::For(TIMEOUT), false);

@@ -5,7 +5,7 @@ use crate::base::error::{ErrorKind, LossReason};
 use crate::base::expiry::ExpirySupport;
 use crate::base::options::LockOptions;
 use crate::base::token::Token;
-use crate::decisions::machine::{Action, Event, Lock, Tokens};
+use crate::decisions::machine::{Action, Event, Lock, MachineConfig, Tokens};
 use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus, Signal, pause_error};
 
 const TTL: Duration = Duration::from_secs(12);
@@ -26,7 +26,8 @@ struct Stage {
 impl Stage {
     fn start(options: LockOptions) -> Self {
         let (timeout, now) = (Duration::from_secs(5), Moment::from_nanos(1));
-        let mut machine = Machine::new(timeout, false, ExpirySupport::Lease, Tokens::draw(), now);
+        let config = MachineConfig::plain(timeout, ExpirySupport::Lease);
+        let mut machine = Machine::new(config, Tokens::draw(), now);
         let lock = Arc::new(Lock::single("job".into(), LockOptions { ttl: TTL, ..options }));
         machine.acquire(CALL, &lock, AcquireParams::new(ONCE, true, now), now);
         Self {

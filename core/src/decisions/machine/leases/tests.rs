@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
-use crate::decisions::machine::{AcquireParams, Action, Tokens, WaitLimit};
+use crate::decisions::machine::{AcquireParams, Action, MachineConfig, Tokens, WaitLimit};
 use crate::protocol::redis::protocol::CommandBuilder;
 use crate::protocol::{Answer, ServerStatus, Signal};
 
@@ -12,8 +12,9 @@ const TTL: Duration = Duration::from_secs(3);
 
 /// Returns a machine with one lease, and the claim and the deadline of that lease's first renewal.
 fn renewing(recovery_pause: Option<Duration>) -> (Machine, LeaseId, Arc<Claim>, Moment) {
-    let mut machine = Machine::new(2 * TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
-    machine.set_recovery_pause(recovery_pause);
+    let config = MachineConfig::plain(2 * TTL, ExpirySupport::Stored);
+    let mut machine = Machine::new(config, Tokens::draw(), START);
+    machine.recovery_pause = recovery_pause;
     let lock =
         Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
     let claim = Arc::new(lock.claim(Token::from_bits(1), &"".into()));
@@ -49,7 +50,8 @@ fn a_renewal_that_is_sent_again_after_the_release_restores_nothing() {
 #[test]
 fn max_hold_frees_the_lock_when_a_late_renewal_precedes_the_timer() {
     let (start, second) = (Moment::from_nanos(1), Duration::from_secs(1));
-    let mut machine = Machine::new(5 * second, false, ExpirySupport::Stored, Tokens::draw(), start);
+    let config = MachineConfig::plain(5 * second, ExpirySupport::Stored);
+    let mut machine = Machine::new(config, Tokens::draw(), start);
     let options = LockOptions { max_hold: Some(second), ..LockOptions::default() };
     let lock = Arc::new(Lock::single("a".into(), options));
     let claim = Arc::new(Claim::new("a".into(), Token::generate().unwrap(), 600_000, "".into()));
@@ -86,7 +88,8 @@ fn a_restart_gives_a_held_lease_its_full_time() {
         (limited, None, 6, 9, LossReason::MaxHold),
         (unrenewed, Some(600 * second), 1, 63, LossReason::Expired),
     ] {
-        let mut machine = Machine::new(second, false, ExpirySupport::Stored, Tokens::draw(), start);
+        let config = MachineConfig::plain(second, ExpirySupport::Stored);
+        let mut machine = Machine::new(config, Tokens::draw(), start);
         let lock = Arc::new(Lock::single("a".into(), options));
         let claim = Arc::new(Claim::new("a".into(), Token::generate().unwrap(), 60_000, "".into()));
         let grant = Granted { lasts: session, ..Granted::alone(1) };
@@ -129,7 +132,9 @@ fn serve(
 
 #[test]
 fn a_lingering_lock_gets_one_attempt_after_its_timeout() {
-    let mut machine = Machine::new(TTL, true, ExpirySupport::Stored, Tokens::draw(), START);
+    let config =
+        MachineConfig { lets_linger: true, ..MachineConfig::plain(TTL, ExpirySupport::Stored) };
+    let mut machine = Machine::new(config, Tokens::draw(), START);
     let options = LockOptions { ttl: TTL, linger: Some(TTL / 30), ..LockOptions::default() };
     let lock = Arc::new(Lock::single("a".into(), options));
     let (call, mut now) = (CallId(1), START);
@@ -160,7 +165,9 @@ fn a_lingering_lock_gets_one_attempt_after_its_timeout() {
 
 #[test]
 fn a_try_finds_its_lock_taken_only_after_two_ended_leases() {
-    let mut machine = Machine::new(TTL, true, ExpirySupport::Stored, Tokens::draw(), START);
+    let config =
+        MachineConfig { lets_linger: true, ..MachineConfig::plain(TTL, ExpirySupport::Stored) };
+    let mut machine = Machine::new(config, Tokens::draw(), START);
     let lock =
         Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
     let call = CallId(1);
@@ -187,7 +194,8 @@ fn a_try_finds_its_lock_taken_only_after_two_ended_leases() {
 
 /// Returns a machine with a lease whose acquire may still be in flight.
 fn holding() -> (Machine, LeaseId) {
-    let mut machine = Machine::new(TTL, false, ExpirySupport::Stored, Tokens::draw(), START);
+    let config = MachineConfig::plain(TTL, ExpirySupport::Stored);
+    let mut machine = Machine::new(config, Tokens::draw(), START);
     let lock =
         Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
     let claim = Arc::new(lock.claim(Token::from_bits(1), &"".into()));
@@ -210,7 +218,7 @@ fn the_release_of_a_lost_lease_cancels_its_delayed_acquire() {
 fn a_grace_period_retries_the_release_of_a_lease_that_may_outlast_its_ttl() {
     for expires_leases in [true, false] {
         let (mut machine, lease) = holding();
-        machine.set_expires_leases(expires_leases);
+        machine.expires_leases = expires_leases;
         machine.drop_lease(lease, START);
         machine.close(CallId(1), 10 * TTL, START);
         for ttls in 0..5 {

@@ -1,0 +1,48 @@
+//! What a machine is told about its client and its backend.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::expiry::ExpirySupport;
+
+/// The settings of a [`Machine`](super::Machine).
+pub(crate) struct MachineConfig {
+    /// How long the server may take to respond.
+    pub(crate) response_timeout: Duration,
+    /// The client's prefix. The names in requests don't have it.
+    pub(crate) prefix: Arc<str>,
+    /// The label of the locks that have none.
+    pub(crate) default_label: Arc<str>,
+    /// The option `recovery_pause`.
+    pub(crate) recovery_pause: Option<Duration>,
+    /// The URL that the log names in an outage. It must have no password.
+    pub(crate) url: Arc<str>,
+    /// The value of the measurements' attribute `fencelock.backend`.
+    pub(crate) backend: &'static str,
+    /// Whether the backend supports lingering locks.
+    pub(crate) lets_linger: bool,
+    pub(crate) expiries: ExpirySupport,
+    /// Whether a lease ends within a TTL of its last renewal, even in an outage.
+    pub(crate) expires_leases: bool,
+    /// How many locks one request may acquire or release.
+    pub(crate) max_set_size: usize,
+}
+
+#[cfg(test)]
+impl MachineConfig {
+    /// The settings for a backend that takes one lock at a time, and lets none linger.
+    pub(super) fn plain(response_timeout: Duration, expiries: ExpirySupport) -> Self {
+        Self {
+            response_timeout,
+            prefix: Arc::default(),
+            default_label: Arc::default(),
+            recovery_pause: None,
+            url: Arc::default(),
+            backend: "",
+            lets_linger: false,
+            expiries,
+            expires_leases: true,
+            max_set_size: 1,
+        }
+    }
+}
