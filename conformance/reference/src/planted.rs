@@ -75,8 +75,8 @@ pub enum PlantedBug {
     /// The newest attempt always leaves a backlog first.
     NewestFirst,
     /// A window at most doubles in a round trip.
-    NoLeap,
-    /// Renewals stay behind a crowd on the shared connection to a Redis.
+    NoFastStart,
+    /// Renewals stay behind a burst on the shared connection to a Redis.
     NoSpare,
     /// The oldest attempt always leaves a backlog first.
     OldestFirst,

@@ -29,7 +29,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 
 /// The choices for `--bug`.
 const BUGS: [PlantedBug; 21] = [
-    PlantedBug::NoLeap,
+    PlantedBug::NoFastStart,
     PlantedBug::NoSpare,
     PlantedBug::OldestFirst,
     PlantedBug::NewestFirst,

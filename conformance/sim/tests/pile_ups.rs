@@ -96,7 +96,7 @@ macro_rules! finds {
 
 finds! {
     finds_a_client_without_a_window: WindowUnlimited, "redis", Holders, 1, LeaseIsKept;
-    finds_a_window_that_grows_slowly: NoLeap, "redis", Burst, 6, ErrorHasCause;
+    finds_a_window_that_grows_slowly: NoFastStart, "redis", Burst, 6, ErrorHasCause;
     finds_renewals_behind_a_fast_start: NoSpare, "redis", Surge, 3, LeaseIsKept;
     finds_work_for_callers_that_give_up: OldestFirst, "redis", Stream, 0, NoWaste;
     finds_a_patient_call_that_starves: NewestFirst, "redis", Stream, 0, Progress;
