@@ -198,6 +198,17 @@ impl Machine {
         }
     }
 
+    /// Removes a caller's attempt if it waits for the response to this claim.
+    fn take_attempt_in_flight(&mut self, caller: Caller, claim: &Claim) -> Option<Attempt> {
+        let is_current =
+            |attempt: &Attempt| attempt.request_id.is_some() && attempt.claim.token == claim.token;
+        if self.attempts.get(&caller).is_some_and(is_current) {
+            self.attempts.remove(&caller)
+        } else {
+            None
+        }
+    }
+
     /// Handles the response to an attempt, or the failure of its request.
     pub(super) fn handle_attempt_response(
         &mut self,
@@ -206,14 +217,7 @@ impl Machine {
         response: Result<Response>,
     ) {
         // Ignore a stale response, whose caller has given up.
-        let is_current =
-            |attempt: &Attempt| attempt.request_id.is_some() && attempt.claim.token == claim.token;
-        if !self.attempts.get(&caller).is_some_and(is_current) {
-            return;
-        }
-        let Some(mut attempt) = self.attempts.remove(&caller) else {
-            return impossible!("the current attempt has no entry");
-        };
+        let Some(mut attempt) = self.take_attempt_in_flight(caller, claim) else { return };
         attempt.request_id = None;
         let response: Result<Answer> = match response {
             Ok(Response::Attempt(response)) => Ok(response),

@@ -386,22 +386,7 @@ impl Machine {
                 LingerEffect::Fail(caller, None) => {
                     self.handle_lock_outcome(Caller::Call(caller), Ok(None));
                 }
-                LingerEffect::TimedOut(caller) => {
-                    let caller = Caller::Call(caller);
-                    let obstacle = self.obstacle_of(Caller::Outer(lock_id));
-                    let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
-                        impossible!("a call times out after its end");
-                        continue;
-                    };
-                    acquire.cancelled_token =
-                        self.attempts.get(&Caller::Outer(lock_id)).map(|outer| outer.claim.token);
-                    let error = if acquire.wait_limit.waits() {
-                        obstacle_error(obstacle, self.now.since(acquire.since), self.now)
-                    } else {
-                        Error::unavailable("the server did not answer in time")
-                    };
-                    self.handle_lock_outcome(caller, Err(error));
-                }
+                LingerEffect::TimedOut(call) => self.time_out_local_waiter(lock_id, call),
                 LingerEffect::Acquire { once } => {
                     entry.outer_to_request = Some(once);
                     self.lingering.outer_to_request.push_back(lock_id);
@@ -440,6 +425,23 @@ impl Machine {
                 LingerEffect::Wake => self.lingering.schedule_update(lock_id, self.now),
             }
         }
+    }
+
+    /// Fails a call whose wait for a lingering lock has timed out.
+    fn time_out_local_waiter(&mut self, lock_id: LingerId, call: CallId) {
+        let caller = Caller::Call(call);
+        let obstacle = self.obstacle_of(Caller::Outer(lock_id));
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            return impossible!("a call times out after its end");
+        };
+        acquire.cancelled_token =
+            self.attempts.get(&Caller::Outer(lock_id)).map(|outer| outer.claim.token);
+        let error = if acquire.wait_limit.waits() {
+            obstacle_error(obstacle, self.now.since(acquire.since), self.now)
+        } else {
+            Error::unavailable("the server did not answer in time")
+        };
+        self.handle_lock_outcome(caller, Err(error));
     }
 
     /// Performs one step that is due for a lingering lock. Returns false if there is none.
