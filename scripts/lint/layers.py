@@ -16,6 +16,9 @@ IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:n
 BACKENDS = re.compile(
     r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b"
 )
+# Flow control gets descriptions and returns decisions. It uses nothing of the client but the helpers
+# for its invariants. `pub(in crate::client)` is no use.
+CLIENT = re.compile(r"\bClient\b|\bsuper::super\b|\bcrate::client::(?!invariants\b)")
 
 
 def upward_use_pattern(layer: str) -> re.Pattern[str]:
@@ -30,6 +33,10 @@ def forbidden_patterns(layer: str, path: Path) -> list[re.Pattern[str]]:
         return [MACHINE]
     patterns = [upward_use_pattern(layer)]
     if layer in HOSTS:
+        patterns.append(MACHINE)
+    if path.is_relative_to(SOURCE / "client" / "flow"):
+        patterns += [MACHINE, CLIENT]
+    if path.is_relative_to(SOURCE / "client" / "ordering"):
         patterns.append(MACHINE)
     if layer == "native" and path.name != "target.rs":
         patterns.append(BACKENDS)

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::lanes::HAS_LANES;
-use super::requests::{Query, Submission};
+use super::queries::Query;
+use super::requests::Submission;
 use super::{
     AcquireParams, Client, Lock, ONCE, Output, Route, SetEnd, TokenRequest, TokenSetRequest,
 };
@@ -68,6 +69,16 @@ pub(crate) fn wait_limit(timeout: Option<Duration>) -> WaitLimit {
     }
 }
 
+impl Command<'_> {
+    /// Whether only a drop-in makes this call.
+    fn is_of_drop_in(&self) -> bool {
+        match self {
+            Self::Acquire(lock, _) => lock.options.tries_first(),
+            _ => matches!(self, Self::ByToken(_) | Self::ByTokens(_)),
+        }
+    }
+}
+
 #[cfg(not(target_family = "wasm"))]
 impl Command<'_> {
     /// The lock that the call names.
@@ -111,10 +122,12 @@ impl Client {
     ) -> Result<()> {
         self.now = now;
         let is_on_set = matches!(command, Command::ReleaseSet { .. } | Command::ByTokens(_));
+        if command.is_of_drop_in() {
+            self.order.note_drop_in();
+        }
         let started = self.begin(call, command, now);
-        if !self.dispatch_for(route, Some(call), is_on_set)
-            && route == (Route::Thread { stays: false })
-        {
+        let has_own_request = self.dispatch_call(route, Some(call), is_on_set);
+        if !has_own_request && route == (Route::Thread { stays: false }) {
             self.continuing.push(call);
         }
         if is_on_set && self.protocol.lanes().is_some() {
@@ -125,13 +138,13 @@ impl Client {
     }
 
     fn begin(&mut self, call: CallId, command: Command<'_>, now: Moment) -> Result<()> {
-        let (machine, settings) = (&mut self.machine, &*self.settings);
+        let machine = &mut self.machine;
+        let settings = &*self.settings;
         match command {
             Command::Connect => {
                 return self.query(call, Query::new(Request::Connect, settings.connect_timeout));
             }
             Command::Acquire(lock, params) => {
-                self.order.serves_drop_in |= lock.options.tries_first();
                 machine.acquire(call, lock, params, now);
             }
             Command::Resume(lease) => machine.resume(lease, call, now),
@@ -156,7 +169,6 @@ impl Client {
             }
             Command::ByToken(request) => {
                 settings.check_name(request.name)?;
-                self.order.serves_drop_in = true;
                 let request =
                     TokenRequest { min_replicas: settings.defaults.min_replicas, ..request };
                 machine.act_on_token(call, request, now).map_err(|error| error.at(request.name))?;
@@ -165,7 +177,6 @@ impl Client {
                 request.locks.iter().try_for_each(|(name, _)| {
                     settings.check_name(name).map_err(|error| error.at(name))
                 })?;
-                self.order.serves_drop_in = true;
                 machine.act_on_tokens(call, request, settings.defaults.min_replicas, now)?;
             }
             Command::Watch { name, known } => {

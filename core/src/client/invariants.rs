@@ -24,17 +24,19 @@ pub(super) fn none<T: Debug>(problem: &str, found: Option<T>) -> Checked {
 impl Client {
     /// Checks all invariants. They hold whenever the host has drained the outputs.
     pub(crate) fn check_invariants(&self) -> Checked {
-        self.requests.check_invariants(self.settings.is_file)?;
-        self.flow.check_invariants(&self.requests)?;
-        self.order.check_invariants(&self.requests, self.now)?;
+        let credits: Vec<_> = self.requests.all().filter_map(|entry| *entry.credit).collect();
+        let is_unsent = |id| self.requests.get(id).is_some_and(|entry| entry.credit.is_none());
+        self.flow.check_invariants(&credits, is_unsent)?;
+        self.order.check_invariants(&self.requests, self.settings.is_file)?;
+        let turns = &self.order.turns;
+        turns.check_invariants(&self.requests, self.now)?;
         self.lanes.check_invariants(&self.requests)?;
-        let ended =
-            self.order.token_sets().find(|&call| self.machine.token_set_size(call).is_none());
+        let ended = turns.token_sets().find(|&call| self.machine.token_set_size(call).is_none());
         none("a call by tokens has ended, and still has its turns", ended)?;
         if self.requests.is_empty() && !self.flow.has_backlog() {
             // A call by tokens keeps its turns while it pauses before a retry.
-            let is_free = self.order.is_empty() || self.order.token_sets().next().is_some();
-            same("Order::is_empty of an idle client", &is_free, &true)?;
+            let is_free = turns.is_empty() || turns.token_sets().next().is_some();
+            same("Turns::is_empty of an idle client", &is_free, &true)?;
             none("an idle machine has entries left", self.machine.leftovers())?;
         }
         Ok(())

@@ -4,18 +4,21 @@
 //! backlog in which its own requests or those of other calls could time out. For the same reason,
 //! it compares the names with its pattern in short turns, between which the host runs.
 
-use super::requests::Query;
+use super::queries::Query;
 use super::{Client, Outcome};
 use crate::base::error::{Error, Result};
 use crate::base::ids::CallId;
+use crate::base::impossible::impossible;
 use crate::decisions::listing::Listing;
 use crate::protocol::{Request, Response};
 
 /// How many response timeouts the search for names may last, as it takes many round trips.
 const NAMES_TIMEOUTS: u32 = 10;
-/// How many unanswered inspections all listings share. Each listing may have at least one.
+/// How many unanswered inspections all listings share: the initial window, so that they build no
+/// backlog. Each listing may have at least one.
 const MAX_INSPECTIONS: usize = 64;
-/// The same while the client has a backlog. This is half of the smallest window.
+/// As [`MAX_INSPECTIONS`], while the client has a backlog. It leaves half of the smallest window to
+/// other calls.
 const MAX_INSPECTIONS_WITH_BACKLOG: usize = 8;
 
 impl Client {
@@ -50,7 +53,9 @@ impl Client {
     }
 
     fn advance_listing(&mut self, call: CallId) {
-        let Some(listing) = self.listings.get_mut(&call) else { return };
+        let Some(listing) = self.listings.get_mut(&call) else {
+            return impossible!("a listing that has ended is still matching names");
+        };
         if !listing.match_some(&self.settings.prefix) {
             self.matching.push_back(call);
             if self.is_closing() {
@@ -77,7 +82,10 @@ impl Client {
 
     fn next_request_of_listing(&mut self, call: CallId) -> Option<Request> {
         let count = self.listings.len();
-        let listing = self.listings.get_mut(&call)?;
+        let Some(listing) = self.listings.get_mut(&call) else {
+            impossible!("a listing has ended while it sent its inspections");
+            return None;
+        };
         if self.settings.backend.inspects_in_bulk {
             return listing.next_batch();
         }

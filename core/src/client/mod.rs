@@ -3,6 +3,7 @@
 //! It joins the [`Machine`] and a protocol. It validates calls, owns the requests in flight,
 //! bounds and cancels them, and decides which connection each one takes. Its *host* has the sockets,
 //! the threads and the clock: `native` in a process, or `portable` in WebAssembly and in tests.
+//! To follow a request, begin with `send/mod.rs`.
 //!
 //! After any input, the host drains [`poll_output`](Client::poll_output). A call never runs the
 //! protocol, so it is cheap on any thread. When the client [needs a poll](Client::needs_poll), or at
@@ -18,10 +19,12 @@ mod leases;
 mod listings;
 #[cfg(feature = "model")]
 mod observed;
-mod order;
+mod ordering;
 mod output;
+mod queries;
 mod requests;
 mod resets;
+mod send;
 mod settings;
 
 use std::collections::VecDeque;
@@ -34,12 +37,13 @@ pub(crate) use self::lanes::{Duty, LaneOutput, LaneUser};
 use self::lanes::{HAS_LANES, Lanes};
 #[cfg(feature = "model")]
 pub use self::observed::Held;
-use self::order::Order;
+use self::ordering::Order;
 pub(crate) use self::output::{ConnectionEvent, Outcome, Output};
-pub(crate) use self::requests::Route;
-#[cfg(not(target_family = "wasm"))]
-pub(crate) use self::requests::Sender;
+use self::queries::Query;
 use self::requests::{Requests, Submission};
+pub(crate) use self::send::Route;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::send::Sender;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::settings::LockDefaults;
 pub(crate) use self::settings::{Settings, group_order, parse_url};
@@ -73,13 +77,19 @@ pub(crate) struct Client {
     /// Whether the protocol may have events, or bytes to send.
     needs_poll: bool,
     requests: Requests,
+    /// The queries to send again. They wait until the protocol has no more events, as the failure
+    /// of the old connection may be among them, and would fail them, too.
+    query_retries: Vec<(CallId, Query)>,
     order: Order,
-    /// The model checker has too few callers to fill a window.
+    /// Hidden from the model checker, which has too few callers to fill a window.
     flow: Unhashed<Flow>,
     lanes: Lanes,
+    /// When a server last sent anything. A response is no proof of that: a protocol also responds by
+    /// itself, as after its session has expired.
+    heard_at: Unhashed<Moment>,
     /// The shared connections that stay open only for their subscriptions, and end by a reset.
     postponed_resets: Numbered<ConnectionId, ()>,
-    /// The model checker lists no locks.
+    /// Hidden from the model checker, which lists no locks.
     listings: Unhashed<Numbered<CallId, Listing>>,
     /// The listings that wait for their next turn of matching names.
     matching: Unhashed<VecDeque<CallId>>,
@@ -129,9 +139,11 @@ impl Client {
             phase: Phase::Open,
             needs_poll: false,
             requests: Requests::default(),
+            query_retries: Vec::new(),
             order: Order::default(),
             flow: Unhashed::default(),
             lanes: Lanes::default(),
+            heard_at: Unhashed(Moment::PAST),
             postponed_resets: Numbered::default(),
             listings: Unhashed::default(),
             matching: Unhashed::default(),
@@ -195,7 +207,8 @@ impl Client {
 
     /// Handles what has happened on a shared connection.
     pub(crate) fn handle(&mut self, input: Input<'_>, now: Moment) {
-        (self.now, self.needs_poll) = (now, true);
+        self.now = now;
+        self.needs_poll = true;
         match &input {
             Input::Broken(id, _) => _ = self.postponed_resets.remove(id),
             Input::Received(..) => self.note_heard(),
@@ -217,7 +230,7 @@ impl Client {
             self.lanes.close_retired_soon(self.now);
         }
         if matches!(signal, Signal::Suspect(_)) {
-            self.flow.distrust_windows();
+            self.flow.reset_growth();
         }
         let protocol = &self.protocol;
         self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);
@@ -255,7 +268,7 @@ impl Client {
         if !self.matching.is_empty() {
             return self.now;
         }
-        let unsent = self.flow.next_deadline().min(self.order.next_deadline());
+        let unsent = self.flow.next_deadline().min(self.order.turns.next_deadline());
         self.machine.poll_timeout().min(self.lanes.next_check()).min(unsent)
     }
 
@@ -281,7 +294,7 @@ impl Client {
             };
             match event {
                 Event::Connect(id, dial) => return Some(ConnectionEvent::Connect(id, dial)),
-                Event::StartTls(id, host) => return Some(ConnectionEvent::StartTls(id, host)),
+                Event::StartTls(id, name) => return Some(ConnectionEvent::StartTls(id, name)),
                 Event::IdentifyPeer(id) => return Some(ConnectionEvent::IdentifyPeer(id)),
                 Event::Close(id) => return Some(self.end_connection(id, false)),
                 Event::Reset(id) => return Some(self.end_connection(id, true)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::lanes::LaneOutput;
-use super::requests::Sender;
+use super::send::Sender;
 use super::{Client, HeldLocks};
 use crate::base::clock::Moment;
 use crate::base::error::{LossReason, Result};

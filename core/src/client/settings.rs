@@ -121,7 +121,7 @@ pub(crate) fn group_order<'a>(
     if let Some(first) = all.next() {
         first.check_group_options(all).map_err(Error::about_set)?;
     }
-    order(
-        locks.map(|(of, lock)| ((format!("{}{}", of.prefix, lock.name), of.server.clone()), lock)),
-    )
+    order(locks.map(|(settings, lock)| {
+        ((format!("{}{}", settings.prefix, lock.name), settings.server.clone()), lock)
+    }))
 }

@@ -13,6 +13,7 @@ pub(crate) mod lock_order;
 pub(crate) mod machine;
 pub(crate) mod outages;
 pub(crate) mod periodic;
+pub(crate) mod priority;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
 pub(crate) mod timeouts;

@@ -1,57 +1,50 @@
 //! The invariants of flow control; see [`crate::client::invariants`].
 
-use super::order::locks_of;
-use super::{Flow, Permit, Server};
+use super::by_lock::lock_hashes;
+use super::{Credit, Flow, Server};
 use crate::client::invariants::{Checked, none, same};
-use crate::client::requests::Requests;
-use crate::decisions::machine::Priority;
+use crate::decisions::priority::Priority;
+use crate::protocol::RequestId;
 
 impl Flow {
-    pub(in crate::client) fn check_invariants(&self, requests: &Requests) -> Checked {
-        let permits = || requests.all().filter_map(|request| *request.permit);
-        let delayed = permits().filter(|permit| permit.called_at.is_some()).count();
-        same("Flow::delayed_attempts", &self.delayed_attempts, &delayed)?;
+    /// `credits` are those of all requests in flight. `is_unsent` tells whether a request is still
+    /// open, and has no credit.
+    pub(in crate::client) fn check_invariants(
+        &self,
+        credits: &[Credit],
+        is_unsent: impl Fn(RequestId) -> bool,
+    ) -> Checked {
         for (index, server) in self.servers.iter().enumerate() {
-            check_window(server, permits().filter(|permit| permit.server == index))?;
+            let mut in_flight = [0; Priority::ALL.len()];
+            for credit in credits.iter().filter(|credit| credit.request.server.0 == index) {
+                in_flight[credit.request.priority as usize] += credit.request.cost;
+            }
+            same("Server::in_flight", &server.in_flight, &in_flight)?;
             self.check_backlog(server)?;
         }
         // A renewal enters the table of requests only when it is sent.
-        let mut unsent = self.unsent.iter().filter(|(_, unsent)| unsent.renewed().is_none());
-        let misplaced =
-            unsent.find(|(id, _)| requests.peek(**id).is_none_or(|entry| entry.permit.is_some()));
-        none("a request in a backlog has ended, or has a permit", misplaced)?;
-        same("the size of Flow::checks", &self.checks.len(), &self.unsent.len())?;
-        let sent = self.inspections.values().find(|id| !self.unsent.contains_key(id));
-        none("Flow::inspections names a request that is in no backlog", sent)?;
-        let ended = self.diverted.iter().find(|(_, id)| requests.peek(**id).is_none());
-        none("Flow::diverted names a request that has ended", ended)
+        let misplaced = self.queued.iter().find(|(id, queued)| {
+            queued.description.priority != Priority::Renewal && !is_unsent(**id)
+        });
+        none("a request in a backlog has ended, or has a credit", misplaced)?;
+        same("the size of Flow::checks", &self.checks.len(), &self.queued.len())?;
+        let sent = self.inspections.values().find(|id| !self.queued.contains_key(id));
+        none("Flow::inspections names a request that is in no backlog", sent)
     }
 
     fn check_backlog(&self, server: &Server) -> Checked {
         let mut cost = 0;
         let mut locks = 0;
         for (_, id) in server.queues.iter().flatten() {
-            let Some(unsent) = self.unsent.get(id) else {
-                return Err(format!("Flow::unsent lacks the queued request {id}"));
+            let Some(queued) = self.queued.get(id) else {
+                return Err(format!("Flow::queued lacks the queued request {id}"));
             };
-            cost += unsent.cost;
-            if unsent.priority == Priority::Attempt {
-                locks += locks_of(&unsent.request).count();
+            cost += queued.description.cost;
+            if queued.description.priority == Priority::Attempt {
+                locks += lock_hashes(&queued.request).count();
             }
         }
         same("Server::backlog_cost", &server.backlog_cost, &cost)?;
-        same("the size of a backlog's by_lock", &server.order.by_lock.len(), &locks)
+        same("the size of Server::attempts", &server.attempts.0.len(), &locks)
     }
-}
-
-/// Checks a server's counters against the permits of its requests in flight.
-fn check_window(server: &Server, permits: impl Iterator<Item = Permit>) -> Checked {
-    let mut in_flight = [0; Priority::ALL.len()];
-    let mut joins = 0;
-    for permit in permits {
-        in_flight[permit.priority as usize] += permit.cost;
-        joins += usize::from(permit.is_join_on_lane);
-    }
-    same("Server::in_flight", &server.in_flight, &in_flight)?;
-    same("Server::joins_on_lanes", &server.joins_on_lanes, &joins)
 }

@@ -5,28 +5,37 @@ use std::time::Duration;
 
 use crate::base::clock::Moment;
 
-/// A window grows while requests queue at the server for less than this.
+// The times and sizes here are tuned, not derived. To try others: `make sim LOAD=PileUp`.
+
+/// A window grows while requests queue at the server for less than this. The value is above the
+/// usual jitter of a busy process, and far below the time that a short lease has for its renewal.
 pub(super) const LOW_DELAY: Duration = Duration::from_millis(25);
-/// A window shrinks if they queue for longer than this. The gap absorbs late reads by a busy host.
+/// A window shrinks if requests queue for longer than this. The gap to [`LOW_DELAY`] keeps a process
+/// that reads its responses late from shrinking it.
 const HIGH_DELAY: Duration = Duration::from_millis(150);
-/// A size that no response has confirmed for this long is forgotten.
+/// A size that no response has confirmed for this long is forgotten, as the server may have turned
+/// slow since. TCP restarts its window after an idle period for the same reason.
 const SIZE_LIFETIME: Duration = Duration::from_millis(500);
-/// A burst to an idle server waits for no longer than this, or three responses in turn.
+/// A backlog counts as a passing burst while its requests wait for no longer than this, or than three
+/// latencies. Longer waits mean a lasting overload.
 const BURST_TIME: Duration = Duration::from_secs(1);
-/// In a burst, a request with this much time left is sent, however long the last response took.
+/// In a burst, a request with this much time left is always sent, so that one stalled response does
+/// not fail all calls behind it.
 const ENOUGH_TIME: Duration = Duration::from_secs(1);
-/// How many of the last responses show a server's rate.
+/// How many of the last responses show a server's rate. That is half of the initial window, so the
+/// first round trip of a burst gives a measurement.
 const RATE_SAMPLE: usize = 32;
-/// A slow server that responds in batches looks like a fast one far away. So a leap sends only what
-/// the slow one would serve in this time, or in [`LEAP_LATENCIES`] if that is longer.
-const LEAP_TIME: Duration = Duration::from_millis(500);
-/// Two leaps by this factor take the first window beyond 1,000 requests.
-const LEAP_LATENCIES: u32 = 5;
-/// If the server turns slow, releases wait behind a whole window. So a leap ends at this size.
-const MAX_LEAP: usize = 1024;
-/// With a shorter round trip than this, a leap saves too little time to be worth that risk.
-const MIN_LEAP_ROUND_TRIP: Duration = Duration::from_millis(5);
-/// How much a window grows in a round trip without a leap.
+/// A slow server that responds in batches looks like a fast one far away. So a fast start sends only
+/// what the slow one would serve in this time, or in [`FAST_START_LATENCIES`] if that is longer.
+const FAST_START_TIME: Duration = Duration::from_millis(500);
+/// With this factor, the initial window grows beyond 1,000 requests in two round trips.
+const FAST_START_LATENCIES: u32 = 5;
+/// A fast start ends at this size, as releases wait behind a whole window if the server turns slow.
+const MAX_FAST_START_SIZE: usize = 1024;
+/// With a shorter round trip than this, a fast start saves too little time to be worth that risk.
+const MIN_FAST_START_ROUND_TRIP: Duration = Duration::from_millis(5);
+/// Slow start adds at most this many requests in a round trip. That bounds the excess in flight when
+/// the window passes the server's limit.
 const MAX_STEP: usize = 256;
 
 /// The sizes of a window, in requests. Only the simulator changes them.
@@ -34,8 +43,12 @@ const MAX_STEP: usize = 256;
 pub(in crate::client) struct Sizes {
     /// A client with no more requests than this does not count them, which keeps a lone call cheap.
     pub(in crate::client) uncounted: usize,
+    /// The size on the slowest server. It leaves each priority a reserve of two requests.
     pub(in crate::client) min: usize,
+    /// The size while the server's speed is unknown. Even a slow server works it off within a short
+    /// lease's time.
     pub(in crate::client) initial: usize,
+    /// Bounds the requests that a sudden slowdown can find in flight.
     pub(in crate::client) max: usize,
 }
 
@@ -49,8 +62,8 @@ impl Default for Sizes {
 pub(super) struct Window {
     pub(super) sizes: Sizes,
     size: usize,
-    /// The size that the window has reached without its leaps.
-    grown: usize,
+    /// The size that the window would have without a fast start.
+    slow_start_size: usize,
     size_expires: Moment,
     /// Whether the window has shrunk since the server was last idle. Its limit is then known.
     has_shrunk: bool,
@@ -67,7 +80,7 @@ impl Window {
         Self {
             sizes,
             size: sizes.initial,
-            grown: sizes.initial,
+            slow_start_size: sizes.initial,
             size_expires: Moment::PAST,
             has_shrunk: false,
             round_trip: Duration::MAX,
@@ -84,6 +97,8 @@ impl Window {
             return self.latency * 2;
         }
         let queueing = self.latency.saturating_sub(self.target());
+        // With 7/8, a request that has just about one round trip left still gets its chance. The
+        // queueing counts twice, as it may grow before the response comes.
         (self.round_trip.min(self.latency) * 7 / 8 + queueing * 2).min(ENOUGH_TIME)
     }
 
@@ -91,9 +106,9 @@ impl Window {
         if now < self.size_expires { self.size } else { self.sizes.initial }
     }
 
-    /// The size without the leaps, but at least the initial one.
-    pub(super) fn grown(&self, now: Moment) -> usize {
-        self.grown.min(self.size(now)).max(self.sizes.initial)
+    /// The size without a fast start, but at least the initial one.
+    pub(super) fn slow_start_size(&self, now: Moment) -> usize {
+        self.slow_start_size.min(self.size(now)).max(self.sizes.initial)
     }
 
     /// About how long the server takes for this many requests: one latency for each window of them.
@@ -106,33 +121,33 @@ impl Window {
     }
 
     /// Undoes the shrinking, as the server has caught up.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn note_idle(&mut self) {
         self.size = self.size.max(self.sizes.initial);
         self.has_shrunk = false;
     }
 
     /// Undoes the growth, as the server may have been replaced by a slower one.
-    pub(super) fn distrust(&mut self) {
+    pub(super) fn reset_growth(&mut self) {
         self.size = self.size.min(self.sizes.initial);
     }
 
-    /// Whether the response to a request that is sent now, behind `ahead` others, shows the round trip.
-    /// That must be able to rise: a small window does not help against distance, or against the load
-    /// of other clients.
-    pub(super) fn is_unhindered(&self, ahead: usize, now: Moment) -> bool {
+    /// Whether the latency of a request that is sent now, behind `ahead` others, counts as the round
+    /// trip. That includes every request in the smallest window, so that the estimate can rise: a small
+    /// window does not help against distance, or against the load of other clients.
+    pub(super) fn measures_round_trip(&self, ahead: usize, now: Moment) -> bool {
         ahead == 0 || ahead < self.sizes.min && self.size(now) == self.sizes.min
     }
 
     /// Learns from a response. Since its request was sent, the server has `served` this many.
     pub(super) fn measure(
         &mut self,
-        is_unhindered: bool,
+        is_round_trip: bool,
         served: usize,
         latency: Duration,
         now: Moment,
     ) {
         let size = self.size(now);
-        if is_unhindered || latency < self.round_trip {
+        if is_round_trip || latency < self.round_trip {
             self.round_trip = latency;
         }
         self.latency = latency;
@@ -140,34 +155,37 @@ impl Window {
         let served_in = |time| scale(served, latency, time);
         let high = self.round_trip * 2 + HIGH_DELAY;
         let doubled = served_in(self.target()).min(served + served.min(MAX_STEP));
-        self.grown = self.grown(now).max(doubled);
+        self.slow_start_size = self.slow_start_size(now).max(doubled);
         let size = if latency > high {
             size.min(served_in(high))
         } else if served * 4 >= size {
             size.max(doubled)
         } else {
+            // Less than a quarter of the window is in use, which confirms nothing about its size.
             return;
         };
         self.resize(size, now);
     }
 
-    /// The latency up to which the window grows.
+    /// The latency up to which the window grows. Half a round trip of queueing keeps the server busy.
     fn target(&self) -> Duration {
         self.round_trip.saturating_mul(3) / 2 + LOW_DELAY
     }
 
-    /// Leaps towards the `wanted` size after a [measured](Self::measure) response of this `cost`.
-    pub(super) fn leap(&mut self, cost: usize, served: usize, wanted: usize, now: Moment) {
+    /// Jumps towards the `wanted` size, as far as the rate of the last responses allows. Call it after
+    /// [`measure`](Self::measure), with the `cost` of that response.
+    pub(super) fn fast_start(&mut self, cost: usize, served: usize, wanted: usize, now: Moment) {
         let count = cost.clamp(1, RATE_SAMPLE);
         let time = now.since(self.answered_at[count - 1]);
         self.answered_at.drain(..count);
         self.answered_at.resize(RATE_SAMPLE, now);
-        let safe = scale(served, self.latency, LEAP_TIME.max(self.latency * LEAP_LATENCIES));
+        let safe =
+            scale(served, self.latency, FAST_START_TIME.max(self.latency * FAST_START_LATENCIES));
         // The grants just served will need room for their releases.
-        let wanted = (wanted + served).min(MAX_LEAP);
+        let wanted = (wanted + served).min(MAX_FAST_START_SIZE);
         let size = scale(cost.max(RATE_SAMPLE), time, self.target()).min(safe).min(wanted);
         let is_prompt = self.latency < self.target() && !self.has_shrunk(now);
-        let is_distant = self.round_trip >= MIN_LEAP_ROUND_TRIP;
+        let is_distant = self.round_trip >= MIN_FAST_START_ROUND_TRIP;
         if size > self.size(now) && is_prompt && is_distant {
             self.resize(size, now);
         }
@@ -176,6 +194,7 @@ impl Window {
     /// Learns from a request that has failed in flight after this `time`, in which the server has
     /// `served` this many. With short timeouts, no response may come that would shrink the window.
     pub(super) fn note_timeout(&mut self, served: usize, time: Duration, now: Moment) {
+        // Within two round trips, the distance explains the timeout, and a smaller window would not help.
         if time / 2 > self.round_trip {
             self.resize(self.size(now).min(served / 2), now);
         }
@@ -239,14 +258,14 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_has_shrunk_leaps_only_after_a_rest() {
+    fn a_window_that_has_shrunk_has_a_fast_start_only_after_an_idle_time() {
         let mut window = Window::new(Sizes::default());
         size_after(&mut window, 1, 20, 100_000);
         window.note_timeout(100, Duration::from_secs(1), START);
-        for size in [50, MAX_LEAP] {
-            (0..=RATE_SAMPLE).for_each(|_| window.leap(1, 50, 5000, START));
+        for size in [50, MAX_FAST_START_SIZE] {
+            (0..=RATE_SAMPLE).for_each(|_| window.fast_start(1, 50, 5000, START));
             assert_eq!(window.size(START), size);
-            window.rest();
+            window.note_idle();
         }
     }
 

@@ -9,8 +9,8 @@ use crate::base::unhashed::Unhashed;
 use crate::protocol::lane::LaneGroup;
 use crate::protocol::{Address, ConnectionId};
 
-/// The time over which requests without a lane are counted.
-const WINDOW: Duration = Duration::from_secs(1);
+/// The time over which requests without a lane are counted. [`Limits`] has its thresholds per second.
+const MISS_PERIOD: Duration = Duration::from_secs(1);
 
 /// The budget of each server. It outlasts the server's groups, whose sockets may stay open.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -32,16 +32,16 @@ struct Budget {
 #[derive(Clone, Copy, Debug)]
 struct Demand {
     misses: u32,
-    window_ends: Moment,
+    period_ends: Moment,
     /// No lane is opened before this moment.
     paused_until: Moment,
 }
 
 impl Budgets {
-    fn of(&mut self, group: LaneGroup, address: &Address) -> &mut Budget {
+    fn budget_for(&mut self, group: LaneGroup, address: &Address) -> &mut Budget {
         let at = self.0.iter().position(|budget| budget.address == *address).unwrap_or_else(|| {
             let demand =
-                Demand { misses: 0, window_ends: Moment::PAST, paused_until: Moment::PAST };
+                Demand { misses: 0, period_ends: Moment::PAST, paused_until: Moment::PAST };
             let (address, demand) = (address.clone(), Unhashed(demand));
             self.0.push(Budget { address, group, sockets: Vec::new(), opening: None, demand });
             self.0.len() - 1
@@ -63,16 +63,20 @@ impl Budgets {
         let budget = if let Some(budget) = self.0.iter_mut().find(|budget| budget.group == group) {
             budget
         } else {
+            // No lane opens to a server that is not connected.
             let Some(address) = address() else { return false };
             self.0.retain(|budget| !budget.is_unused(now));
-            self.of(group, &address)
+            self.budget_for(group, &address)
         };
         let demand = &mut budget.demand;
-        if now >= demand.window_ends {
-            (demand.misses, demand.window_ends) = (0, now + WINDOW);
+        if now >= demand.period_ends {
+            (demand.misses, demand.period_ends) = (0, now + MISS_PERIOD);
         }
         demand.misses += 1;
-        let has_lane = budget.sockets.iter().any(|(_, of)| *of == (user == LaneUser::Thread));
+        let has_lane = budget
+            .sockets
+            .iter()
+            .any(|(_, for_threads)| *for_threads == (user == LaneUser::Thread));
         let needed = if has_lane { limits.misses_for_further } else { limits.misses_for_first };
         demand.misses >= needed
             && now >= demand.paused_until
@@ -88,7 +92,7 @@ impl Budgets {
         user: LaneUser,
         connection: ConnectionId,
     ) {
-        let budget = self.of(group, address);
+        let budget = self.budget_for(group, address);
         budget.sockets.push((connection, user == LaneUser::Thread));
         (budget.opening, budget.demand.misses) = (Some(connection), 0);
     }
@@ -116,8 +120,8 @@ impl Budgets {
 impl Budget {
     /// Whether a new budget would decide as this one does.
     fn is_unused(&self, now: Moment) -> bool {
-        let Demand { window_ends, paused_until, .. } = *self.demand;
-        self.sockets.is_empty() && now >= window_ends.max(paused_until)
+        let Demand { period_ends, paused_until, .. } = *self.demand;
+        self.sockets.is_empty() && now >= period_ends.max(paused_until)
     }
 }
 

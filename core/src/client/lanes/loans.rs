@@ -2,6 +2,7 @@
 
 use super::{LaneOutput, LaneUser, Stage, Subscription};
 use crate::base::clock::Moment;
+use crate::base::impossible::impossible;
 use crate::client::Client;
 use crate::protocol::{ConnectionId, RequestId};
 
@@ -39,7 +40,9 @@ pub(crate) enum Duty {
 
 impl Client {
     pub(super) fn lend(&mut self, connection: ConnectionId, loan: Loan) {
-        let Some(open) = self.lanes.open.get_mut(&connection) else { return };
+        let Some(open) = self.lanes.open.get_mut(&connection) else {
+            return impossible!("a lane is lent that is not open");
+        };
         let was_free = std::mem::replace(&mut open.loan, loan) == Loan::None;
         let output = match open.user {
             LaneUser::Thread => {
@@ -62,6 +65,7 @@ impl Client {
         now: Moment,
     ) -> Option<Duty> {
         self.now = now;
+        // A lane that is no longer open has no duties.
         let open = self.lanes.open.get_mut(&connection)?;
         open.lane.transmit(out);
         Some(match open.loan {

@@ -32,7 +32,8 @@ use crate::protocol::{ConnectionId, Dial, Request, RequestId};
 /// WebAssembly has no lanes. This constant keeps their code out of the module.
 pub(super) const HAS_LANES: bool = cfg!(not(target_family = "wasm"));
 
-/// The longest pause between two reads of a lane whose server is slow.
+/// The longest pause between two reads of a lane whose server is slow. It bounds how long a response
+/// that no caller waits for stays unread.
 const MAX_READ_DELAY: Duration = Duration::from_millis(200);
 
 /// The callers that use a lane.
@@ -251,16 +252,18 @@ impl Client {
 
     /// Whether a close or an unsent request waits for responses on lanes, whose loops may be blocked.
     fn needs_responses(&self) -> bool {
-        self.machine.is_closing() || self.flow.has_backlog() || self.order.has_unsent()
+        self.machine.is_closing() || self.flow.has_backlog() || self.order.turns.has_unsent()
     }
 
     /// Updates all that follows from a lane's state: whether it closes, takes requests, or needs a
     /// check. Call it after every change.
     fn settle_lane(&mut self, connection: ConnectionId) {
         let needs_responses = self.needs_responses();
+        // The change may have closed the lane already.
         let Some(open) = self.lanes.open.get_mut(&connection) else { return };
         let is_lent = open.user == LaneUser::Thread && open.loan != Loan::None;
         if is_lent && !open.is_ready {
+            // The lane is settled when its borrower returns it.
             return;
         }
         let is_ready = !is_lent && open.takes_requests();
@@ -298,6 +301,7 @@ impl Client {
         self.close_overdue_sockets(self.now);
         for connection in self.lanes.open.keys().copied().collect::<Vec<_>>() {
             let needs_responses = self.needs_responses();
+            // The end of an earlier lane may have closed this one, too.
             let Some(open) = self.lanes.open.get_mut(&connection) else { continue };
             if open.plan_check(&self.lanes.limits, needs_responses, self.now) > self.now {
                 self.settle_lane(connection);

@@ -461,7 +461,7 @@ fn calls_follow_each_other_on_one_connection_and_wait_before_they_take_another()
     test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
     test.outputs();
     assert!(matches!(test.respond(Response::Released(Released::NotHeld)), Request::Release { .. }));
-    assert!(test.script.lock().on_lane.is_empty() && test.client.order.is_empty());
+    assert!(test.script.lock().on_lane.is_empty() && test.client.order.turns.is_empty());
 }
 
 #[test]
@@ -481,7 +481,7 @@ const BUSY: Response = Response::Attempt(Answer::Busy { retry_at: Moment::NEVER 
 fn with_small_window() -> Test {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     test.client.flow.sizes = Sizes { uncounted: 0, min: 1, initial: 1, max: 1 };
-    test.client.order.serves_drop_in = true;
+    test.client.order.note_drop_in();
     test
 }
 

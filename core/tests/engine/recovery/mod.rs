@@ -246,7 +246,7 @@ fn replica_is_named_as_the_cause(kind: Kind) {
     // The proxy handles one request at a time, so others are outstanding at the first refusal.
     let port = proxy::start(vec![stage.server.port()], |_| Action::Pass(0));
     // A call waits for several reconnects, on the engine thread that all tests share, so it gets
-    // the hang limit. `client/flow/tests.rs` tests the calls that time out, in simulated time.
+    // the hang limit. `client/send/tests.rs` tests the calls that time out, in simulated time.
     let options = ClientOptions::new().response_timeout(HANG_LIMIT);
     let client = kind.connect_with(&format!("redis://127.0.0.1:{port}"), options).unwrap();
     std::thread::scope(|scope| {
