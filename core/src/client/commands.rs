@@ -30,7 +30,7 @@ pub(crate) enum Command<'a> {
     ReleaseSet { set: SetId, end: SetEnd, limit: Option<Duration> },
     /// Renews a lease now, for its full TTL.
     Renew(LeaseId),
-    /// Marks a lease's job as done, so that no other client runs it again.
+    /// CountedIn a lease's job as done, so that no other client runs it again.
     MarkDone(LeaseId),
     /// Ends a lease, and leaves its lock taken for this long.
     #[cfg(not(target_family = "wasm"))]
@@ -94,7 +94,7 @@ impl Command<'_> {
         }
     }
 
-    /// When this call usually has ended, if it starts now. Retries can make it last longer.
+    /// The moment by which this call normally ends, if it starts now. Retries can make it last longer.
     pub(crate) fn expected_end(&self, response_timeout: Duration, now: Moment) -> Moment {
         match self {
             Self::Acquire(_, AcquireParams { wait_limit: WaitLimit::Once(time), .. }) => {
@@ -150,7 +150,7 @@ impl Client {
             Command::Resume(lease) => machine.resume(lease, call, now),
             Command::Release { lease, limit } => {
                 machine.release(lease, call, limit, now);
-                self.note_ended(lease);
+                self.note_lease_ended(lease);
             }
             Command::ReleaseSet { set, end, limit } => {
                 machine.release_set(set, call, (end, limit), now);
@@ -161,11 +161,11 @@ impl Client {
             #[cfg(not(target_family = "wasm"))]
             Command::AbandonFor(lease, keep) => {
                 machine.let_lapse_for(lease, call, keep, now);
-                self.note_ended(lease);
+                self.note_lease_ended(lease);
             }
             Command::Detach { lease, keep, text } => {
                 *text = machine.detach(lease, call, keep, now)?;
-                self.note_ended(lease);
+                self.note_lease_ended(lease);
             }
             Command::ByToken(request) => {
                 settings.check_name(request.name)?;
@@ -215,7 +215,7 @@ impl Client {
         }
     }
 
-    /// Tells the host that a set and its leases have ended without a loss.
+    /// Reports the end of a set and of each of its leases. Losses are reported separately.
     fn note_set_ended(&mut self, set: SetId) {
         let members = self.machine.set_members(set).iter();
         self.outputs.extend(members.map(|&lease| Output::LeaseEnded(lease, None)));

@@ -2,8 +2,9 @@
 //!
 //! A listing asks for more only when it gets a response. So however many locks it has, it builds no
 //! backlog in which its own requests or those of other calls could time out. For the same reason,
-//! it compares the names with its pattern in short turns, between which the host runs.
+//! it compares the names with its pattern in short time slices, between which the host runs.
 
+use super::flow::Sizes;
 use super::queries::Query;
 use super::{Client, Outcome};
 use crate::base::error::{Error, Result};
@@ -16,10 +17,10 @@ use crate::protocol::{Request, Response};
 const NAMES_TIMEOUTS: u32 = 10;
 /// How many unanswered inspections all listings share: the initial window, so that they build no
 /// backlog. Each listing may have at least one.
-const MAX_INSPECTIONS: usize = 64;
+const MAX_INSPECTIONS: usize = Sizes::DEFAULT.initial;
 /// As [`MAX_INSPECTIONS`], while the client has a backlog. It leaves half of the smallest window to
 /// other calls.
-const MAX_INSPECTIONS_WITH_BACKLOG: usize = 8;
+const MAX_INSPECTIONS_WITH_BACKLOG: usize = Sizes::DEFAULT.min / 2;
 
 impl Client {
     pub(super) fn begin_listing(&mut self, call: CallId, listing: Listing) -> Result<()> {
@@ -38,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Gives the next listing that is matching names a turn.
+    /// Gives the next listing that is matching names a time slice.
     pub(super) fn continue_matching(&mut self) {
         if let Some(call) = self.matching.pop_front() {
             self.advance_listing(call);

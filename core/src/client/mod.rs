@@ -9,6 +9,21 @@
 //! protocol, so it is cheap on any thread. When the client [needs a poll](Client::needs_poll), or at
 //! its [timeout](Client::poll_timeout), the owner of the shared connections calls
 //! [`poll_protocol`](Client::poll_protocol) and [`poll_transmit`](Client::poll_transmit).
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | call | one operation of the program, such as an acquire. It takes any number of requests |
+//! | claim | a lock's name with the owner token and the TTL under which the client asks for it |
+//! | attempt | the request that takes a lock for a claim. A *waiter's* attempt *joins* the lock's queue if the lock is taken, and a *single* attempt does not |
+//! | grant | the server's decision that a claim holds its lock. A waiter hears of it from a message to its *listener*: the channel of the shared connection, or of a lane |
+//! | offer | a grant to a drop-in's waiter that lasts only briefly, until a further attempt confirms it |
+//! | short lease | a lease with a shorter TTL than the default |
+//! | shared connection | the one to each server that the host's background thread runs for all callers |
+//! | lane | a further connection that a caller writes and reads itself (`lanes/`) |
+//! | turn | a call's place behind the earlier calls on its lock (`ordering/`) |
+//! | window, backlog | the limit on the requests in flight to a server, and those that wait for room (`flow/`) |
 
 mod commands;
 mod flow;
@@ -91,7 +106,7 @@ pub(crate) struct Client {
     postponed_resets: Numbered<ConnectionId, ()>,
     /// Hidden from the model checker, which lists no locks.
     listings: Unhashed<Numbered<CallId, Listing>>,
-    /// The listings that wait for their next turn of matching names.
+    /// The listings that wait for their next time slice, to match names.
     matching: Unhashed<VecDeque<CallId>>,
     outputs: VecDeque<Output>,
     /// The calls to report as [continuing](Output::Continues), after the outcomes.
@@ -303,7 +318,7 @@ impl Client {
                     return Some(ConnectionEvent::ResetOnClose(id));
                 }
                 Event::Response { id, response, is_last: true } => self.respond(id, response),
-                Event::Response { id, response, .. } => self.respond_in_part(id, response),
+                Event::Response { id, response, .. } => self.respond_partially(id, response),
                 Event::Signal(signal) => self.signal(signal),
                 Event::EndLanes(group, end) if HAS_LANES => self.end_lanes(Some(group), &end),
                 Event::EndLanes(..) => {}

@@ -40,8 +40,8 @@ pub(crate) enum Output {
     Ended(CallId, Result<Outcome>),
     /// A call will get its lease within microseconds, so spinning is faster than sleeping.
     Soon(CallId),
-    /// A call on a thread that does not stay has no request of its own any more. Unless it has just
-    /// ended, it continues in the background.
+    /// The [thread](super::Route::Thread) of this call may stop blocking, as the call has no request of
+    /// its own any more. Unless the call has just ended, it continues in the background.
     Continues(CallId),
     /// A lease was lost for this reason, or its holder has ended it.
     LeaseEnded(LeaseId, Option<LossReason>),

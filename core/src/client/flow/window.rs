@@ -52,9 +52,14 @@ pub(in crate::client) struct Sizes {
     pub(in crate::client) max: usize,
 }
 
+impl Sizes {
+    pub(in crate::client) const DEFAULT: Self =
+        Self { uncounted: 4, min: 16, initial: 64, max: 2048 };
+}
+
 impl Default for Sizes {
     fn default() -> Self {
-        Self { uncounted: 4, min: 16, initial: 64, max: 2048 }
+        Self::DEFAULT
     }
 }
 
@@ -71,7 +76,8 @@ pub(super) struct Window {
     round_trip: Duration,
     /// How long the last response took.
     pub(super) latency: Duration,
-    /// When each of the last [`RATE_SAMPLE`] requests was answered, the oldest first.
+    /// The times of the last [`RATE_SAMPLE`] responses that [`fast_start`](Self::fast_start) has seen,
+    /// the oldest first.
     answered_at: VecDeque<Moment>,
 }
 
@@ -153,6 +159,8 @@ impl Window {
         self.latency = latency;
 
         let served_in = |time| scale(served, latency, time);
+        // Shrinking begins at two round trips and growth ends at one and a half, so that the size
+        // does not oscillate.
         let high = self.round_trip * 2 + HIGH_DELAY;
         let doubled = served_in(self.target()).min(served + served.min(MAX_STEP));
         self.slow_start_size = self.slow_start_size(now).max(doubled);
@@ -196,6 +204,7 @@ impl Window {
     pub(super) fn note_timeout(&mut self, served: usize, time: Duration, now: Moment) {
         // Within two round trips, the distance explains the timeout, and a smaller window would not help.
         if time / 2 > self.round_trip {
+            // The next requests should need only half of the time in which this one has failed.
             self.resize(self.size(now).min(served / 2), now);
         }
     }
@@ -203,6 +212,7 @@ impl Window {
     fn resize(&mut self, size: usize, now: Moment) {
         self.has_shrunk = size < self.size(now) || self.has_shrunk(now);
         self.size = size.clamp(self.sizes.min, self.sizes.max);
+        // The responses that can confirm the new size may take two round trips.
         self.size_expires = now + self.round_trip * 2 + SIZE_LIFETIME;
     }
 }

@@ -1,4 +1,5 @@
-//! Lends a lane to one thread at a time, which uses its socket without the client's mutex.
+//! Lends a lane to one thread at a time, which uses its socket without the client's mutex. An
+//! event loop's lane is lent only to the background thread, to be read while that loop is blocked.
 
 use super::{LaneOutput, LaneUser, Stage, Subscription};
 use crate::base::clock::Moment;
@@ -7,6 +8,7 @@ use crate::client::Client;
 use crate::protocol::{ConnectionId, RequestId};
 
 /// How many bytes a socket accepts without blocking, if all earlier requests have their responses.
+/// That is half of the smallest send buffer that Linux allows.
 const SAFE_WRITE_BYTES: usize = 2048;
 
 /// Why a lane is lent.
@@ -14,7 +16,7 @@ const SAFE_WRITE_BYTES: usize = 2048;
 pub(super) enum Loan {
     None,
     /// To write its bytes, if it has any.
-    Errand,
+    Write,
     /// To read what has arrived, as a request may be late.
     Check,
     /// To wait for this response. If the thread `stays`, it then waits for the grant.
@@ -22,6 +24,7 @@ pub(super) enum Loan {
         id: RequestId,
         stays: bool,
     },
+    /// To wait for a grant on the lane's subscription.
     Grant,
 }
 
@@ -32,7 +35,8 @@ pub(crate) enum Duty {
     Write { is_small: bool },
     /// Read without blocking, and call [`Client::check_lane`].
     Check,
-    /// Block until bytes come. Call [`Client::check_lane`] every 50 ms or so.
+    /// Block until bytes come. Call [`Client::check_lane`] whenever a read times
+    /// out, so that a late request fails.
     Read,
     /// Block until bytes come or the call ends, which another thread may notice first.
     Listen,
@@ -70,7 +74,7 @@ impl Client {
         open.lane.transmit(out);
         Some(match open.loan {
             Loan::Check => Duty::Check,
-            _ if open.unsent.is_some() => Duty::Check,
+            _ if open.held_release.is_some() => Duty::Check,
             Loan::Response { .. } => Duty::Read,
             Loan::Grant if open.is_listening() => Duty::Listen,
             _ if !out.is_empty() => {
@@ -88,7 +92,7 @@ impl Client {
     /// on in the background. Its remaining duties don't block.
     pub(crate) fn stop_waiting_on(&mut self, connection: ConnectionId) {
         if let Some(open) = self.lanes.open.get_mut(&connection) {
-            open.loan = Loan::Errand;
+            open.loan = Loan::Write;
         }
     }
 

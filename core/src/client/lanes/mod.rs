@@ -5,6 +5,9 @@
 //! that happens often (`budget.rs`). An event loop has its lane for good. A thread borrows one, and
 //! does what [`poll_lane`](Client::poll_lane) says (`loans.rs`). `requests.rs` sends requests and
 //! handles their responses, and `lifetime.rs` opens and closes lanes.
+//!
+//! A *group* is the lanes beside one shared connection. They end with it, and a new connection to the
+//! same server has a new group.
 
 mod budget;
 #[cfg(feature = "model")]
@@ -68,7 +71,9 @@ pub(crate) enum LaneOutput {
     ResetOnClose,
 }
 
-/// The numbers in the rules for lanes. Only the model checker and the simulator change them.
+/// The numbers in the rules for lanes. They are tuned, not derived: a lane saves a switch of threads,
+/// and costs the server a connection, which is its scarcest resource. Only the model checker and the
+/// simulator change them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// The maximum number of lanes to one server, including those that are being closed.
@@ -76,19 +81,20 @@ pub(super) struct Limits {
     /// The first lane for threads, or for event loops, opens after this many requests in a second
     /// have found none. That is more than a single acquire and its release.
     pub(super) misses_for_first: u32,
-    /// As `misses_for_first`, for each further lane.
+    /// As `misses_for_first`, for each further lane. At a lower rate, the saved time is negligible.
     pub(super) misses_for_further: u32,
     /// The pause after a lane has opened or failed to. Neither a full server nor short-lived event
     /// loops must cause a flood of connections.
     pub(super) open_pause: Duration,
-    /// A lane without a request for this long is closed.
+    /// A lane without a request for this long is closed, so that a quiet client has one connection.
     pub(super) idle_time: Duration,
     /// A lane that was used within this time is assumed to be open: no server restarts that quickly.
     pub(super) recent_use: Duration,
     /// How long a response that no caller waits for may stay unread on a thread's lane. It may ask
     /// for a retry, as after a missing script.
     pub(super) thread_read_delay: Duration,
-    /// The same for an event loop's lane. The loop reads it, unless the program blocks the loop.
+    /// As `thread_read_delay`, for an event loop's lane. It is longer, as the loop reads the response
+    /// itself unless the program blocks the loop.
     pub(super) loop_read_delay: Duration,
     /// Whether a lane on which a caller had to wait subscribes to its own grants.
     pub(super) subscribes: bool,
@@ -110,7 +116,7 @@ impl Default for Limits {
     }
 }
 
-/// The lanes of one client. A lane's listener has the number of its connection.
+/// The lanes of one client.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Lanes {
@@ -149,8 +155,8 @@ struct Open {
     /// How many requests of the table are on this lane, and for how many of them a caller waits.
     in_flight: u32,
     awaited: u32,
-    /// A release that is sent once the lane is known to be open.
-    unsent: Option<Box<(RequestId, Request, Moment)>>,
+    /// A release that is held back until a read shows that the lane is still open.
+    held_release: Option<Box<(RequestId, Request, Moment)>>,
     subscription: Subscription,
     times: Unhashed<Times>,
 }
@@ -166,7 +172,8 @@ enum Stage {
 }
 
 /// A lane on which a caller had to wait subscribes to a channel of its own. Its next waiter is then
-/// notified without a hop between threads, which would cost as much as the server's whole part.
+/// notified without a hop between threads, which would cost as much as the server's whole work.
+/// That channel is the lane's listener, whose id is the lane's `ConnectionId`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Subscription {
     None,
@@ -238,6 +245,7 @@ impl Open {
             times.read_at = Moment::NEVER;
         } else if times.read_at == Moment::NEVER {
             let first = if is_thread { limits.thread_read_delay } else { limits.loop_read_delay };
+            // The limit only keeps the shift from overflowing.
             let delay = first.saturating_mul(1 << times.empty_reads.min(8));
             times.read_at = now + delay.min(MAX_READ_DELAY.max(first));
         }

@@ -7,8 +7,9 @@ use crate::client::flow::{Flow, Next, ServerIndex};
 use crate::decisions::priority::Priority;
 use crate::protocol::{Request, RequestId};
 
-/// How many earlier attempts a holder's request lets go first, however long they take. That covers a
-/// program that makes a few calls in a row, and costs one round trip even in the smallest window.
+/// How many attempts may be promoted, at any lock, while a release or an extension waits, however long
+/// they take. That covers a program that makes a few calls in a row, and costs one round trip even in
+/// the smallest window.
 const MAX_AHEAD_OF_HOLDER: u16 = 16;
 
 impl Order {
@@ -34,7 +35,7 @@ impl Order {
     /// The lowest id with which an attempt has to stay in a server's backlog.
     fn first_blocked_attempt(&self, flow: &Flow, server: ServerIndex) -> RequestId {
         if self.joins_on_lanes.get(&server).is_some_and(|count| *count > 0) {
-            // On the shared connection, any attempt could overtake the waiters on those lanes.
+            // Waiters are joining on lanes, and an attempt on the shared connection could overtake them.
             return RequestId::MIN;
         }
         // An attempt that overtakes a release would find its lock still taken.

@@ -6,7 +6,7 @@
 //!
 //! | promise | scope | kept by |
 //! |---|---|---|
-//! | The calls of an event loop run in the order in which the program made them, even if it awaits none | lock | a turn for each call (`turns.rs`) |
+//! | An event loop's acquires and releases, and a drop-in's calls, run in the order in which the program made them, even if it awaits none | lock | a turn for each call (`turns.rs`) |
 //! | A caller's next request does not overtake a release that it has not awaited | client | [`Order::may_use_lane`]: not while such a release is off the lanes |
 //! | A drop-in's call does not overtake its attempts that have left a backlog | client | [`Order::may_use_lane`]: not while such an attempt is in flight |
 //! | A new waiter does not overtake one that has left a backlog | lock | [`Order::may_skip_backlog`]: it follows through the backlog |
@@ -14,12 +14,20 @@
 //! | An attempt does not find its lock taken by a lease that the program has released before | server | `backlog.rs`: attempts stay behind older releases |
 //! | The attempts at one lock leave a backlog oldest first, even under adaptive LIFO | lock | `backlog.rs`: the oldest goes in place of the newest |
 //! | A drop-in's release or extension follows its earlier single attempts, unless that would endanger the lease | lock | `backlog.rs`: those attempts get the holder's priority |
-//! | A cancel follows its attempt | request | `withdraw` in `client/send/mod.rs`: it takes the same connection, or drops the unsent attempt |
+//! | A cancel follows its attempt | request | `cancel_attempt` in `client/send/mod.rs`: it takes the same connection, or drops the unsent attempt |
 //! | A single attempt does not report a lock as taken because of its own client's release or cancel | lock | the machine: `decisions/machine/unconfirmed.rs` retries the attempt after that response |
 //! | On the spare connection, an extension does not overtake its holder's other requests | holder | the Redis protocol: `follows_holder` in `protocol/redis/client/passing.rs` |
 //!
-//! A request that is retried has lost its place. Each rule has the narrowest scope that is cheap to
-//! track, so one queue for all of them would delay more requests.
+//! Each rule has the narrowest scope that is cheap to track. One queue for all of them would delay
+//! more requests.
+//!
+//! These are not promised:
+//! - A request that is retried has lost its place.
+//! - Inspections, forced releases and renewals have no turn. A program has to await them.
+//! - Without a drop-in, a request on a lane has no turn. A later call that takes the shared connection,
+//!   as for a full window or a set, can overtake it.
+//! - The rules for a backlog apply only to requests with [`Priority::Attempt`]. The waiters on a lane
+//!   that they know of are those of event loops that a window counts.
 
 mod backlog;
 #[cfg(feature = "model")]
@@ -48,11 +56,11 @@ pub(super) struct Order {
     /// Whether a drop-in has used the client. Programs of other libraries make calls on one lock without
     /// awaiting them, which needs stricter rules. Until then, the client saves that work.
     serves_drop_in: bool,
-    /// The number of requests with [`Marks::is_shared_release`].
+    /// The number of requests with [`CountedIn::is_shared_release`].
     shared_releases: u32,
-    /// The number of requests with [`Marks::is_delayed_attempt`].
+    /// The number of requests with [`CountedIn::is_delayed_attempt`].
     delayed_attempts: Unhashed<usize>,
-    /// For each server, the number of requests with that [`Marks::joins_on_lane_to`].
+    /// For each server, the number of requests with that [`CountedIn::joins_on_lane_to`].
     joins_on_lanes: Unhashed<FxHashMap<ServerIndex, usize>>,
     /// For each lock, the last waiter's attempt that has left a backlog, until its response. The
     /// backlog has diverted it from its lane to the shared connection.
@@ -62,7 +70,7 @@ pub(super) struct Order {
 /// Which counters of [`Order`] include a request. The table of requests stores this until the
 /// response.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Marks {
+pub(super) struct CountedIn {
     /// A release that no caller waits for, on a shared connection or in a backlog.
     is_shared_release: bool,
     /// An attempt that has left a backlog.
@@ -94,7 +102,8 @@ impl Order {
         !follows_release && !follows_attempt
     }
 
-    /// Whether [`may_skip_backlog`](Self::may_skip_backlog) is false for any request.
+    /// Whether some lock has a diverted waiter, so that [`may_skip_backlog`](Self::may_skip_backlog)
+    /// can be false.
     pub(super) fn has_diverted_waiters(&self) -> bool {
         !self.diverted.is_empty()
     }
@@ -116,23 +125,28 @@ impl Order {
     }
 
     /// Notes that a request takes the shared connection, at once or after the backlog.
-    pub(super) fn note_off_lanes(&mut self, marks: &mut Marks, sender: Sender) {
+    pub(super) fn note_off_lanes(&mut self, counted_in: &mut CountedIn, sender: Sender) {
         if sender == Sender::Unawaited {
-            marks.is_shared_release = true;
+            counted_in.is_shared_release = true;
             self.shared_releases += 1;
         }
     }
 
     /// Notes that a waiter's first attempt takes the lane of an event loop.
-    pub(super) fn note_join_on_lane(&mut self, marks: &mut Marks, server: ServerIndex) {
-        marks.joins_on_lane_to = Some(server);
+    pub(super) fn note_join_on_lane(&mut self, counted_in: &mut CountedIn, server: ServerIndex) {
+        counted_in.joins_on_lane_to = Some(server);
         *self.joins_on_lanes.entry(server).or_default() += 1;
     }
 
     /// Notes that a request from a backlog is sent.
-    pub(super) fn note_left_backlog(&mut self, id: RequestId, marks: &mut Marks, queued: &Queued) {
+    pub(super) fn note_left_backlog(
+        &mut self,
+        id: RequestId,
+        counted_in: &mut CountedIn,
+        queued: &Queued,
+    ) {
         if queued.times.called_at.is_some() {
-            marks.is_delayed_attempt = true;
+            counted_in.is_delayed_attempt = true;
             *self.delayed_attempts += 1;
         }
         if let Request::Attempt { claim, queue: true } = &queued.request
@@ -144,12 +158,17 @@ impl Order {
 
     /// Notes that a request has its last response. `lock` is set for an attempt. The request's turn
     /// ends separately, once it is known whether its call continues.
-    pub(super) fn note_ended(&mut self, id: RequestId, marks: Marks, lock: Option<&Arc<str>>) {
-        self.shared_releases -= u32::from(marks.is_shared_release);
-        if let Some(server) = marks.joins_on_lane_to {
+    pub(super) fn note_ended(
+        &mut self,
+        id: RequestId,
+        counted_in: CountedIn,
+        lock: Option<&Arc<str>>,
+    ) {
+        self.shared_releases -= u32::from(counted_in.is_shared_release);
+        if let Some(server) = counted_in.joins_on_lane_to {
             self.joins_on_lanes.entry(server).and_modify(|count| *count -= 1);
         }
-        if marks.is_delayed_attempt {
+        if counted_in.is_delayed_attempt {
             *self.delayed_attempts -= 1;
             if let Some(lock) = lock.filter(|&lock| self.diverted.get(lock) == Some(&id)) {
                 self.diverted.remove(lock);

@@ -1,6 +1,6 @@
 //! The rules for order beside flow control, without a client. `lanes/tests.rs` tests the turns.
 
-use super::{Marks, Order};
+use super::{CountedIn, Order};
 use crate::base::clock::Moment;
 use crate::base::ids::CallId;
 use crate::client::flow::Flow;
@@ -37,11 +37,11 @@ fn order_for_drop_in() -> Order {
 fn a_caller_takes_no_lane_while_an_unawaited_release_is_off_the_lanes() {
     let caller = Sender::Caller(CallId(1));
     let mut order = Order::default();
-    let mut marks = Marks::default();
-    order.note_off_lanes(&mut marks, Sender::Unawaited);
+    let mut counted_in = CountedIn::default();
+    order.note_off_lanes(&mut counted_in, Sender::Unawaited);
     assert!(!order.may_use_lane(caller));
     assert!(order.may_use_lane(Sender::Unawaited));
-    order.note_ended(2, marks, None);
+    order.note_ended(2, counted_in, None);
     assert!(order.may_use_lane(caller));
 }
 
@@ -50,12 +50,12 @@ fn later_requests_follow_a_waiter_that_has_left_a_backlog() {
     for mut order in [Order::default(), order_for_drop_in()] {
         let mut flow = flow(16);
         enqueue(&mut flow, 2, attempt("a", true), Priority::Attempt, at(0));
-        let mut marks = Marks::default();
-        order.note_left_backlog(2, &mut marks, &flow.remove(2).unwrap());
+        let mut counted_in = CountedIn::default();
+        order.note_left_backlog(2, &mut counted_in, &flow.remove(2).unwrap());
         assert!(!order.may_skip_backlog(&attempt("a", true)));
         assert!(order.may_skip_backlog(&attempt("b", true)));
         assert_eq!(order.may_use_lane(Sender::Unawaited), !order.serves_drop_in());
-        order.note_ended(2, marks, Some(&"a".into()));
+        order.note_ended(2, counted_in, Some(&"a".into()));
         assert!(order.may_skip_backlog(&attempt("a", true)));
         assert!(order.may_use_lane(Sender::Unawaited));
     }
@@ -65,12 +65,12 @@ fn later_requests_follow_a_waiter_that_has_left_a_backlog() {
 fn attempts_stay_in_a_backlog_while_a_waiter_joins_on_a_lane() {
     let mut order = Order::default();
     let mut flow = flow(16);
-    let mut marks = Marks::default();
-    order.note_join_on_lane(&mut marks, SERVER);
+    let mut counted_in = CountedIn::default();
+    order.note_join_on_lane(&mut counted_in, SERVER);
     enqueue_attempt(&mut flow, 2, "a");
     enqueue_release(&mut flow, 3, "b");
     assert_eq!(drain(&order, &mut flow, at(0)), [3]);
-    order.note_ended(1, marks, Some(&"a".into()));
+    order.note_ended(1, counted_in, Some(&"a".into()));
     assert_eq!(drain(&order, &mut flow, at(0)), [2]);
 }
 

@@ -41,7 +41,7 @@ pub(in crate::client) struct Turns {
     /// The turns of each call that releases or extends a set by its owner tokens. They last until the
     /// call ends, as the failure of one part makes the call undo the others.
     by_token_set: Numbered<CallId, Vec<RequestId>>,
-    /// The latest turn of each caller on each lock.
+    /// The latest turn on each lock, for each route. Callers with the same route share their turns.
     latest: Unhashed<FxHashMap<(Route, Arc<str>), RequestId>>,
     /// The deadlines of the requests that wait for their turn.
     deadlines: BTreeSet<(Moment, RequestId)>,
@@ -59,8 +59,8 @@ struct Turn {
     route: Route,
     stage: Stage,
     /// Whether the window was full when the request could have followed an earlier one on a lane. It
-    /// then joins the backlog after that one's response. Later calls follow it there, where a holder
-    /// can pass many attempts, as it can't among turns.
+    /// then joins the backlog after that one's response. Later calls follow it into the backlog.
+    /// There a release or an extension can pass many attempts, whereas turns are strictly in order.
     needs_backlog: bool,
     /// The previous turn on each of its locks, until the request is sent.
     ahead: Vec<RequestId>,
@@ -162,7 +162,8 @@ impl Order {
         let is_whole = matches!(extent, Extent::Whole) && !is_lookup(request);
         match path {
             Path::Answered => None,
-            // Without a drop-in, a loop that has a lane sends all its later calls there, too.
+            // The loop's later calls usually take the same lane. Only a drop-in pays for a turn to
+            // cover the other cases.
             Path::Lane if !self.serves_drop_in => None,
             Path::Backlog if matches!(request, Request::Attempt { .. }) => None,
             Path::Lane | Path::Shared if is_whole => Some(Stage::Sent),
@@ -322,7 +323,7 @@ impl Turns {
         }
     }
 
-    /// Whether [`add_part`](Self::add_part) was called for this call, which has not ended since.
+    /// Whether this is a call on a set by its owner tokens, and still has turns for its parts.
     pub(in crate::client) fn has_parts(&self, call: CallId) -> bool {
         self.by_token_set.contains_key(&call)
     }

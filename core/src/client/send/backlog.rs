@@ -8,6 +8,7 @@ use crate::base::clock::Moment;
 use crate::base::count_text::counted;
 use crate::base::error::Error;
 use crate::base::ids::CallId;
+use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
 use crate::client::flow::{Description, Event, Queued, ServerIndex};
 use crate::client::lanes::HAS_LANES;
@@ -30,7 +31,7 @@ impl Client {
                 self.enqueue_renewal(claim, wanted);
             }
         } else {
-            let server = self.server_of(&request).unwrap_or_default();
+            let server = self.backlog_for(&request);
             let description = self.describe(id, &request, server);
             let times = self.times_of(id, description.priority, deadline);
             let inspection = self.requests.inspecting_call(id);
@@ -42,10 +43,18 @@ impl Client {
         }
     }
 
+    /// As `server_of`, for a request that a window has not admitted.
+    fn backlog_for(&mut self, request: &Request) -> ServerIndex {
+        self.server_of(request).unwrap_or_else(|| {
+            impossible!("a request without a window enters a backlog");
+            ServerIndex::default()
+        })
+    }
+
     fn enqueue_renewal(&mut self, claim: &Arc<Claim>, wanted_replicas: u32) {
         let id = self.machine.next_request_id();
         let request = Request::renewal(vec![claim.clone()], wanted_replicas);
-        let server = self.server_of(&request).unwrap_or_default();
+        let server = self.backlog_for(&request);
         let description = Description { server, priority: Priority::Renewal, cost: 1 };
         let times = self.times_of_renewal(claim);
         self.flow.enqueue(id, request, description, times, None, self.now);
@@ -54,8 +63,8 @@ impl Client {
     /// Sends the requests that have room now, and fails those that have waited too long.
     pub(in crate::client) fn run_backlog(&mut self) {
         if self.machine.is_releasing_all() {
-            // A close ignores the windows: no lease is left to protect, and the process may end
-            // before it reads a response.
+            // A close sends the queues whatever the windows say: no lease is left to protect, and the
+            // process may end before it reads a response.
             for id in self.flow.all_queued() {
                 self.send_from_backlog(id);
             }
@@ -83,7 +92,7 @@ impl Client {
             return self.send_renewals(claim, server);
         }
         if self.flow.is_too_late(&queued, now) && !self.machine.is_releasing_all() {
-            return self.flow.keep_until_expired(id, queued);
+            return self.flow.park(id, queued);
         }
         if let Some(reply_to) = self.requests.reply_to(id)
             && !self.machine.prepare_to_send(reply_to, &mut queued.request, now)
@@ -96,7 +105,7 @@ impl Client {
         if let Some(entry) = self.requests.expect_mut(id) {
             let called_at = queued.times.called_at;
             *entry.credit = Some(self.flow.take_credit(queued.description, called_at, now));
-            self.order.note_left_backlog(id, &mut entry.marks, &queued);
+            self.order.note_left_backlog(id, &mut entry.counted_in, &queued);
         }
         let deadline = self.flow.deadline_at_send(&queued, now);
         self.queue(Submission::Request(id, queued.request, deadline));
@@ -129,7 +138,7 @@ impl Client {
 
     /// Tells flow control that a request's caller has given up. Returns whether the request was in a
     /// backlog, from which it is now removed.
-    pub(super) fn abandon(&mut self, id: RequestId) -> bool {
+    pub(super) fn give_up_request(&mut self, id: RequestId) -> bool {
         if let Some(credit) = self.requests.get(id).and_then(|entry| *entry.credit) {
             self.flow.note_abandoned(credit, self.now);
         }
@@ -145,14 +154,14 @@ impl Client {
     /// Fails a cancelled call if it is an inspection that still waits in a backlog.
     pub(in crate::client) fn drop_inspection(&mut self, call: CallId) {
         if let Some(id) = self.flow.inspection_of(call)
-            && self.abandon(id)
+            && self.give_up_request(id)
         {
             self.respond(id, Err(Error::backlog(self.flow.backlog_len())));
         }
     }
 
-    /// Notes that the host now writes the requests that it has kept `since` then. On WebAssembly, Node
-    /// writes only after a program's whole loop of calls.
+    /// Notes that the host now writes the requests that it has buffered from `since` on. On
+    /// WebAssembly, Node writes only after a program's whole loop of calls.
     pub(crate) fn note_write(&mut self, since: Moment) {
         self.flow.note_write(since, self.now);
     }
@@ -178,8 +187,8 @@ impl Client {
     }
 }
 
-/// The claim of a queued background renewal. A renewal that the program has asked for has another
-/// priority, and is sent as it is.
+/// The claim of a queued background renewal. Other requests that extend a lease, such as the last one
+/// before it is left to expire, have another priority, and are sent as they are.
 fn renewed_claim(queued: &Queued) -> Option<&Arc<Claim>> {
     queued.request.renewed().first().filter(|_| queued.description.priority == Priority::Renewal)
 }

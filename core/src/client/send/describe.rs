@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::clock::Moment;
+use crate::base::impossible::impossible;
 use crate::client::Client;
 use crate::client::flow::{CLAIMS_PER_REQUEST, Description, Destination, ServerIndex, Times};
 use crate::client::ordering::Extent;
@@ -12,7 +13,8 @@ use crate::decisions::priority::Priority;
 use crate::protocol::{Claim, Protocol, Request, RequestId};
 
 impl Client {
-    /// The server whose window a request takes; `None` if it names no lock, or needs no server.
+    /// The server whose window a request takes; `None` if it names no lock. A `LetLapse` takes no window
+    /// either, as it only ends the client's part in a lease, and most backends answer it from memory.
     pub(super) fn server_of(&mut self, request: &Request) -> Option<ServerIndex> {
         let replicas = match request {
             Request::LetLapse { .. } => return None,
@@ -32,9 +34,13 @@ impl Client {
     ) -> Description {
         let priority = match self.requests.get(id).map(|entry| &entry.receiver) {
             Some(Receiver::Machine(reply_to, _)) => self.machine.priority(reply_to, request),
-            // As an attempt, each step of a listing would wait for the whole backlog again.
+            // With `Priority::Attempt`, each step of a listing would wait for the whole backlog again.
             Some(Receiver::Query(_, query)) if query.is_for_listing => Priority::Poll,
-            _ => Priority::Attempt,
+            Some(Receiver::Query(..)) => Priority::Attempt,
+            None => {
+                impossible!("a request is described after its last response");
+                Priority::Attempt
+            }
         };
         Description { server, priority, cost: self.cost_of(request) }
     }
@@ -56,7 +62,8 @@ impl Client {
         }
     }
 
-    /// Whether a request counts against its window even in an idle client.
+    /// Whether a request counts against its window even while the client has so few requests that it
+    /// counts no others.
     #[inline]
     pub(super) fn is_always_counted(&self, request: &Request) -> bool {
         match request {

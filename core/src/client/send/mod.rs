@@ -8,7 +8,7 @@
 //!             earlier call
 //! ```
 //!
-//! This module asks the parts that decide, and carries out their decisions: `ordering/` for the turn,
+//! This module asks the modules that decide, and carries out their decisions: `ordering/` for the turn,
 //! `flow/` for the window, and `lanes/` for the connection. `describe.rs` gets the facts that they need
 //! from the machine and the protocol. `responses.rs` is the way back.
 
@@ -109,16 +109,25 @@ impl Client {
                 Path::Backlog
             }
             Ahead::Nothing => self.send(outgoing, route),
+            // The request enters the backlog only after the calls ahead have ended.
             _ if needs_backlog => return,
-            Ahead::OnShared if self.lane_for(&outgoing, route).is_some() => return,
-            // `lane_for` has already counted the missing lane. `Route::Background` skips a second count.
-            Ahead::OnShared => self.send(outgoing, Route::Background),
-            Ahead::OnLane(lane) if self.lane_for(&outgoing, route) != Some(lane) => return,
-            // The request can't enter the backlog yet: from there it would take the shared connection.
-            Ahead::OnLane(_) if !self.admit(id, &outgoing.request) => {
-                return self.order.turns.note_window_full(id);
+            Ahead::OnShared => {
+                if self.lane_for(&outgoing, route).is_some() {
+                    // The request waits for the calls ahead, so that its loop returns to its lane.
+                    return;
+                }
+                // `lane_for` has counted the missing lane. `Route::Background` skips a second count.
+                self.send(outgoing, Route::Background)
             }
             Ahead::OnLane(lane) => {
+                if self.lane_for(&outgoing, route) != Some(lane) {
+                    // On any other connection, the request could overtake the calls ahead.
+                    return;
+                }
+                if !self.admit(id, &outgoing.request) {
+                    // From the backlog, the request would take the shared connection. So it waits here.
+                    return self.order.turns.note_window_full(id);
+                }
                 self.send_on_lane(lane, outgoing, route);
                 Path::Lane
             }
@@ -150,7 +159,8 @@ impl Client {
         credit.is_some()
     }
 
-    /// Step 3: returns the lane for a request; `None` for the shared connection.
+    /// Step 3: returns the lane for a request; `None` for the shared connection. If no lane is ready,
+    /// this may open one for later requests.
     fn lane_for(&mut self, outgoing: &Outgoing, route: Route) -> Option<ConnectionId> {
         let Outgoing { request, sender, .. } = outgoing;
         if !sender.fits_lane(request) || !self.order.may_use_lane(*sender) {
@@ -170,7 +180,7 @@ impl Client {
 
     fn note_off_lanes(&mut self, outgoing: &Outgoing) {
         if let Some(entry) = self.requests.expect_mut(outgoing.id) {
-            self.order.note_off_lanes(&mut entry.marks, outgoing.sender);
+            self.order.note_off_lanes(&mut entry.counted_in, outgoing.sender);
         }
     }
 
@@ -214,8 +224,8 @@ impl Client {
                     // A caller waits for one response at a time, so further requests are not its own.
                     let is_own = call.take_if(|call| sender == Sender::Caller(*call)).is_some();
                     has_own_request |= is_own;
-                    let is_brief = is_own && route == Route::Thread { stays: false };
-                    self.enter(id, reply_to, &request, sender, is_brief);
+                    let returns_at_response = is_own && route == Route::Thread { stays: false };
+                    self.enter(id, reply_to, &request, sender, returns_at_response);
                     let outgoing = Outgoing { id, request, deadline, sender };
                     let is_first = owner.is_some() && !self.order.turns.is_follow_up(id);
                     let has_lanes = || HAS_LANES && self.protocol.lanes().is_some();
@@ -225,7 +235,9 @@ impl Client {
                         self.send(outgoing, route);
                     }
                 }
-                Action::Cancel { request_id, reply_to } => self.withdraw(request_id, reply_to),
+                Action::Cancel { request_id, reply_to } => {
+                    self.cancel_attempt(request_id, reply_to)
+                }
                 Action::Shutdown { until } => {
                     self.phase = Phase::Flushing(until);
                     self.needs_poll = true;
@@ -261,15 +273,15 @@ impl Client {
         reply_to: ReplyTo,
         request: &Request,
         sender: Sender,
-        is_brief: bool,
+        returns_at_response: bool,
     ) {
         let timer = self.machine.request_begun(&reply_to, request);
-        self.requests.insert(id, Receiver::Machine(reply_to, timer), sender, is_brief);
+        self.requests.insert(id, Receiver::Machine(reply_to, timer), sender, returns_at_response);
     }
 
     /// Cancels an attempt, wherever it is. If it was sent, the cancel follows it on the same connection,
     /// as on another one the cancel could arrive first. `reply_to` then gets one response for both.
-    fn withdraw(&mut self, id: RequestId, reply_to: ReplyTo) {
+    fn cancel_attempt(&mut self, id: RequestId, reply_to: ReplyTo) {
         let Some(entry) = self.requests.expect_mut(id) else { return };
         entry.receiver = Receiver::Machine(reply_to, None);
         let sender = std::mem::replace(&mut entry.sender, Sender::Background);
@@ -280,7 +292,7 @@ impl Client {
             _ if was_waiting_for_turn => self.respond(id, Ok(Response::Unsent)),
             // The file store asks `is_cancelled` before it runs an attempt.
             _ if self.settings.is_file => {}
-            _ if self.abandon(id) => self.respond(id, Ok(Response::Unsent)),
+            _ if self.give_up_request(id) => self.respond(id, Ok(Response::Unsent)),
             _ => self.queue(Submission::Cancel(id)),
         }
     }

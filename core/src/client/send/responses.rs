@@ -18,7 +18,7 @@ impl Client {
         let Some(entry) = self.requests.remove(id) else {
             return impossible!("a request has two last responses");
         };
-        let Entry { receiver, sender, lane, is_brief, credit, marks } = entry;
+        let Entry { receiver, sender, lane, returns_at_response, credit, counted_in } = entry;
         if matches!(response, Ok(Response::Attempt(_) | Response::Set(_))) {
             self.flow.forget_refusal(credit.map(|credit| credit.request.server));
         }
@@ -28,8 +28,8 @@ impl Client {
             }
             self.return_credit(credit, &response);
         }
-        self.order.note_ended(id, *marks, receiver.attempted_lock());
-        self.continuing.extend(sender.call().filter(|_| is_brief));
+        self.order.note_ended(id, *counted_in, receiver.attempted_lock());
+        self.continuing.extend(sender.call().filter(|_| returns_at_response));
         match receiver {
             Receiver::Machine(reply_to, timer) => {
                 if let Some(timer) = timer {
@@ -46,8 +46,12 @@ impl Client {
         }
     }
 
-    /// Passes on a part of a response that is not its last. Only the machine takes such parts.
-    pub(in crate::client) fn respond_in_part(&mut self, id: RequestId, response: Result<Response>) {
+    /// Passes on a partial response, which others follow. Only the machine takes these.
+    pub(in crate::client) fn respond_partially(
+        &mut self,
+        id: RequestId,
+        response: Result<Response>,
+    ) {
         if let Some(reply_to) =
             self.requests.expect_mut(id).and_then(|entry| entry.receiver.reply_to())
         {

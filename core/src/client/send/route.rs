@@ -11,7 +11,8 @@ use crate::protocol::{ConnectionId, Request};
 pub(crate) enum Route {
     /// No caller that could use a lane: all requests take the shared connections.
     Background,
-    /// A thread that blocks for its response. If it `stays`, it also waits for the grant.
+    /// A thread that blocks for its response. If it `stays`, it also blocks until a waiter's grant.
+    /// Otherwise the call then [continues](crate::client::Output::Continues) in the background.
     Thread { stays: bool },
     /// A caller on an event loop; `None` if the loop can't have a lane.
     Loop(Option<LoopId>),
@@ -38,6 +39,8 @@ pub(super) fn is_request_of(call: CallId, reply_to: &ReplyTo) -> bool {
     match reply_to.first() {
         ReplyTo::Attempt { caller, .. } => *caller == Caller::Call(call),
         ReplyTo::Token(member) => member.call == call,
+        // A release does not name its call. Taking another lease's release for the call's own only
+        // changes its connection and its turn: the machine decides which call a response ends.
         reply_to => matches!(reply_to, ReplyTo::Release { .. }),
     }
 }
