@@ -217,7 +217,7 @@ impl Client {
 
     /// Reports the end of a set and of each of its leases. Losses are reported separately.
     fn note_set_ended(&mut self, set: SetId) {
-        let members = self.machine.set_members(set).iter();
+        let members = self.machine.members_of_set(set).iter();
         self.outputs.extend(members.map(|&lease| Output::LeaseEnded(lease, None)));
         self.outputs.push_back(Output::SetEnded(set));
     }

@@ -1,5 +1,6 @@
 //! The rules of an acquire of several locks, which gets all of them or none. It takes them in the
-//! order of `lock_order.rs`, and restarts if a lease is lost during the wait for a later lock.
+//! order of `lock_order.rs`, and once it has them all, it restarts if it has lost one meanwhile.
+//! A *group* is such a set of locks while it is acquired.
 //!
 //! [`Step::after`] gives the next step, and [`limit_after_restart`] the wait limit after a restart.
 //! The machine applies them to the locks of one client. Locks of different clients share no
@@ -86,7 +87,7 @@ impl GroupAcquire {
 
     /// Whether the acquire may return its leases. The caller may run long after [`Step::Done`], so
     /// they may have ended since. If it may not, they are released, and the acquire is
-    /// [restarted](Self::restart).
+    /// [restarted](Self::restart). An acquire that no longer waits returns them anyway, so that it ends.
     pub(crate) fn accepts(&self, are_held: bool) -> bool {
         are_held || !self.wait_limit.waits()
     }

@@ -100,20 +100,20 @@ impl SetHandle {
     /// error with `NEVER`.
     pub(crate) fn check(&self) -> Result<(), (Moment, Error)> {
         let check = |client: &mut Client, held: Result<()>, _| {
-            let first = client.set_losses(self.id).first();
+            let first = client.losses_of_set(self.id).first();
             held.map_err(|error| (first.map_or(Moment::NEVER, |loss| loss.at), error))
         };
         self.checked(check).unwrap_or_else(|error| Err((Moment::PAST, error)))
     }
 
-    /// As [`Client::set_remaining`].
+    /// As [`Client::remaining_of_set`].
     pub(crate) fn remaining(&self) -> Duration {
-        self.checked(|client, _, now| client.set_remaining(self.id, now)).unwrap_or_default()
+        self.checked(|client, _, now| client.remaining_of_set(self.id, now)).unwrap_or_default()
     }
 
     /// The set's losses, the earliest first. In a forked child, that is the loss of the first lease.
     pub(crate) fn losses(&self) -> Vec<SetLoss> {
-        self.checked(|client, _, _| client.set_losses(self.id).to_vec()).unwrap_or_else(|_| {
+        self.checked(|client, _, _| client.losses_of_set(self.id).to_vec()).unwrap_or_else(|_| {
             let name = self.name.clone();
             vec![SetLoss { index: 0, name, reason: LossReason::Forked, at: Moment::PAST }]
         })
@@ -134,7 +134,7 @@ impl SetHandle {
                 callbacks.by_set.entry(self.id).or_default().push(entry);
                 callbacks.last_number
             });
-            (number, state.client.set_losses(self.id).to_vec())
+            (number, state.client.losses_of_set(self.id).to_vec())
         });
         let watch = |number| SetWatch { session: self.session.clone(), set: self.id, number };
         (number.map(watch), losses)

@@ -32,14 +32,14 @@ impl Client {
 
     /// The time until the first lease of a set ends if none is renewed; zero if the set is not held.
     pub fn set_remaining(&mut self, set: u32, now: Moment) -> Duration {
-        self.inner.set_remaining(SetId(set), now)
+        self.inner.remaining_of_set(SetId(set), now)
     }
 
     /// The index and the reason of each loss in a set, the earliest first. That includes the losses that
     /// a release has found.
     pub fn set_losses(&mut self, set: u32, now: Moment) -> Vec<(u32, LossReason)> {
         drop(self.check_set(set, now));
-        self.inner.set_losses(SetId(set)).iter().map(|loss| (loss.index, loss.reason)).collect()
+        self.inner.losses_of_set(SetId(set)).iter().map(|loss| (loss.index, loss.reason)).collect()
     }
 
     /// Releases the leases that a set has left, by one request for each part. The call ends with

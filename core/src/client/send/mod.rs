@@ -256,7 +256,7 @@ impl Client {
                 self.machine.poll_action()
             });
             if let Some(action) = &mut action {
-                self.machine.join_requests(action, &self.protocol);
+                self.machine.batch_requests(action, &self.protocol);
             } else if let Some(id) = self.order.turns.poll_changed() {
                 self.send_if_ready(id);
                 continue;

@@ -19,7 +19,7 @@ impl Machine {
     /// Joins the request of an action that the host has just [taken](Self::poll_action) with the
     /// requests that follow it, as far as the server can take them together.
     #[inline]
-    pub(crate) fn join_requests(&mut self, action: &mut Action, protocol: &impl Protocol) {
+    pub(crate) fn batch_requests(&mut self, action: &mut Action, protocol: &impl Protocol) {
         let Action::Request { reply_to, request, deadline, .. } = action else { return };
         let may_join = match &*request {
             Request::Release { .. } => !self.actions.is_empty(),

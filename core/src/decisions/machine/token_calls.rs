@@ -141,7 +141,7 @@ impl TokenCall {
     }
 
     /// Whether the server can change this lock together with the others of its set.
-    pub(super) fn is_joined(&self) -> bool {
+    pub(super) fn is_batched(&self) -> bool {
         matches!(self.request, Request::ExpireAll { .. })
     }
 
@@ -315,8 +315,8 @@ impl Machine {
         let TokenRequest { name, token, action, outage, min_replicas } = request;
         let name = Arc::from(name);
         let lease = Token::parse(token);
-        let is_joined = is_in_set && self.max_set_size > 1;
-        let first = self.first_request(&name, token, lease, action, is_joined)?;
+        let is_batched = is_in_set && self.max_set_size > 1;
+        let first = self.first_request(&name, token, lease, action, is_batched)?;
         Ok(first.map(|first| TokenCall {
             name,
             action,
@@ -327,7 +327,7 @@ impl Machine {
             is_in_background: false,
             request: match first {
                 Request::Extend { claims } => Request::renewal(claims, min_replicas),
-                Request::Expire(one) if is_joined => Request::ExpireAll { requests: vec![one] },
+                Request::Expire(one) if is_batched => Request::ExpireAll { requests: vec![one] },
                 other => other,
             },
             backoff: Backoff::default(),
@@ -353,7 +353,7 @@ impl Machine {
         token: &[u8],
         lease: Option<Token>,
         action: TokenAction,
-        is_joined: bool,
+        is_batched: bool,
     ) -> Result<Option<Request>> {
         let is_stored = self.expiries == ExpirySupport::Stored
             && lease.is_none_or(|token| token.mode() == Mode::Exclusive);
@@ -372,7 +372,7 @@ impl Machine {
             }
             // Such a server extends the leases of a set by one request, and inspects them on the way.
             (TokenAction::Set(Expiry::After(time)) | TokenAction::Replace(time), Some(_))
-                if is_joined && self.expiries == ExpirySupport::Lease =>
+                if is_batched && self.expiries == ExpirySupport::Lease =>
             {
                 Change::Replace { ms: whole_ms(Expiry::After(time).as_lease()?), number: 0 }
             }

@@ -4,7 +4,8 @@
 //! gathers their results, and makes sure that all locks get a new expiry, or none:
 //!
 //! - The server changes the locks of one part only if all of them are held.
-//! - If one of several parts fails, the others are rolled back to their old expiries.
+//! - If one of several parts fails, the others are rolled back to their old expiries. A rollback
+//!   that fails is not reported, as the call fails anyway.
 //! - Where the server takes no sets, all locks are checked before any is changed.
 
 use std::sync::Arc;
@@ -141,8 +142,9 @@ impl Machine {
         set.locks.sort_by(|one, other| other.0.cmp(&one.0));
         let mut members = self.members_of(&set, set.action)?;
         if set.is_all_or_none() && members.len() < set.locks.len() {
+            // One of the tokens can't hold its lock on this backend, so no lock is changed.
             members.clear();
-        } else if set.is_all_or_none() && !members.iter().all(|(_, member)| member.is_joined()) {
+        } else if set.is_all_or_none() && !members.iter().all(|(_, member)| member.is_batched()) {
             set.step = Step::Check;
             members = self.members_of(&set, TokenAction::Check)?;
         }
@@ -242,6 +244,7 @@ impl Machine {
             }
             let expiry = match time_between(self.now, expires_at) {
                 Duration::MAX => Expiry::Never,
+                // Stores count in ms, and accept no expiry of zero.
                 left => Expiry::After(left.max(Duration::from_millis(1))),
             };
             let request = set.request(index, TokenAction::Set(expiry), self.now);

@@ -1,5 +1,6 @@
 //! Hedged requests: a call that a lease depends on is repeated on the other link if it takes long,
-//! and the first success counts. A client has two links to its server, the main one and the spare.
+//! and the first link's result counts unless the copy succeeds sooner. A *link* is a connection that
+//! reopens itself. A client has two to its server, the main one and the spare.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -44,8 +45,8 @@ impl<'a> Links<'a> {
     }
 
     /// As [`hedge`](Self::hedge), for a call that may keep a healthy server busy for the time
-    /// `work`. The delay is longer by that time, as an earlier copy would only wait for the rows
-    /// that the first call has locked.
+    /// `work`. The delay is longer by that time, as a copy sent sooner would only wait for the rows
+    /// that the first call has locked. A short timeout or a slow link still shortens the delay.
     pub(super) async fn hedge_slow_call<T, F: Future<Output = Result<T>>>(
         &mut self,
         call: impl Fn(&'a Link) -> F,

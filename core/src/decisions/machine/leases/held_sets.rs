@@ -116,12 +116,12 @@ impl Machine {
     }
 
     /// The leases of a set, in the order in which they were given.
-    pub(crate) fn set_members(&self, id: SetId) -> &[LeaseId] {
+    pub(crate) fn members_of_set(&self, id: SetId) -> &[LeaseId] {
         self.leases.sets.all.get(&id).map_or(&[], |set| &set.members)
     }
 
     /// The losses that the client has noticed in a set, the earliest first.
-    pub(crate) fn set_losses(&self, id: SetId) -> &[SetLoss] {
+    pub(crate) fn losses_of_set(&self, id: SetId) -> &[SetLoss] {
         self.leases.sets.all.get(&id).map_or(&[], |set| &set.losses)
     }
 
@@ -167,7 +167,7 @@ impl Machine {
     }
 
     /// How long all held leases of a set last without a renewal; zero if the set is not held.
-    pub(crate) fn set_remaining(&mut self, id: SetId, now: Moment) -> Duration {
+    pub(crate) fn remaining_of_set(&mut self, id: SetId, now: Moment) -> Duration {
         let valid_until = self.refresh_set(id, now);
         self.check_set(id, now).map_or(Duration::ZERO, |()| valid_until.since(now))
     }
@@ -181,7 +181,7 @@ impl Machine {
         // It is no error if all leases here are released: the program's set may have others on
         // another client.
         self.check_set(id, now).or_else(|error| error.loss().map_or(Ok(()), |_| Err(error)))?;
-        let members = self.set_members(id).iter().filter_map(|lease| self.leases.all.get(lease));
+        let members = self.members_of_set(id).iter().filter_map(|lease| self.leases.all.get(lease));
         let describe = |found: &super::Lease| {
             if found.lingers() {
                 let what = "Redis does not know the fences of a lock that lingers";
@@ -197,7 +197,7 @@ impl Machine {
     /// its fence. Returns the lock's name. If the key is empty, all leases are confirmed.
     pub(crate) fn confirm_member(&mut self, id: SetId, key: &str, now: Moment) -> Option<Arc<str>> {
         let mut refused = None;
-        for lease in self.set_members(id).to_vec() {
+        for lease in self.members_of_set(id).to_vec() {
             let name = self.leases.name(lease);
             let name = name.filter(|name| key.strip_prefix(&*self.prefix) == Some(name));
             if name.is_some() || key.is_empty() {
@@ -213,7 +213,7 @@ impl Machine {
         self.now = self.now.max(now);
         let mut overdue = Vec::new();
         let mut valid_until = Moment::NEVER;
-        for &lease in self.set_members(id) {
+        for &lease in self.members_of_set(id) {
             let held = self.leases.all.get(&lease).filter(|found| found.is_held());
             match held.map(|found| self.leases.state(found).valid_until()) {
                 Some(until) if until <= now => overdue.push((until, lease)),
@@ -266,7 +266,7 @@ impl Machine {
         let failure = self.check_set(id, now).err();
         let failure = failure.filter(|error| error.loss().is_some() || end == SetEnd::Release);
         self.now = now;
-        let mut left: Vec<_> = (self.set_members(id).iter())
+        let mut left: Vec<_> = (self.members_of_set(id).iter())
             // A lease that was released alone has no entry any more.
             .filter_map(|lease| Some((*lease, self.leases.all.get(lease)?)))
             .filter(|(_, found)| {
@@ -278,6 +278,7 @@ impl Machine {
                     SetEnd::Leave => found.lock.options.confirm_release,
                     SetEnd::Drop => false,
                 };
+                // A lost lease counts as awaited, so that the call's outcome reports its loss.
                 (Reverse(found.claim.name.clone()), lease, waits || !found.is_held())
             })
             .collect();

@@ -75,6 +75,7 @@ impl Pending {
 impl RedisProtocol {
     /// Whether an operation that is about to be sent to this server may use the spare connection.
     pub(super) fn may_use_spare(&self, number: u64, server: ServerId) -> bool {
+        // Only a pending request can use the spare.
         let Some(pending) = self.pending.get(&number) else { return false };
         let requests = match &pending.operation {
             Operation::Request(Request::Extend { .. } | Request::InspectOwn { .. }) => return true,
@@ -136,7 +137,9 @@ fn holder_of(request: &ExpiryRequest) -> (&str, &[u8]) {
     (&request.name, request.value.as_bytes())
 }
 
-/// Whether the request changes the expiry of a lock whose value the program has chosen.
+/// Whether the request changes the expiry of a lock whose value the program has chosen. Another
+/// library may hold such a lock, which then has no fence record. Without that record, the server can't
+/// tell that a change has been overtaken, and would apply it after the later one.
 fn may_lack_record(request: &ExpiryRequest) -> bool {
     request.change.sets_expiry()
         && !request.reads_limit()
