@@ -1,5 +1,6 @@
 //! Times on the command line: `30s`, `1h30m`, `500ms`, or a number of seconds.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
@@ -13,6 +14,27 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| {
         format!("{text:?} is not a time; write 30s, 5m, 1h30m, 500ms, or a number of seconds")
     })
+}
+
+/// Parses `--server-timeout`. The engine would refuse the same times, but under another name.
+pub(crate) fn parse_server_timeout(text: &str) -> Result<Duration, String> {
+    let range = Duration::from_nanos(1)..=Duration::from_secs(3600);
+    parse_within(text, &range, "give a time above 0 and up to 1h")
+}
+
+/// Parses `--once-every`. The engine gets half of this period, and would name the range of that half.
+pub(crate) fn parse_once_every(text: &str) -> Result<Duration, String> {
+    let range = Duration::from_millis(100)..=Duration::from_secs(732 * 86_400);
+    parse_within(text, &range, "give the time from one run to the next: 100ms to 732d")
+}
+
+fn parse_within(
+    text: &str,
+    range: &RangeInclusive<Duration>,
+    advice: &str,
+) -> Result<Duration, String> {
+    let time = parse(text)?;
+    if range.contains(&time) { Ok(time) } else { Err(advice.to_owned()) }
 }
 
 /// Formats a duration for people, rounded down to a suitable unit.

@@ -87,7 +87,7 @@ struct Server {
     #[arg(short, long)]
     verbose: bool,
     /// How long connecting, and each response of the server, may take
-    #[arg(id = "server-timeout", long = "server-timeout", value_name = "TIME", value_parser = duration::parse, default_value = "5s")]
+    #[arg(id = "server-timeout", long = "server-timeout", value_name = "TIME", value_parser = duration::parse_server_timeout, default_value = "5s")]
     timeout: Duration,
 }
 

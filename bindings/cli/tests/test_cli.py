@@ -8,6 +8,7 @@ import signal
 import socket
 import sqlite3
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -57,6 +58,44 @@ def test_the_command_finds_the_lock_and_its_exit_code_is_that_of_the_run(workdir
 )
 def test_exit_codes(code: int, words: list[str]) -> None:
     assert fencelock(*words).returncode == code
+
+
+@pytest.mark.parametrize(
+    ("option", "refused", "advice", "accepted"),
+    [
+        ("--ttl", ["49ms", "61m"], "50 ms to 1 h", ["50ms", "1h"]),
+        ("--once-every", ["99ms", "733d"], "100ms to 732d", ["100ms", "732d"]),
+        ("--server-timeout", ["0", "61m"], "'--server-timeout <TIME>'", ["1h"]),
+    ],
+)
+def test_advice_names_a_range_that_is_accepted(
+    option: str, refused: list[str], advice: str, accepted: list[str]
+) -> None:
+    for value in refused:
+        done = fencelock("run", "x", option, value, "--", "true")
+        assert (done.returncode, advice in done.stderr) == (64, True), done.stderr
+    for value in accepted:
+        done = fencelock("run", value, option, value, "--", "true")
+        # A stall of this machine can end a short lease.
+        assert done.returncode in (0, 76), done.stderr
+
+
+def test_the_help_names_the_range_of_the_ttl() -> None:
+    assert "50ms to 1h" in " ".join(fencelock("run", "--help").stdout.split())
+
+
+def test_a_timeout_in_the_url_is_refused_with_the_commands_options() -> None:
+    done = fencelock("run", "x", "--url", f"{closed_url()}?timeout=1", "--", "true")
+    assert "--wait and --server-timeout" in done.stderr
+
+
+def test_a_loss_that_only_the_release_finds_names_no_call_of_the_library() -> None:
+    # The file store tells no holder of a row that is deleted behind its back.
+    delete = "import sqlite3; sqlite3.connect('locks', 60).executescript('DELETE FROM lock')"
+    done = fencelock("run", "x", "--ttl", "5m", "--", sys.executable, "-c", delete)
+    assert done.returncode == 76, done.stderr
+    assert "released by force," in done.stderr
+    assert "pass the fencing token" in done.stderr
 
 
 def test_a_run_that_does_not_wait_reports_a_taken_lock(workdir: Path, start: Start) -> None:

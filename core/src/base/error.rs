@@ -155,8 +155,8 @@ impl LossReason {
         match self {
             Self::Expired => "the lease ended before it could be renewed",
             Self::Refused => {
-                "the server no longer has this lease: released by force_release, deleted, or \
-                 forgotten in a restart or a fail-over of the server"
+                "the server no longer has this lease: released by force, deleted, or forgotten in \
+                 a restart or a fail-over of the server"
             }
             Self::MaxHold => "the lease was held for max_hold",
             Self::Closed => "the client was closed",
@@ -313,8 +313,8 @@ impl Error {
         let mut error = Self::new(
             ErrorKind::Lost,
             reason.description(),
-            "stop the protected work; pass lease.fence to the resource, so that it can reject late \
-             writes",
+            "stop the protected work; pass the fencing token to the resource, so that it can \
+             reject late writes",
         );
         error.0.loss = Some(reason);
         error

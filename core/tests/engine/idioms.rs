@@ -57,7 +57,7 @@ async fn a_closure_ends_with_the_lease() {
     });
     let Err(Failure::Lock(error)) = forced.await else { panic!("it ended by itself") };
     assert_eq!(error.loss(), Some(LossReason::Refused));
-    assert!(error.to_string().contains("force_release"), "{error}");
+    assert!(error.to_string().contains("released by force"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

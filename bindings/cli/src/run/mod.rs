@@ -80,8 +80,8 @@ pub(crate) struct Run {
     /// 75, and with --every 0
     #[arg(short = 'E', long, value_name = "CODE")]
     conflict_exit_code: Option<u8>,
-    /// How long a host that dies blocks the lock for the others. Less than 1s counts as 1s; on
-    /// ZooKeeper and Kubernetes, the least is 3s
+    /// How long a host that dies blocks the lock for the others: 50ms to 1h. It is raised to
+    /// at least 1s, or 3s on ZooKeeper and Kubernetes
     #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
     ttl: Duration,
@@ -99,7 +99,7 @@ pub(crate) struct Run {
     every: Option<Duration>,
     /// Like --every, but wait for a run that is in progress, and take it over if its host dies. For
     /// hosts whose schedules are aligned
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["shared", "slots"])]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_once_every, conflicts_with_all = ["shared", "slots"])]
     once_every: Option<Duration>,
     /// With --once-every, count the job as done only if the command exits with 0, so that the next
     /// run retries a failed one. By default, a command that fails by itself is done, too

@@ -144,7 +144,7 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "timeout",
         "to limit the wait for a lock, give acquire a timeout; for the server, set connect_timeout \
-         and response_timeout of the client",
+         and response_timeout of the client (the command has --wait and --server-timeout)",
     ),
     ("sslcadata", "put the certificates in a file, and give its path as tls_ca"),
     ("sslcapath", "give one file with all certificates as tls_ca"),

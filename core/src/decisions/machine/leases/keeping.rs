@@ -100,7 +100,8 @@ impl Machine {
         }
         let long_held = due.long_held.iter().filter_map(|lease| self.leases.all.get(lease));
         for lease in long_held.filter(|lease| !lease.lock.options.is_outer) {
-            let text = "a lease has been renewed for 10 minutes; to limit that, set max_hold";
+            let text = "a lease has been renewed for 10 minutes; to limit that, set max_hold \
+                        (the command has --max-hold)";
             let warning = lease.describe(LogRecord::warning(text), now);
             self.log_records.extend(self.warnings.limit("long-held leases", warning, now));
         }
