@@ -34,21 +34,29 @@ pub(crate) const ALL: &[Scenario] = &[
         .quick(),
     Scenario::solo("only_a_loss_fails_finished_work", only_a_loss_fails_finished_work)
         .on(Backend::Redis)
-        .not_for(RETURNS_EACH_ERROR),
+        .not_for(WITHOUT_SCOPE_RESULT),
 ];
 
-/// In these languages, `leave` is a plain call that returns the release's result, as Go's `Close` is.
-const RETURNS_EACH_ERROR: &[&str] = &["c", "go", "go-wasm", "rust-async", "rust-blocking"];
+/// No call of these APIs runs work under a plain lock, and returns the result of both. C has no scopes,
+/// and a scope of blocking Rust ends by a drop, which can't fail. Their `leave` reports on the release alone.
+const WITHOUT_SCOPE_RESULT: &[&str] = &["c", "rust-blocking"];
 
 /// An error at the end of a scope would make the program repeat its work.
 fn only_a_loss_fails_finished_work(stage: &Stage) {
     stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all"]);
     let party = stage.party_at(0, &format!("redis://app:pw@127.0.0.1:{}/0", stage.server.port()));
-    let released = party.acquire("released").lease();
-    released.release().unwrap();
-    released.leave().unwrap();
+    // The body of Rust's `with` only borrows its lease, so it can't release it.
+    if stage.has_capability(0, "release_twice") {
+        let released = party.acquire("released").scoped().lease();
+        released.release().unwrap();
+        released.leave().unwrap();
+    }
 
-    let refused = party.acquire("refused").lease();
+    let lost = party.acquire("lost").scoped().lease();
+    stage.redis::<()>(&["DEL", "lost"]);
+    assert_eq!(lost.leave().unwrap_err().loss(), Some("refused"));
+
+    let refused = party.acquire("refused").scoped().lease();
     stage.redis::<()>(&["ACL", "SETUSER", "app", "-evalsha", "-eval"]);
     refused.leave().unwrap();
     assert!(stage.redis::<bool>(&["EXISTS", "refused"]), "the server should refuse the release");

@@ -211,6 +211,12 @@ impl AcquireBuilder {
         self.with("confirm_release", 0)
     }
 
+    /// Acquires by the call that runs a function under the lock, in Go and async Rust. `leave` then
+    /// ends that function. The other languages need no such call for a scope.
+    pub fn scoped(self) -> Self {
+        self.with("scoped", 1)
+    }
+
     /// Sets how many replicas must acknowledge the grant.
     pub fn min_replicas(self, count: u32) -> Self {
         self.with("min_replicas", count)

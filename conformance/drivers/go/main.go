@@ -29,7 +29,9 @@ var (
 	clients, leases, sets sync.Map
 	cancels               sync.Map
 	// jobs has a channel for each running job. Sending true fails the job, and false finishes it.
-	jobs   sync.Map
+	jobs sync.Map
+	// scopes has a function for each lease of a WithLock. It ends the body, and returns the result of WithLock.
+	scopes sync.Map
 	output sync.Mutex
 )
 
@@ -205,6 +207,29 @@ func (r request) granted(lease *fencelock.Lease, err error) (string, error) {
 	return r.storeLease(lease, "lease"), nil
 }
 
+// enterScope calls WithLock with a body that lasts until the request "leave", and returns once that body runs.
+func (r request) enterScope() (string, error) {
+	entered := make(chan *fencelock.Lease)
+	left := make(chan struct{})
+	result := make(chan error, 1)
+	body := func(_ context.Context, lease *fencelock.Lease) error {
+		entered <- lease
+		<-left
+		return nil
+	}
+	go func() { result <- r.client().WithLock(r.ctx, r.args["name"], body, r.options()...) }()
+	select {
+	case err := <-result:
+		return "", err
+	case lease := <-entered:
+		scopes.Store(r.args["lease"], func() error {
+			close(left)
+			return <-result
+		})
+		return r.storeLease(lease, "lease"), nil
+	}
+}
+
 func (r request) together() (string, error) {
 	both, err := r.client().LockAll(r.ctx, []string{r.args["name"], r.args["with"]}, r.options()...)
 	if err != nil {
@@ -279,6 +304,9 @@ func (r request) execute() (string, error) {
 	case "close":
 		return "", r.client().Close()
 	case "acquire":
+		if r.args["scoped"] != "" {
+			return r.enterScope()
+		}
 		return r.granted(r.acquire())
 	case "adopt":
 		return r.granted(r.client().Adopt(r.ctx, r.args["text"], r.options()...))
@@ -353,8 +381,12 @@ func (r request) onLease() (string, error) {
 		at := now()
 		return fmt.Sprintf("at=%d", at), r.lease().Unlock(r.ctx)
 	case "leave":
+		leave := r.lease().Close
+		if endScope, isScoped := scopes.LoadAndDelete(r.args["lease"]); isScoped {
+			leave = endScope.(func() error)
+		}
 		at := now()
-		return fmt.Sprintf("at=%d", at), r.lease().Close()
+		return fmt.Sprintf("at=%d", at), leave()
 	case "detach":
 		at := now()
 		text, err := r.lease().Detach(r.ctx, r.millis("keep", 0))

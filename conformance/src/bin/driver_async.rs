@@ -14,7 +14,7 @@ use fencelock_conformance::line::{DriverError, Fields, Message, Request, Respons
 use fencelock_conformance::support::{self, AcquireArgs, JobError, boot_nanos, to_driver_error};
 use fencelock_conformance::{build_election, build_lock};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 
 #[derive(Default)]
 struct Driver {
@@ -27,6 +27,23 @@ struct Driver {
     cancelled: RefCell<HashMap<u64, Arc<Notify>>>,
     /// The running `once` jobs and bodies of scopes, by id. Sending `true` finishes a job, and `false` fails it.
     jobs: RefCell<HashMap<String, oneshot::Sender<bool>>>,
+    /// The calls of `with` whose bodies run, by the id of their lease.
+    scopes: RefCell<HashMap<String, Scope>>,
+}
+
+/// A call of `with`, whose body lasts until `leave` is dropped.
+struct Scope {
+    leave: oneshot::Sender<()>,
+    result: JoinHandle<Result<(), fencelock::Error>>,
+}
+
+impl Scope {
+    /// Ends the body, and returns the result of `with`.
+    async fn end(self) -> Result<(), DriverError> {
+        drop(self.leave);
+        let result = self.result.await.map_err(|e| DriverError::usage(e.to_string()))?;
+        result.map_err(|e| to_driver_error(&e))
+    }
 }
 
 fn main() -> io::Result<()> {
@@ -104,6 +121,7 @@ impl Driver {
                 self.client(&required_text(fields, "client")?)?.close().await;
                 ok
             }
+            "acquire" if fields.get("scoped").is_some() => self.enter_scope(fields).await,
             "acquire" => {
                 let args = AcquireArgs::read(fields)?;
                 let lease = acquire(&self.lock(&args)?, args.timeout).await?;
@@ -201,7 +219,7 @@ impl Driver {
             }
             "leave" => {
                 let at = boot_nanos();
-                self.take_lease(fields)?.leave().await.map_err(|e| to_driver_error(&e))?;
+                self.leave(fields).await?;
                 Ok(Fields::default().with("at", at))
             }
             "drop" => {
@@ -265,6 +283,32 @@ impl Driver {
         tokio::task::spawn_local(async move { support::send_lost(&lease_id, lost.await) });
         self.leases.borrow_mut().insert(id, Rc::new(lease));
         fields
+    }
+
+    /// Calls `with`, and responds once its body runs. The lease then accepts only `leave`.
+    async fn enter_scope(&self, fields: &Fields) -> Response {
+        let lock = self.lock(&AcquireArgs::read(fields)?)?;
+        let (enter, entered) = oneshot::channel();
+        let (leave, left) = oneshot::channel();
+        let result = tokio::task::spawn_local(lock.with(async move |lease: &Lease| {
+            drop(enter.send(support::lease_fields(boot_nanos(), lease.fence(), lease.remaining())));
+            let _ = left.await;
+            Ok(())
+        }));
+        let scope = Scope { leave, result };
+        let Ok(response) = entered.await else {
+            return scope.end().await.and(Err(DriverError::usage("the body did not run")));
+        };
+        self.scopes.borrow_mut().insert(required_text(fields, "lease")?, scope);
+        Ok(response)
+    }
+
+    async fn leave(&self, fields: &Fields) -> Result<(), DriverError> {
+        let scope = self.scopes.borrow_mut().remove(&required_text(fields, "lease")?);
+        match scope {
+            Some(scope) => scope.end().await,
+            None => self.take_lease(fields)?.leave().await.map_err(|e| to_driver_error(&e)),
+        }
     }
 
     async fn together(&self, fields: &Fields) -> Response {
