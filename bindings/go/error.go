@@ -114,10 +114,25 @@ type Error struct {
 	measuredCode int
 }
 
-func (e *Error) Error() string { return "fencelock: " + e.Message }
+// Error returns the message. An error that a test has made without one gets the text of its kind.
+func (e *Error) Error() string {
+	switch {
+	case e.Message != "":
+		return "fencelock: " + e.Message
+	case e.Kind != nil:
+		return "fencelock: " + e.Kind.Error()
+	default:
+		return "fencelock: unknown error"
+	}
+}
 
 // Unwrap returns the kind, and the errors of a context that was done.
-func (e *Error) Unwrap() []error { return append([]error{e.Kind}, e.causes...) }
+func (e *Error) Unwrap() []error {
+	if e.Kind == nil {
+		return e.causes
+	}
+	return append([]error{e.Kind}, e.causes...)
+}
 
 // invalidArgument returns the error for an argument that this package rejects without calling the engine.
 func invalidArgument(message string) error {

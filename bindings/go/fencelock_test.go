@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -225,6 +226,18 @@ func TestALossCancelsTheContext(t *testing.T) {
 		return nil
 	})
 	expect(t, err, ErrLost)
+}
+
+func TestAnErrorThatATestMakesHasAText(t *testing.T) {
+	for want, err := range map[string]*Error{
+		"fencelock: simulated":         {Kind: ErrLost, Message: "simulated"},
+		"fencelock: the lock was lost": {Kind: ErrLost},
+		"fencelock: unknown error":     {},
+	} {
+		if err.Error() != want || slices.Contains(err.Unwrap(), nil) {
+			t.Errorf("%q wraps %v; want %q, and no nil", err, err.Unwrap(), want)
+		}
+	}
 }
 
 func TestWithLockReturnsTheErrorOfItsWork(t *testing.T) {
