@@ -9,10 +9,10 @@ serve();
 
 const waiters = async (name: string) => (await client.inspect(name)).waiters;
 
-/** Returns by how many bytes each section makes the memory grow after the warm-up. `body` is code that may use `lease`. */
+/** Returns by how many bytes each section makes the memory grow after the warm-up. `body` is code that may use `lease` and `client`. */
 async function growthPerSection(kind: "rss" | "heapUsed", warmUp: number, count: number, body = ""): Promise<number> {
     const program = `import { connect } from "fencelock";
-        const lock = (await connect()).lock("j", { ttl: ${LONG_TTL} });
+        const client = await connect(), lock = client.lock("j", { ttl: ${LONG_TTL} });
         const usedAfter = async (count) => {
             for (let i = 0; i < count; i++) {
                 const lease = await lock.acquire();
@@ -35,6 +35,14 @@ test("many leases with signals leak no heap", async () => {
     // Measure only the heap: even without fencelock, Node 24 keeps about 60 MiB resident for collected AbortControllers.
     const growth = await growthPerSection("heapUsed", 1000, LONG ? 8000 : 3000, "lease.signal;");
     assert.ok(growth < (LONG ? 400 : 800), `${growth} bytes for each lease`);
+});
+
+test("the signals of released leases leak no heap", async () => {
+    const body = `const other = await client.lock("released").acquire();
+        await other.release();
+        other.signal;`;
+    const growth = await growthPerSection("heapUsed", 1000, 3000, body);
+    assert.ok(growth < 150, `${growth} bytes for each lease`);
 });
 
 test("many leases leak no native memory", { skip: !LONG && "only in make test-all" }, async () => {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LockLostError, NotHeldError, setLog, UnsupportedError } from "fencelock";
+import { LockLostError, setLog, UnsupportedError } from "fencelock";
 import { aborted, client, LONG_TTL, run, serve, server } from "./server.mjs";
 
 serve();
@@ -23,14 +23,14 @@ const LOCKS = {
     set: (name: string) => client.lockAll([lockOf(`${name}-other`), lockOf(name)]),
 };
 
-function assertEnded(held: object, kind: typeof LockLostError | typeof NotHeldError): void {
+function assertLost(held: object): void {
     assert.equal(untyped(held).aborted, true);
-    assert.ok(untyped(held).error instanceof kind, String(untyped(held).error));
+    assert.ok(untyped(held).error instanceof LockLostError, String(untyped(held).error));
     assert.equal(untyped(held).expiration, 0);
 }
 
 for (const [kind, create] of Object.entries(LOCKS)) {
-    test(`redlock's members of a ${kind} say that it is held, until its release`, async () => {
+    test(`redlock's members of a ${kind} say that it is held, and report no loss after its release`, async () => {
         const held = await create(`held-${kind}`).acquire();
         const earliest = Date.now() + LONG_TTL / 2;
         const { expiration } = untyped(held);
@@ -38,16 +38,18 @@ for (const [kind, create] of Object.entries(LOCKS)) {
         assert.equal(untyped(held).aborted, false);
         assert.equal(untyped(held).error, undefined);
         await held.release();
-        assertEnded(held, NotHeldError);
+        assert.deepEqual([untyped(held).aborted, untyped(held).error], [false, undefined]);
+        assert.deepEqual([held.signal.aborted, held.signal.reason], [false, undefined]);
+        assert.equal(untyped(held).expiration, 0);
     });
 
     test(`redlock's members of a ${kind} report a loss, and the end of its scope still throws it`, async () => {
         const held = await create(`lost-${kind}`).acquire();
         await client.forceRelease(`lost-${kind}`);
         await aborted(held.signal);
-        assertEnded(held, LockLostError);
+        assertLost(held);
         await assert.rejects(async () => await held[Symbol.asyncDispose](), LockLostError);
-        assertEnded(held, LockLostError);
+        assertLost(held);
     });
 
     test(`a routine that goes on after using() has rejected finds its ${kind} aborted`, async () => {
@@ -63,7 +65,7 @@ for (const [kind, create] of Object.entries(LOCKS)) {
         };
         const lock: { using(body: typeof routine): Promise<void> } = create(`using-${kind}`);
         await assert.rejects(lock.using(routine), LockLostError);
-        assertEnded(signal, LockLostError);
+        assertLost(signal);
         finish();
     });
 

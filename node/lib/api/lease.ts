@@ -244,7 +244,7 @@ export class Lease implements AsyncDisposable {
     }
 
     #watchForLoss(): void {
-        if (this.#isGivenUp) {
+        if (this.#isReleased) {
             return;
         }
         // The watch must not keep a lease alive that the program has dropped.
@@ -273,11 +273,6 @@ export class Lease implements AsyncDisposable {
             this.#mustPublishLoss = false;
             lossChannel?.publish({ lease: this, error } satisfies LossMessage);
         }
-    }
-
-    /** Returns why the lease is not held; `undefined` if it is held. A reported loss outlasts the release. @internal */
-    findError(): FencelockError | undefined {
-        return this.#loss ?? this.#errorIfNotHeld() ?? undefined;
     }
 
     /** Returns the error for a lease that is not held; `null` if it is held. */

@@ -111,7 +111,7 @@ export class LeaseSet {
             remaining: method(() => this.remaining()),
             lostReason: method(() => (this.#failure()?.reason ?? null) as LossReason | null),
             check: method(() => this.check()),
-            signal: { get: () => this.#signal(), configurable: true },
+            signal: { get: () => this.signal, configurable: true },
             release: method(() => this.release()),
             [Symbol.asyncDispose]: method(() => this.#dispose()),
             ...redlockLeftovers(() => this),
@@ -153,11 +153,6 @@ export class LeaseSet {
         return error;
     }
 
-    findError(): FencelockError | undefined {
-        const failure = this.#failure();
-        return this.#loss ?? (failure ? toError(failure) : undefined);
-    }
-
     /** Returns a new error for the first loss, whose stack shows the caller. */
     findLoss(): LockLostError | undefined {
         const failure = this.#failure();
@@ -173,7 +168,7 @@ export class LeaseSet {
         });
     }
 
-    #signal(): AbortSignal {
+    get signal(): AbortSignal {
         if (this.#controller === undefined) {
             this.#controller = new AbortController();
             setsBySignal.set(this.#controller.signal, this);

@@ -3,16 +3,15 @@
  * tests a lease, and `undefined` would let a write pass after a loss. The members have no declarations, so TypeScript refuses them.
  */
 
-import { type FencelockError, UnsupportedError } from "../base/error.js";
+import { UnsupportedError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 
 /** A lease, or a set of leases. */
 interface Held {
     readonly name: string;
-    isHeld(): boolean;
+    readonly signal: AbortSignal;
     remaining(): number;
-    findError(): FencelockError | undefined;
 }
 
 /** The members that this thread has warned of. */
@@ -42,9 +41,9 @@ export function redlockLeftovers<T extends object>(heldOf: (owner: T) => Held): 
         },
     });
     return {
-        // Unlike `lease.signal.aborted`, this is also true after a release, as a write is then just as unprotected.
-        aborted: getter("aborted", "lease.signal.aborted", (held) => !held.isHeld()),
-        error: getter("error", "lease.signal.reason", (held) => held.findError()),
+        // A release aborts neither redlock's signal nor ours.
+        aborted: getter("aborted", "lease.signal.aborted", (held) => held.signal.aborted),
+        error: getter("error", "lease.signal.reason", (held) => held.signal.reason),
         expiration: getter("expiration", "lease.remaining()", (held) => {
             const remaining = held.remaining();
             // redlock's value for a lock that has ended is 0.
