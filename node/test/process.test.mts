@@ -133,7 +133,7 @@ test("a log listener that throws does not keep outcomes from waiting callers", a
 for (const kill of ["process.kill(process.pid)", 'kill(process.pid, "SIGINT")', "process.kill(process.pid, 9)"]) {
     test(`an exit handler that calls ${kill} leaves no lease behind`, async () => {
         // The handler and the reference to `kill` are older than the package's own listener.
-        const program = `const { kill } = process;
+        const program = `import { kill } from "node:process";
             process.on("exit", () => ${kill});
             const client = await (await import("fencelock")).connect(undefined, ${JSON.stringify(PATIENT)});
             globalThis.lease = await client.lock("killed at the exit", { ttl: ${LONG_TTL} }).acquire();

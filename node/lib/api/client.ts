@@ -6,7 +6,7 @@ import { type Holder, toHolder } from "../base/holder.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
-import { flushIfEnding, flushRequests } from "../engine/last-releases.js";
+import { flushRequests } from "../engine/last-releases.js";
 import { LockHandles } from "../engine/lock-handles.js";
 import { warn } from "../engine/log.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
@@ -468,7 +468,7 @@ export class Client implements AsyncDisposable {
     ): Promise<number | false> {
         checkText(name, "the name");
         const number = this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage);
-        flushAfter(action);
+        flushRequests();
         return outcome(number);
     }
 
@@ -496,7 +496,7 @@ export class Client implements AsyncDisposable {
     ): Promise<HeldParts> {
         checkNames(names);
         const number = this.#native.beginTokenSetAction(names, tokens, action, time, outage);
-        flushAfter(action);
+        flushRequests();
         return outcome(number);
     }
 
@@ -543,13 +543,4 @@ function checkNames(names: readonly string[]): void {
 function toInspection({ name, holders: parts, waiters }: InspectionParts): Inspection {
     const holders = parts.map(toHolder);
     return { name, holders, holder: holders[0] ?? null, waiters };
-}
-
-/** Writes a drop-in's release at once, as the replaced libraries do. Its other calls usually wait for their batch. */
-function flushAfter(action: TokenAction): void {
-    if (action === TokenAction.RELEASE) {
-        flushRequests();
-    } else {
-        flushIfEnding();
-    }
 }

@@ -1,33 +1,31 @@
-/** Closes the clients when the process exits. A terminated worker emits no `exit`; the engine notices that case itself. */
+/**
+ * Closes the clients when the process exits. A terminated worker emits no `exit`; the engine notices that case itself.
+ *
+ * The native module closes its clients after the program's exit handlers. It would never get there if a handler killed the process,
+ * so it closes them before such a `process.kill`. WebAssembly and Windows can't wait for the handlers, and close at the `exit` event.
+ */
 
+import { module } from "#binary";
 import type { Port } from "../native.js";
-
-/** The keys of the ports to close. All copies of the package share them: tests load it often, and Node warns above ten listeners. */
-const PORTS = Symbol.for("fencelock.ports");
-const LASTING_PORTS = Symbol.for("fencelock.lastingPorts");
 
 /** The signals that don't end a process of Node by default. */
 const HARMLESS_SIGNAL = /^SIG(CHLD|CONT|INFO|PIPE|STOP|TSTP|TTIN|TTOU|URG|USR1|WINCH|XFSZ)$/;
 
-/** The system call behind `process.kill`, which returns 0 or an error number. A program's own reference to `kill` uses it too. */
-type Kill = (pid: number, signal: number) => number;
-
 function isFatal(signal: number): boolean {
     // Loaded here, as edge workers may lack this module.
     const { signals } = (require("node:os") as typeof import("node:os")).constants;
-    const names = Object.entries(signals).flatMap(([name, number]) => (number === signal ? [name] : []));
-    return names.length > 0 && !names.some((name) => HARMLESS_SIGNAL.test(name) || process.listenerCount(name) > 0);
+    const name = Object.entries(signals).find(([, number]) => number === signal)?.[0];
+    return name !== undefined && !HARMLESS_SIGNAL.test(name) && process.listenerCount(name) === 0;
 }
 
-/** Calls `end` before a `process.kill` that ends this process, as the native module's own exit handler would never run. */
+/** Wraps the system call `_kill`, as a wrapper of `process.kill` would miss a program's `import { kill } from "node:process"`. */
 function endBeforeKill(end: () => void): void {
-    const host = process as { _kill?: Kill };
+    const host = process as { _kill?: (pid: number, signal: number) => number };
     const kill = host._kill?.bind(process);
     if (kill !== undefined) {
         host._kill = (pid, signal) => {
-            // The group with this process's number only exists if this process leads it.
-            const isOwnGroup = Number(pid) === 0 || (Number(pid) === -process.pid && kill(pid, 0) === 0);
-            if ((Number(pid) === process.pid || isOwnGroup) && isFatal(signal)) {
+            // Signal 0 tests that the target exists. The group `-process.pid` only does if this process leads it.
+            if ([0, process.pid].includes(Math.abs(pid)) && isFatal(signal) && kill(pid, 0) === 0) {
                 end();
             }
             return kill(pid, signal);
@@ -35,15 +33,11 @@ function endBeforeKill(end: () => void): void {
     }
 }
 
-/**
- * Closes a port's clients at the `exit` event.
- *
- * @param lastsThroughHandlers Whether the port closes itself after the exit handlers. It is then only closed if one kills the process.
- * @internal
- */
-export function endAtExit(port: Port, lastsThroughHandlers: boolean): void {
+/** Closes a port's clients at the exit. All copies of the package share a listener: tests load it often, and Node warns above ten. @internal */
+export function endAtExit(port: Port): void {
+    const lastsThroughHandlers = module === "native" && process.platform !== "win32";
+    const key = Symbol.for(lastsThroughHandlers ? "fencelock.lastingPorts" : "fencelock.ports");
     const shared = process as unknown as Record<symbol, Set<Port> | undefined>;
-    const key = lastsThroughHandlers ? LASTING_PORTS : PORTS;
     if (shared[key] === undefined) {
         const ports = new Set<Port>();
         shared[key] = ports;

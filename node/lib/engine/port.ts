@@ -4,7 +4,7 @@
  * Only pending operations keep the process alive.
  */
 
-import { module, native } from "#binary";
+import { native } from "#binary";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { toError } from "../base/error.js";
 import type { CredentialsRequest, Failure, Port, RecordParts } from "../native.js";
@@ -78,9 +78,7 @@ async function rejectWithStack(failure: Failure): Promise<never> {
 /** @internal */
 export const port: Port = new native.Port(numbers, deliver);
 
-// The native module closes its clients itself, after the program's exit handlers, which may release locks. Windows ends the
-// engine's thread too early for that.
-endAtExit(port, module === "native" && process.platform !== "win32");
+endAtExit(port);
 
 /**
  * Returns the outcome of the operation with this number.
