@@ -134,8 +134,9 @@ public class Lease internal constructor(
         } catch (failed: FencelockException) {
             return CompletableFuture.failedFuture(failed)
         }
+        val site = CallSite()
         return client.events.outcome(callId)
-            .thenAcceptAsync({ it.failure?.let { failure -> throw failure } }, callbackPool)
+            .thenAcceptAsync({ it.failure?.let { failure -> throw site.addTo(failure) } }, callbackPool)
     }
 
     /**

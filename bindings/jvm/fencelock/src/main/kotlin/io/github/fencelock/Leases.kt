@@ -95,8 +95,11 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     public fun releaseBlocking(): Unit = awaitReleaseBlocking(isScopeEnd = false)
 
     /** Releases the locks as [releaseBlocking], without blocking. Each error fails the future. */
-    public fun releaseAsync(): CompletableFuture<Void> = beginRelease(mayBlock = false, isScopeEnd = false)
-        .thenAcceptAsync({ failure -> if (failure != null) throw failure }, callbackPool)
+    public fun releaseAsync(): CompletableFuture<Void> {
+        val site = CallSite()
+        return beginRelease(mayBlock = false, isScopeEnd = false)
+            .thenAcceptAsync({ failure -> if (failure != null) throw site.addTo(failure) }, callbackPool)
+    }
 
     /**
      * Releases the leases that are left, as [Lease.close] does: it throws only the [LockLostException] of the first

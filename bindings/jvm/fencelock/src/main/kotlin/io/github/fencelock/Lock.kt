@@ -339,13 +339,14 @@ public class Lock private constructor(
 
     private fun acquireAsFuture(timeout: Long): CompletableFuture<Lease> {
         val pending = beginAcquire(timeout, false)
+        val site = CallSite()
         val future = CompletableFuture<Lease>()
         future.whenComplete { _, _ -> pending.cancel() }
         // The future is not completed on the event thread, as the caller's dependent actions may block.
         pending.outcome.whenCompleteAsync({ outcome, _ ->
             if (outcome.failure != null) {
                 pending.span?.failed(outcome.failure)
-                future.completeExceptionally(outcome.failure)
+                future.completeExceptionally(site.addTo(outcome.failure))
             } else {
                 val lease = toLease(pending)
                 if (!future.complete(lease)) lease.releaseNoWait()

@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
@@ -13,14 +14,18 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.FutureTask;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/** Tests a `ThreadLock` on a private Redis, behind a proxy that delays the responses. */
+/** Tests a `ThreadLock` and futures on a private Redis, behind a proxy that delays the responses. */
 class SlowLinkTest {
   /** Outlasts the hang limit. */
   private static final Duration LONG_TIME = Duration.ofMinutes(5);
@@ -148,5 +153,29 @@ class SlowLinkTest {
       }
       assertTrue(waiter.get().isHeld() && holder.remainTimeToLive() > MINUTES.toMillis(58), name);
     }
+  }
+
+  @Test
+  void aLateFailureOfALeasesReleaseShowsItsCaller() throws Exception {
+    assertLateFailureShowsCaller(far.lock("a").ttl(LONG_TIME).acquire()::releaseAsync);
+  }
+
+  @Test
+  void aLateFailureOfASetsReleaseShowsItsCaller() throws Exception {
+    Leases leases = far.lockAll(far.lock("a").ttl(LONG_TIME), far.lock("b").ttl(LONG_TIME)).acquire();
+    assertLateFailureShowsCaller(leases::releaseAsync);
+  }
+
+  /** Takes the lock "a" away while responses are held back, so that the release fails after its call has returned. */
+  private void assertLateFailureShowsCaller(Supplier<CompletableFuture<Void>> release) throws Exception {
+    CompletableFuture<Void> released;
+    synchronized (gate) {
+      near.forceRelease("a");
+      released = release.get();
+      assertFalse(released.isDone());
+    }
+    Throwable failure = assertThrows(CompletionException.class, released::join).getCause();
+    String trace = Arrays.toString(failure.getStackTrace());
+    assertTrue(failure instanceof LockLostException && trace.contains("SlowLinkTest"), failure + trace);
   }
 }

@@ -8,6 +8,7 @@ import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.assertThrows
 import java.time.Duration
+import java.util.concurrent.CompletionException
 import kotlin.time.Duration.Companion.milliseconds
 import kotlin.time.Duration.Companion.minutes
 
@@ -37,6 +38,14 @@ class ErrorsTest {
     fun `a coroutine's exception shows its caller`() = runBlocking(Dispatchers.Default) {
         lock.withLock {
             assertShowsCaller(assertThrows<AcquireTimeoutException> { lock.withLock(50.milliseconds) {} })
+        }
+    }
+
+    @Test
+    fun `the exception of acquireAsync shows its caller`() {
+        lock.acquireBlocking().use {
+            val future = lock.acquireAsync(Duration.ofMillis(50))
+            assertShowsCaller(assertThrows<CompletionException> { future.join() }.cause!!)
         }
     }
 
