@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import gc
 import logging
 import threading
 from collections.abc import Iterator
@@ -17,6 +18,8 @@ import redis.asyncio
 
 import fencelock
 from conftest import HANG_LIMIT, Server, eventually, waiters
+from fencelock._api import _servers
+from fencelock._drop_in.places import Place
 from fencelock._redis import _calls
 from test_fenced import done, opened
 from test_redis_clients import HOST, every_library
@@ -107,6 +110,77 @@ def test_a_waiter_leaves_a_selected_database_with_its_connection(
     asyncio.run(main())
 
 
+@every_library
+def test_a_selection_by_another_client_of_the_pool_is_followed(
+    library: str, own_server: Server
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            sibling = type(theirs)(connection_pool=theirs.connection_pool)
+            # The first lock stays held, so a wait for it in its database would never end.
+            for database in (0, 3):
+                assert await done(drop_in_of(library)(theirs, "a", TIMEOUT).acquire(blocking=False))
+                assert databases_with(own_server, "a")[-1] == database
+                await done(sibling.select(3))
+
+    asyncio.run(main())
+
+
+def test_simultaneous_first_locks_stay_in_a_selected_database(own_server: Server) -> None:
+    async def main() -> None:
+        async with opened("redis.asyncio", own_server.port) as (theirs, _):
+            await theirs.select(3)
+            locks = [fencelock.redis.asyncio.Lock(theirs, name, TIMEOUT) for name in "abcdef"]
+            assert all(await asyncio.gather(*(lock.acquire() for lock in locks)))
+
+    asyncio.run(main())
+    assert [databases_with(own_server, name) for name in "abcdef"] == [[3]] * 6
+
+
+def test_a_move_keeps_the_timeout_of_its_acquire(theirs: Any, own_server: Server) -> None:
+    with redis.Redis(HOST, own_server.port) as other, ThreadPoolExecutor() as pool:
+        other.set("a", "old")
+        theirs.select(3)
+        take = fencelock.Lock._take
+        with mock.patch.object(fencelock.Lock, "_take", autospec=True, side_effect=take) as spy:
+            waiting = pool.submit(UNTYPED(theirs, "a", TIMEOUT).acquire, blocking_timeout=TIMEOUT)
+            eventually(lambda: waiters(other, "a"))
+            other.delete("a")
+            assert waiting.result()
+    first, second = (call.args[1] for call in spy.call_args_list)
+    assert first == TIMEOUT > second
+
+
+def test_a_client_that_keeps_moving_gets_no_lock(theirs: Any, own_server: Server) -> None:
+    read_back, databases = Place.read_back, iter(range(1, 6))
+
+    def move_and_read_back(*args: Any) -> Any:
+        theirs.select(next(databases))
+        return read_back(*args)
+
+    with (
+        mock.patch.object(Place, "read_back", move_and_read_back),
+        pytest.raises(redis.ConnectionError, match="different databases"),
+    ):
+        UNTYPED(theirs, "a", TIMEOUT).acquire()
+    assert not databases_with(own_server, "a")
+
+
+def test_the_clients_of_former_databases_are_closed(theirs: Any, own_server: Server) -> None:
+    for database in range(16):
+        with redis.Redis(HOST, own_server.port, database) as client, UNTYPED(client, "a", TIMEOUT):
+            pass
+
+    def count_databases() -> int:
+        # One collection frees a pool, and only the next one its place.
+        gc.collect()
+        return len({client["db"] for client in theirs.client_list()})
+
+    # Beside the recent clients, the test has one connection and the last pool's place another.
+    most = (_servers._recent_clients.maxlen or 0) + 2
+    eventually(lambda: count_databases() <= most)
+
+
 def test_a_token_finds_its_lock_in_a_selected_database(theirs: Any) -> None:
     theirs.select(3)
     theirs.set("a", "token")
@@ -172,6 +246,30 @@ def test_a_blocked_client_delays_only_the_first_lock(
     pool.disconnect()
 
 
+@pytest.mark.parametrize("token", [None, "chosen"])
+def test_the_late_answer_of_a_busy_client_serves_the_next_lock(
+    token: str | None,
+    own_server: Server,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    monkeypatch.setattr(_calls, "REPLY_TIMEOUT", 0.01)
+    kind: Any = redis.BlockingConnectionPool
+    pool = kind(host=HOST, port=own_server.port, max_connections=1, timeout=None)
+    theirs = redis.Redis(connection_pool=pool)
+    theirs.select(3)
+    for database in (0, 3):
+        busy, lock = pool.get_connection(), UNTYPED(theirs, "a", TIMEOUT)
+        assert lock.acquire(token=token)
+        found = databases_with(own_server, "a")
+        lock.release()
+        pool.release(busy)
+        eventually(lambda: not is_checking())
+        assert found == [database]
+    assert caplog.text.count("too busy") == 1
+    pool.disconnect()
+
+
 @pytest.fixture
 def blocked(own_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """A client whose only connection is taken. A full wait for its reply outlasts the test."""
@@ -233,7 +331,11 @@ def test_an_exception_ends_the_wait_for_a_blocked_client(blocked: Any, own_serve
     eventually(lambda: not thread.is_alive() and not databases_with(own_server, "a"))
 
 
-def test_a_patch_with_a_prefix_for_each_thread_is_refused(theirs: Any) -> None:
+@pytest.mark.parametrize("kind", ["pool", "blocking pool", "single connection"])
+def test_a_patch_with_a_prefix_for_each_thread_is_refused(kind: str, own_server: Server) -> None:
+    pool_class: Any = redis.BlockingConnectionPool if "blocking" in kind else redis.ConnectionPool
+    pool = pool_class(host=HOST, port=own_server.port)
+    theirs = redis.Redis(connection_pool=pool, single_connection_client="single" in kind)
     send: Any = redis.Redis.execute_command
     tenant = threading.local()
     tenant.prefix = "tenant:"
@@ -248,6 +350,7 @@ def test_a_patch_with_a_prefix_for_each_thread_is_refused(theirs: Any) -> None:
         pytest.raises(fencelock.InvalidArgumentError, match="does not write its keys"),
     ):
         UNTYPED(theirs, "a", TIMEOUT).acquire()
+    pool.disconnect()
 
 
 @pytest.mark.parametrize("library", ["redis", "redis.asyncio"])

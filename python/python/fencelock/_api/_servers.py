@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Any, TypeVar
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from fencelock import _native
 from fencelock._api._base import ClientBase
@@ -22,8 +23,14 @@ ClientT = TypeVar("ClientT", bound=ClientBase)
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
 """Caches the summary and server of each pool or cluster, as parsing a pool's settings is slow."""
 
-_clients: dict[tuple[type, Server], Any] = {}
+_clients: WeakValueDictionary[tuple[type, Server], Any] = WeakValueDictionary()
 """The shared clients, by class and server (including login). They reconnect after a fork."""
+
+_permanent_clients: set[object] = set()
+"""Keeps the shared clients that last as long as the process."""
+
+_recent_clients: deque[object] = deque(maxlen=4)
+"""Keeps the last clients of drop-ins, for programs that make a Redis client for each request."""
 
 _provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionary()
 """The shared clients that use a provider. They end with its pool, as each pool may have its own."""
@@ -57,16 +64,26 @@ def without_plain_provider(server: Server) -> Server:
     return Server(server.url, server.tls) if is_plain else server
 
 
-def shared_client(client_class: type[ClientT], server: Server) -> ClientT:
-    """Returns the process-wide lazy client for a server. The first call creates it."""
-    clients: dict[Any, ClientT] = _clients
+def shared_client(
+    client_class: type[ClientT], server: Server, *, is_permanent: bool = True
+) -> ClientT:
+    """Returns the process-wide lazy client for a server. The first call creates it.
+
+    Unless it `is_permanent`, the client closes once it is unused, and not among the last few.
+    """
+    clients: Any = _clients
     key: object = client_class, server
     if server.provider is not None:
         clients, key = _provider_clients.setdefault(server, {}), client_class
-    client = clients.get(key)
+    client: ClientT | None = clients.get(key)
     if client is None:
         created = client_class._open(
             server.url, tls=server.tls, lazy=True, provider=server.provider
         )
         client = clients.setdefault(key, created)
+    if server.provider is None:
+        if is_permanent:
+            _permanent_clients.add(client)
+        elif client not in tuple(_recent_clients):
+            _recent_clients.append(client)
     return client

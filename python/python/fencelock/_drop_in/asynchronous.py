@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 
 from fencelock._api._base import LeaseBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
-from fencelock._drop_in.places import Place
+from fencelock._drop_in.places import MAX_MOVES, Place
 from fencelock._process._clients import has_cut_off
 from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check_async
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
-from fencelock.errors import AcquireTimeoutError, FencelockError
+from fencelock.errors import AcquireTimeoutError, FencelockError, InvalidArgumentError
 
 if TYPE_CHECKING:
     from redis.asyncio.lock import Lock as LibraryLock
 else:
     LibraryLock = object
+
+T = TypeVar("T")
 
 
 class AsyncDropIn(DropInBase[Client], LibraryLock):
@@ -49,36 +51,29 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 await super().acquire(blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
-        rechecks = 0
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = await self._check_keys_unchanged(method)
-        elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = await run_check_async(self._require_place(), run_operation)
-            rechecks = self._recheck_count()
         else:
-            place, client = found, found.client
+            place = self._find_place()
+            if not place.is_settled and self._prepare(place, token):
+                await self._run_check(self._require_place())
+            client = place.client
         try:
-            lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(limit, None)
-            if (
-                place is not None
-                and not (place.is_settled and place.client is client)
-                and not await self._keep_if_confirmed(
-                    lease, self._confirm(place, lease), self._check_limit(place, limit)
-                )
-            ):
-                client = await run_check_async(self._require_place(), run_operation)
-                rechecks = self._recheck_count()
-                lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(
-                    limit, None
-                )
-            for _ in range(rechecks):
-                if await self._keep_if_confirmed(lease, self._confirm_by_probe(lease), None):
-                    break
-                lock = self._new_lock(self._client, key, expiry, token, sleep)
+            for moves in range(MAX_MOVES + 1):
+                lock = self._new_lock(client, key, expiry, token, sleep)
                 lease = await lock._acquire(limit, None)
-            return self._record_acquire(lease, token)
+                if (
+                    place is None
+                    or (place.is_settled and place.client is client)
+                    or await self._keep_if_confirmed(
+                        lease, self._confirm(lease, token, limit, moves)
+                    )
+                ):
+                    return self._record_acquire(lease, token)
+                client, limit = self._client, limit and max(limit - lease.waited, 0)
+            raise self._restless_error()
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
@@ -166,20 +161,38 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             raise self._changed_key_error(method)
         return client
 
-    async def _keep_if_confirmed(
-        self, lease: LeaseBase, check: Check[bool], limit: float | None
-    ) -> bool:
+    async def _run_check(self, check: Check[T]) -> T:
+        """Runs a check after those of other tasks.
+
+        Simultaneous calls would make the pool open connections, which lack a selected database.
+        """
+        place, loop = self._find_place(), asyncio._get_running_loop()
+        if loop is None:
+            return await run_check_async(check, run_operation)
+        if place.turns[0] is not loop:
+            place.turns = loop, asyncio.Lock()
+        async with place.turns[1]:
+            return await run_check_async(check, run_operation)
+
+    async def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool]) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if await run_check_async(check, run_operation, limit):
+            if await self._run_check(check):
                 return True
+        except InvalidArgumentError:
+            await self._give_up(lease)
+            raise
         except BaseException:
             lease._native.give_back()
             raise
+        await self._give_up(lease)
+        return False
+
+    async def _give_up(self, lease: LeaseBase) -> None:
+        """Releases a lease that has failed its check, before the caller learns of that."""
         # The lease may have expired, and the engine retries a release that fails.
         with suppress(FencelockError):
             await run_operation(lease._native.begin_release)
-        return False
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
@@ -204,7 +217,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         )
         left = await self._call_engine(client._native.begin_token_action, *arguments)
         if left is None and self._may_be_elsewhere(stored):
-            await run_check_async(self._locate(), run_operation)
+            await self._run_check(self._locate())
             if (found := self._client) is not client:
                 return await self._call_engine(found._native.begin_token_action, *arguments)
         return left

@@ -13,7 +13,7 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings, places
 from fencelock._drop_in.holdings import Holding
-from fencelock._drop_in.places import MAX_RECHECKS, Place
+from fencelock._drop_in.places import MAX_MOVES, Place, Reading
 from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
 from fencelock._redis._clients import (
     client_behind,
@@ -84,6 +84,9 @@ class DropInBase(Generic[ClientT]):
     _lock_module: ClassVar[str]
     """The module of the library's `Lock`, relative to the library's package."""
     _client_class: type[ClientT]
+    _pool: object = None
+    _pool_place: Place[ClientT] | None = None
+    """The place of `_pool`, if the library's client is unwrapped and had that pool at the start."""
 
     name: Any
     """The lock's key."""
@@ -109,14 +112,18 @@ class DropInBase(Generic[ClientT]):
         self._has_explicit_client = client is not None
         self._renews = check_bool(renew, "renew")
         super().__init__(*args, **options)
-        self._library_client = getattr(self, self._library)
+        theirs = self._library_client = getattr(self, self._library)
         self._reject_hidden_overrides()
         self._explicit_client = client
         self._is_fake = False
         if client is None:
             # Programs create a lock for each request, so a known client is not examined again.
-            if not places.is_known(self._library_client, self._client_class, self._library):
+            if unwrapped_library(theirs) == self._library:
+                self._pool_place = places.known_of_pool(self._client_class, theirs)
+            if self._pool_place is None:
                 self._examine_library_client()
+            else:
+                self._pool = theirs.connection_pool
         elif not isinstance(client, self._client_class):
             raise self._invalid_argument(
                 f"client is of type {type(client).__name__}; give a "
@@ -138,6 +145,10 @@ class DropInBase(Generic[ClientT]):
     def _find_place(self) -> Place[ClientT]:
         """Returns the place of the library's client, which a proxy may choose for each request."""
         try:
+            place = self._pool_place
+            if place is not None and self._library_client.connection_pool is self._pool:
+                place.follow_settings(self._pool)
+                return place
             return places.find(self._client_class, self._library_client)
         except InvalidArgumentError as error:
             raise self._invalid_argument(
@@ -358,7 +369,14 @@ class DropInBase(Generic[ClientT]):
         """
         if self._has_explicit_client:
             return None
-        return find_replaced_command(self._library_client, "set", "execute_command")
+        return self._replaced_command("set", "execute_command")
+
+    def _replaced_command(self, *names: str) -> str | None:
+        """Like `find_replaced_command`, without examining an unwrapped client's class again."""
+        theirs = self._library_client
+        if self._pool_place is not None and theirs.__dict__.keys().isdisjoint(names):
+            return None
+        return find_replaced_command(theirs, *names)
 
     def _needs_probe(self, token: object) -> bool:
         """Whether reading the lock through the library's client would not prove its place.
@@ -368,39 +386,49 @@ class DropInBase(Generic[ClientT]):
         """
         return token is not None or is_patched(client_behind(self._library_client), "set")
 
-    def _check_limit(self, place: Place[ClientT], limit: float | None) -> float | None:
-        """Returns the seconds that an acquire can spare for the check: half its lease at most.
+    def _prepare(self, place: Place[ClientT], token: object) -> bool:
+        """Updates an unsettled place, and returns whether a search has to precede the acquire."""
+        place.follow_late_answer(source_of(self._library_client))
+        return place.has_new_selection or self._needs_probe(token)
 
-        If the place is in doubt, a hurry would risk two holders, so the result is None.
+    def _confirm(
+        self, lease: LeaseBase, token: object, limit: float | None, moves: int
+    ) -> Check[bool]:
+        """Returns whether the caller may keep a lease: it is in the client's place, and is held.
+
+        If not, the place is now the one in which to acquire.
         """
-        if place.is_in_doubt:
-            return None
-        return min(math.inf if limit is None else limit, (self._expiry_seconds() or math.inf) / 2)
+        place, store = self._find_place(), lease._lock._client._store
+        if place.client._store != store:
+            return False
+        reading = Reading.MISSED
+        if not self._needs_probe(token):
+            half_lease = (self._expiry_seconds() or math.inf) / 2
+            spare = half_lease if limit is None else min(limit, half_lease)
+            theirs, owner = client_behind(self._library_client), lease._native.owner_token()
+            reading = yield from place.read_back(theirs, self.name, owner.encode(), spare)
+        if reading is Reading.MISSED:
+            yield from self._require_place()
+        elif reading is Reading.OVERDUE and moves == 0:
+            # A new lease gives the caller the time back that the busy client has taken.
+            return False
+        # A lock that expires during each check is too short for one, and is not refused for that.
+        return place.client._store == store and (lease._native.is_held() or moves == MAX_MOVES)
 
-    def _confirm(self, place: Place[ClientT], lease: LeaseBase) -> Check[bool]:
-        """Returns whether a lease is in the place of the library's client, and is still held."""
-        theirs, token = client_behind(self._library_client), lease._native.owner_token().encode()
-        taker: Any = lease._lock._client
-        return (
-            yield from place.confirm(theirs, self.name, token, taker)
-        ) and lease._native.is_held()
-
-    def _recheck_count(self) -> int:
-        """Returns how many grants to check after a probe, whose result a wait may outdate."""
-        return MAX_RECHECKS if self._find_place().depends_on_connection() else 0
-
-    def _confirm_by_probe(self, lease: LeaseBase) -> Check[bool]:
-        """Like `_confirm`, but it follows a move, and keeps the place if the probe fails."""
-        client = yield from self._require_place()
-        return client._store == lease._lock._client._store and lease._native.is_held()
+    def _restless_error(self) -> Exception:
+        return self._library_error(
+            "ConnectionError",
+            f"lock {self.name!r}: the Redis client's connections lead to different databases or "
+            "servers; set the database in the client's settings, and don't call select()",
+        )
 
     def _locate(self) -> Check[bool]:
         """Looks for the place of the library's client. Returns False if it is an unknown one."""
         theirs = client_behind(self._library_client)
         return self._find_place().locate(theirs, source_of(theirs), self._key())
 
-    def _require_place(self) -> Check[ClientT]:
-        """Returns the client for the place that a probe finds, and raises for an unknown one."""
+    def _require_place(self) -> Check[None]:
+        """Moves to the place that a probe finds, and raises for an unknown one."""
         if not (yield from self._locate()):
             server = self._find_place().named_server
             raise self._invalid_argument(
@@ -408,7 +436,6 @@ class DropInBase(Generic[ClientT]):
                 "settings name; write lock_class=functools.partial(Lock, client=client), with a "
                 "client of fencelock that has the right server, database and prefix"
             )
-        return self._client
 
     def _may_be_elsewhere(self, token: bytes) -> bool:
         """Whether a token's lock may be in a place that no acquire of this process has found."""
@@ -486,10 +513,7 @@ class DropInBase(Generic[ClientT]):
         is_own = (
             self._is_fake
             or self._has_custom_script(action)
-            or (
-                not self._has_explicit_client
-                and find_replaced_command(self._library_client, "evalsha")
-            )
+            or (not self._has_explicit_client and self._replaced_command("evalsha"))
         )
         return bool(is_own) and not self._has_moved(token)
 
@@ -508,7 +532,7 @@ class DropInBase(Generic[ClientT]):
 
     def _client_for(self, token: bytes) -> ClientT:
         """Returns the client for an action by token: a lock stays where it was taken."""
-        current = self._client
+        current = self._explicit_client or self._find_place().client
         return self._former_client(token, current) or current
 
     def _may_be_lease(self) -> bool:

@@ -5,12 +5,16 @@ client elsewhere. Old and migrated processes would then hold a lock together. So
 read back through the client. Only if that fails does a probe look for the client's real place.
 
 A selected database belongs to one connection, which a fork, a timeout or the pool may replace at
-any time. So a client that has been found in one is checked at each acquire from then on.
+any time. So after a `SELECT`, a client is checked at each acquire.
 """
 
 from __future__ import annotations
 
+import enum
+import functools
+import math
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -32,8 +36,19 @@ ClientT = TypeVar("ClientT", bound=ClientBase)
 MAX_FAILED_CHECKS: Final = 3
 """How many checks may end without a result before a client's settings are trusted."""
 
-MAX_RECHECKS: Final = 3
-"""How many grants one acquire may give up after a probe. A mixed pool could move it forever."""
+MAX_MOVES: Final = 2
+"""How often one acquire follows its client: into a selected database, and out of it again."""
+
+
+class Reading(enum.Enum):
+    """What the Redis client's read of a new lock has shown."""
+
+    ACCEPTED = enum.auto()
+    """It has seen the lock, or there is no sign against the place."""
+    MISSED = enum.auto()
+    """It may be elsewhere, which only a probe can tell."""
+    OVERDUE = enum.auto()
+    """It is busy, and the wait for it has used some of the lock's time."""
 
 
 class _Read(NamedTuple):
@@ -50,6 +65,8 @@ class Place(Generic[ClientT]):
     Attributes:
         client: The shared client that takes the locks.
         is_settled: Whether no further check is needed.
+        has_new_selection: Whether the program has sent `SELECT` since the last search.
+        turns: The event loop and its lock, under which tasks check one after the other.
         watched_callbacks: The response callbacks of the Redis client that was last seen.
     """
 
@@ -63,29 +80,32 @@ class Place(Generic[ClientT]):
         # The last selected database. Some of a pool's connections may still be in it.
         self._last_selected: int | None = None
         # The clients for the place that the settings name, and for the one before their change.
-        self.client = self._named = _servers.shared_client(client_class, self._server)
+        self.client = self._named = self._client_of(self._server)
         self._former: ClientT | None = None
         self._read: _Read | None = None
         self._last_call: Call | None = None
+        self._late_question: Call | None = None
+        self._has_selected = self.has_new_selection = False
+        self.turns: tuple[object, Any] = (None, None)
         self.watched_callbacks: object = None
-        self.unsettle()
+        self._unsettle()
 
     @property
     def named_server(self) -> str:
         """The server and the database that the Redis client's settings name."""
         return self._named.server
 
-    @property
-    def is_in_doubt(self) -> bool:
-        """Whether there is a sign that the Redis client is not where its settings say."""
-        return self._has_missed_lock or self.depends_on_connection()
+    def note_selection(self) -> None:
+        """Records a `SELECT` on one of the connections, which any later command may take."""
+        self._has_selected = self.has_new_selection = self._can_check
+        self._unsettle()
 
-    def unsettle(self) -> None:
+    def _unsettle(self) -> None:
         """Makes the next acquire check the place."""
         self.is_settled = not self._can_check
         self._failed_checks = 0
         self._has_missed_lock = False
-        self._read = self._former = None
+        self._read = self._former = self._late_question = None
 
     def follow_settings(self, source: object) -> None:
         """Follows a change of the address, the database or the login in the client's settings."""
@@ -93,9 +113,9 @@ class Place(Generic[ClientT]):
         if summary == self._summary:
             return
         server = _servers.server_of(source)
-        named = _servers.shared_client(self._client_class, server)
+        named = self._client_of(server)
         if named._store != self._named._store:
-            self.unsettle()
+            self._unsettle()
             self._former, self._selected, self.client = self.client, None, named
         elif self._selected is not None:
             self._selected_server, self.client = self._in_database(source, self._selected)
@@ -103,47 +123,93 @@ class Place(Generic[ClientT]):
             self.client = named
         self._server, self._named, self._summary = server, named, summary
 
+    def _client_of(self, server: Server) -> ClientT:
+        return _servers.shared_client(self._client_class, server, is_permanent=False)
+
     def _in_database(self, source: object, database: int) -> tuple[Server, ClientT]:
         server = _servers.without_plain_provider(read_server(source, database=database))
-        return server, _servers.shared_client(self._client_class, server)
+        return server, self._client_of(server)
 
-    def confirm(self, theirs: object, name: object, token: bytes, taker: ClientT) -> Check[bool]:
-        """Reads a lock that `taker` has just got through the Redis client.
+    def read_back(self, theirs: object, name: object, token: bytes, limit: float) -> Check[Reading]:
+        """Reads a lock that `client` has just got through the Redis client.
 
-        Returns whether the caller may keep the lock. If not, it releases the lock, calls `locate`,
-        and acquires again. That also gives it the time back that a slow check has taken.
+        `limit` is how many seconds the caller can spare. If the place is in doubt, a hurry would
+        risk two holders, so the limit is ignored.
         """
-        if self.is_settled or self._is_blocked() or taker._store != self.client._store:
-            return taker._store == self.client._store
-        read = self._read
+        if self.is_settled or self._is_blocked():
+            return Reading.ACCEPTED
+        read, taker = self._read, self.client
         is_own = read is None or not read.call.is_pending or read.client is not taker
         if read is None or is_own:
             read = self._read = _Read(Call(theirs, "get", name), token, taker)
             self._last_call = read.call
+        is_in_doubt = self._has_missed_lock or self._depends_on_connection()
+        read.call.limit = math.inf if is_in_doubt else limit
         yield read.call
         if read.call.is_overdue or read.call.reply is NO_REPLY:
             if is_own:
+                self._ask_late_if_overdue(theirs, read.call)
                 self._count_failed_check()
+            if read.call.is_overdue:
+                return Reading.OVERDUE
             # A failed read may have cost the client the connection that led to this place.
-            return not read.call.is_overdue and not self.depends_on_connection()
-        is_same = is_token(read.call.reply, read.token)
-        self._has_missed_lock = not is_same
+            return Reading.MISSED if self._depends_on_connection() else Reading.ACCEPTED
+        self._has_missed_lock = not is_token(read.call.reply, read.token)
+        if self._has_missed_lock:
+            return Reading.MISSED
         # Another thread may have changed the client's settings, or selected a database, meanwhile.
-        if is_same and self._read is read and taker._store == self.client._store:
+        if self._read is read and taker._store == self.client._store:
+            self._accept_proof(read.call)
+        return Reading.ACCEPTED
+
+    def _accept_proof(self, call: Call) -> None:
+        """Settles at the current place, where a call of the Redis client has arrived."""
+        if call.may_lack_prefix:
+            self._count_failed_check()
+        else:
             self._settle_at(self.client)
-        return is_same
+
+    def _ask_late_if_overdue(self, theirs: object, call: Call) -> None:
+        """Queues a question for a busy client's database, as a late read may find no lock."""
+        if call.is_overdue:
+            self._last_call = self._late_question = Call(theirs, "client_info")
+            self._late_question.is_overdue = True
+
+    def follow_late_answer(self, source: object) -> None:
+        """Moves to the database that a busy Redis client has reported since the last acquire."""
+        question, former = self._late_question, self.client.server
+        if question is None or question.is_pending:
+            return
+        self._late_question = None
+        if self._follow_database(source, _database_in(question)):
+            warn_once(
+                f"the Redis client was too busy for a check, so locks were taken in {former}, "
+                f"although it uses {self.client.server}; set the database in the client's settings"
+            )
+
+    def _follow_database(self, source: object, database: int | None) -> bool:
+        """Moves to a database that the server has reported, and returns whether it is another."""
+        # A database's number says nothing about a server from before a change of the settings.
+        if database is None or self._former is not None:
+            return False
+        server, client = self._in_database(source, database)
+        if is_other := client._store != self.client._store:
+            self._select(database, server, client)
+        return is_other
 
     def locate(self, theirs: object, source: object, name: str) -> Check[bool]:
         """Finds the place by a probe, and moves there. Returns False if it is an unknown one."""
         if self.is_settled or self._is_blocked():
             return True
+        self.has_new_selection = False
         probe, tried = Probe.beside(name), self.client
         write = self._last_call = probe.write(theirs)
         is_same = yield from compare_keys(theirs, tried, probe, write)
         if is_same is None:
             yield from self._locate_without_probe(theirs, source, write)
         elif is_same:
-            self._settle_at(tried)
+            self.client = tried
+            self._accept_proof(write)
         if is_same is not False:
             return True
         for known in (self._named, self._former):
@@ -164,15 +230,12 @@ class Place(Generic[ClientT]):
     def _locate_without_probe(self, theirs: object, source: object, write: Call) -> Check[None]:
         """Handles a probe that has proved nothing, as under an ACL that allows only exact names."""
         if write.reply is not NO_REPLY or write.is_overdue:
+            self._ask_late_if_overdue(theirs, write)
             # A reply without an effect comes from a mock, which needs no warning.
             self._count_failed_check(warns=write.reply is NO_REPLY)
             return
-        if (database := (yield from _ask_for_database(theirs))) is not None:
-            server, client = self._in_database(source, database)
-            # A database's number says nothing about a server from before a change of the settings.
-            if client._store != self.client._store and self._former is None:
-                self._select(database, server, client)
-                return
+        if self._follow_database(source, (yield from _ask_for_database(theirs))):
+            return
         if self._has_missed_lock:
             warn_once(
                 f"the Redis client did not see a lock in {self.client.server}, and could not write "
@@ -185,7 +248,7 @@ class Place(Generic[ClientT]):
         self._selected_server, self._selected, self._former = server, database, None
         self._has_missed_lock = False
         if client._store != self._named._store:
-            self._last_selected = database
+            self._has_selected, self._last_selected = True, database
         self._settle_at(client)
 
     def _is_blocked(self) -> bool:
@@ -193,17 +256,17 @@ class Place(Generic[ClientT]):
         call = self._last_call
         return call is not None and call.is_overdue and call.is_pending
 
-    def depends_on_connection(self) -> bool:
+    def _depends_on_connection(self) -> bool:
         """Whether the Redis client's next connection may lead to another place.
 
         That is so after `select()`, and while a pool uses connections from before a change of its
         settings.
         """
-        return self._last_selected is not None or self.client._store != self._named._store
+        return self._has_selected or self.client._store != self._named._store
 
     def _settle_at(self, client: ClientT) -> None:
-        self.client = client
-        self.is_settled = not self.depends_on_connection()
+        self.client, self._late_question = client, None
+        self.is_settled = not self._depends_on_connection()
         if self.is_settled:
             self._former = self._read = None
 
@@ -211,7 +274,7 @@ class Place(Generic[ClientT]):
         self._failed_checks += 1
         if self._failed_checks < MAX_FAILED_CHECKS:
             return
-        self.is_settled = not self.depends_on_connection()
+        self.is_settled = not self._depends_on_connection()
         if warns:
             warn_once(
                 f"the Redis client did not answer the check that it uses {self.client.server}; "
@@ -222,6 +285,10 @@ class Place(Generic[ClientT]):
 def _ask_for_database(theirs: object) -> Check[int | None]:
     """Asks the server which database a connection of the Redis client has selected."""
     yield (info := Call(theirs, "client_info"))
+    return _database_in(info)
+
+
+def _database_in(info: Call) -> int | None:
     database = info.reply.get("db") if isinstance(info.reply, dict) else None
     return database if isinstance(database, int) else None
 
@@ -244,17 +311,49 @@ class _SelectCallback:
         self._places = places
 
     def __call__(self, reply: object, **options: object) -> object:
-        for place in list(self._places.values()):
-            place.unsettle()
+        _note_selection(self._places)
         return reply if self._original is None else self._original(reply, **options)
 
 
-def is_known(theirs: Any, client_class: type, library: str) -> bool:  # noqa: ANN401
-    """Whether this is a client of the library's own class, whose pool has a place already."""
-    if unwrapped_library(theirs) != library:
-        return False
-    places = _places.get(getattr(theirs, "connection_pool", theirs))
-    return places is not None and (client_class, type(theirs)) in places
+def _note_selection(places: _Places) -> None:
+    for place in list(places.values()):
+        place.note_selection()
+
+
+@functools.cache
+def _watch_select(home: Any) -> None:  # noqa: ANN401
+    """Wraps the library's `select`, as a pool doesn't know the clients that share it."""
+    original = home.select
+
+    @functools.wraps(original)
+    def select(self: object, *args: object, **options: object) -> object:
+        for owner in (self, getattr(self, "connection_pool", self)):
+            # An object of a subclass may be unhashable.
+            with suppress(TypeError):
+                _note_selection(_places.get(owner, {}))
+        return original(self, *args, **options)
+
+    home.select = select
+
+
+def known_of_pool(client_class: type[ClientT], theirs: Any) -> Place[ClientT] | None:  # noqa: ANN401
+    """Returns the place that the pool of an unwrapped client has already, if it uses that pool."""
+    fields = theirs.__dict__
+    pool = fields.get("connection_pool")
+    if pool is None or fields.get("connection") or fields.get("single_connection_client"):
+        return None
+    places = _places.get(pool)
+    if places is None or (place := places.get((client_class, type(theirs)))) is None:
+        return None
+    if fields.get("response_callbacks") is not place.watched_callbacks:
+        _watch_replies(theirs, place, places)
+    return place
+
+
+def _watch_replies(theirs: object, place: Place[Any], places: _Places) -> None:
+    callbacks = place.watched_callbacks = getattr(theirs, "__dict__", {}).get("response_callbacks")
+    if isinstance(callbacks, dict):
+        callbacks["SELECT"] = _SelectCallback(callbacks.get("SELECT"), places)
 
 
 def find(client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: ANN401
@@ -279,8 +378,9 @@ def find(client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: A
     else:
         can_check = can_call(theirs, is_async=client_class._is_async)
         place = places.setdefault(kinds, Place(client_class, source, can_check=can_check))
-    if (callbacks := fields.get("response_callbacks")) is not place.watched_callbacks:
-        place.watched_callbacks = callbacks
-        if isinstance(callbacks, dict):
-            callbacks["SELECT"] = _SelectCallback(callbacks.get("SELECT"), places)
+        for kind in type(theirs).__mro__:
+            if "select" in vars(kind) and kind.__module__.endswith(".commands.core"):
+                _watch_select(kind)
+    if fields.get("response_callbacks") is not place.watched_callbacks:
+        _watch_replies(theirs, place, places)
     return place

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from fencelock._api._base import LeaseBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
-from fencelock._drop_in.places import Place
+from fencelock._drop_in.places import MAX_MOVES, Place
 from fencelock._process import _greenlets
 from fencelock._process._clients import has_cut_off
 from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check
 from fencelock.client import Client, Inspection
-from fencelock.errors import AcquireTimeoutError, FencelockError
+from fencelock.errors import AcquireTimeoutError, FencelockError, InvalidArgumentError
 
 if TYPE_CHECKING:
     from redis.lock import Lock as LibraryLock
@@ -60,35 +60,27 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
-        rechecks = 0
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = self._check_keys_unchanged(method)
-        elif not (found := self._find_place()).is_settled and self._needs_probe(token):
-            client = run_check(self._require_place())
-            rechecks = self._recheck_count()
         else:
-            place, client = found, found.client
+            place = self._find_place()
+            if not place.is_settled and self._prepare(place, token):
+                run_check(self._require_place())
+            client = place.client
         try:
-            # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
-            lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
-            if (
-                place is not None
-                and not (place.is_settled and place.client is client)
-                and not self._keep_if_confirmed(
-                    lease, self._confirm(place, lease), self._check_limit(place, limit)
-                )
-            ):
-                client = run_check(self._require_place())
-                rechecks = self._recheck_count()
+            for moves in range(MAX_MOVES + 1):
+                # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
                 lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
-            for _ in range(rechecks):
-                if self._keep_if_confirmed(lease, self._confirm_by_probe(lease), None):
-                    break
-                lock = self._new_lock(self._client, key, expiry, token, sleep)
-                lease = lock._take(limit, None)
-            return self._record_acquire(lease, token)
+                if (
+                    place is None
+                    or (place.is_settled and place.client is client)
+                    or self._keep_if_confirmed(lease, self._confirm(lease, token, limit, moves))
+                ):
+                    return self._record_acquire(lease, token)
+                client, limit = self._client, limit and max(limit - lease.waited, 0)
+            raise self._restless_error()
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
@@ -181,14 +173,22 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             raise self._changed_key_error(method)
         return client
 
-    def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool], limit: float | None) -> bool:
+    def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool]) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
         try:
-            if run_check(check, limit):
+            if run_check(check):
                 return True
+        except InvalidArgumentError:
+            self._give_up(lease)
+            raise
         except BaseException:
             lease._native.give_back()
             raise
+        self._give_up(lease)
+        return False
+
+    def _give_up(self, lease: LeaseBase) -> None:
+        """Releases a lease that has failed its check, before the caller learns of that."""
         # The lease may have expired, and the engine retries a release that fails.
         with suppress(FencelockError):
             hub = _greenlets.current_hub()
@@ -196,7 +196,6 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 lease._native.release()
             else:
                 hub.run(lease._native.begin_release)
-        return False
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import functools
+import math
 import os
 import sys
 import threading
@@ -84,13 +85,14 @@ class Call:
         reply: What the method has returned, or `NO_REPLY`.
         has_ended: Whether the method has returned or raised.
         is_overdue: Whether a caller has waited for it in vain.
+        limit: How many seconds a caller can spare if others occupy the client's connections.
+        may_lack_prefix: Whether a patch of the library runs without the caller's `threading.local`.
     """
-
-    __slots__ = ("_is_queued", "_pid", "_task", "_thread", "has_ended", "is_overdue", "reply")
 
     def __init__(self, client: Any, method: str, *args: object, **options: object) -> None:  # noqa: ANN401
         self.reply: Any = NO_REPLY
-        self.has_ended = self.is_overdue = False
+        self.has_ended = self.is_overdue = self.may_lack_prefix = False
+        self.limit = math.inf
         self._pid = os.getpid()
         self._is_queued = _may_wait_for_connection(client) and _is_occupied(client)
         self._thread: threading.Thread | None = None
@@ -117,12 +119,13 @@ class Call:
         elif getattr(client, "connection", None) and not hasattr(client, "single_connection_lock"):
             # Threads can't share this connection: the caller's next command could get our reply.
             self._run(call)
-        elif not _may_wait_for_connection(client) and is_patched(
-            client, "execute_command", "get", "set"
+        elif (patched := is_patched(client, "execute_command", "get", "set")) and (
+            not self._is_queued
         ):
             # The patch may take a prefix from a `threading.local`, which another thread lacks.
             self._run(call)
         else:
+            self.may_lack_prefix = patched
             run = functools.partial(contextvars.copy_context().run, self._run, call)
             thread = threading.Thread(target=run, name="fencelock-key-check", daemon=True)
             thread.start()
@@ -149,23 +152,23 @@ class Call:
         finally:
             self.has_ended = True
 
-    def _timeout(self, limit: float | None) -> float:
-        if limit is None or not self._is_queued:
+    def _timeout(self) -> float:
+        if not self._is_queued:
             return REPLY_TIMEOUT
-        return min(max(limit, SHORT_REPLY_TIMEOUT), REPLY_TIMEOUT)
+        return min(max(self.limit, SHORT_REPLY_TIMEOUT), REPLY_TIMEOUT)
 
-    def wait(self, limit: float | None) -> None:
-        """Blocks until the call has ended, or is overdue. The caller can spare `limit` seconds."""
-        deadline = time.monotonic() + self._timeout(limit)
+    def wait(self) -> None:
+        """Blocks until the call has ended, or is overdue."""
+        deadline = time.monotonic() + self._timeout()
         while self._thread and self.is_pending and (left := deadline - time.monotonic()) > 0:
             _greenlets.join(self._thread, min(left, _INTERRUPT_INTERVAL))
         self.is_overdue |= not self.has_ended
 
-    async def wait_async(self, limit: float | None) -> None:
+    async def wait_async(self) -> None:
         """Like `wait`, for a client of asyncio."""
         task, module = self._task, sys.modules["asyncio"]
         if task is not None and task.get_loop() is module._get_running_loop():
-            await module.wait([task], timeout=self._timeout(limit))
+            await module.wait([task], timeout=self._timeout())
         self.is_overdue |= not self.has_ended
 
 

@@ -104,11 +104,8 @@ def warn_of_other_keys(given: object, ours: ClientBase, *, is_async: bool) -> Ch
         )
 
 
-def run_check(check: Check[T], limit: float | None = None) -> T:
-    """Performs the steps of a check on this thread, and returns its result.
-
-    `limit` is how many seconds the caller can spare for a Redis client that is blocked.
-    """
+def run_check(check: Check[T]) -> T:
+    """Performs the steps of a check on this thread, and returns its result."""
     result = None
     while True:
         try:
@@ -118,7 +115,7 @@ def run_check(check: Check[T], limit: float | None = None) -> T:
             return outcome
         result = None
         if isinstance(step, Call):
-            step.wait(limit)
+            step.wait()
             continue
         native, arguments = step.client._native, step.probe.release_arguments
         hub = _greenlets.current_hub()
@@ -129,9 +126,7 @@ def run_check(check: Check[T], limit: float | None = None) -> T:
                 result = hub.run(native.begin_token_action, *arguments) is not None
 
 
-async def run_check_async(
-    check: Check[T], run_operation: Callable[..., Awaitable[Any]], limit: float | None = None
-) -> T:
+async def run_check_async(check: Check[T], run_operation: Callable[..., Awaitable[Any]]) -> T:
     """Like `run_check`, in an event loop. `run_operation` awaits an operation of the engine."""
     result = None
     while True:
@@ -142,7 +137,7 @@ async def run_check_async(
             return outcome
         result = None
         if isinstance(step, Call):
-            await step.wait_async(limit)
+            await step.wait_async()
             continue
         begin = step.client._native.begin_token_action
         with contextlib.suppress(FencelockError):

@@ -46,9 +46,10 @@ class Lock(SyncDropIn, _LibraryLock):
           next acquire follows. Held locks stay where they were taken. Calls that are already
           waiting, and locks with `renew=True`, keep the old login. To change the settings of a
           cluster, create a new `RedisCluster`.
-        - The first lock of a pool is read back through the client, on another thread. If the client
-          has called `select()`, the drop-in moves to that database, and stays there although a new
-          connection of the pool would not.
+        - The first lock of a pool is read back through the client, on another thread. After a
+          `select()` on the pool, each lock is, and the drop-in follows the pool's connection. To
+          notice such a call, it wraps the library's `select`. Like redis-py's own lock, it can't
+          exclude a holder in a database that the connection has lost.
         - The drop-in never calls `do_acquire`. If you override or patch that method, `acquire`
           raises `InvalidArgumentError`. In tests, patch `fencelock.redis.Lock.acquire` instead of
           `redis.lock.Lock.acquire`.
