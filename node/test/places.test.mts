@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
-import { connect, InvalidArgumentError, setLog } from "fencelock";
+import { connect, InvalidArgumentError, Lock as OwnLock, setLog } from "fencelock";
 import { Mutex, Semaphore } from "fencelock/redis-semaphore";
 import Redlock, { Lock, Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
@@ -93,6 +93,41 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         }
     });
 
+    test(`${kind} follows a raw SELECT after its first lock`, async (t) => {
+        const ioredis = () => open(t);
+        const nodeRedis = async () => {
+            const redis = await createClient({ url: server.url }).connect();
+            t.after(() => redis.destroy());
+            return redis as never;
+        };
+        type NodeRedis = ReturnType<typeof createClient>;
+        const ways: [() => Promise<Redis>, (redis: Redis & NodeRedis) => Promise<unknown>][] = [
+            [ioredis, (redis: Redis) => redis.call("SELECT", 4)],
+            [ioredis, (redis: Redis) => redis.pipeline().call("SELECT", 4).exec()],
+            [nodeRedis, (redis: NodeRedis) => redis.sendCommand(["SELECT", "4"])],
+            [nodeRedis, (redis: NodeRedis) => redis.withTypeMapping({}).select(4)],
+            [nodeRedis, (redis: NodeRedis) => redis.multi().select(4).exec()],
+            [nodeRedis, (redis: NodeRedis) => redis.multi().select(4).execAsPipeline()],
+        ];
+        for (const [connectRedis, select] of ways) {
+            const redis = await connectRedis();
+            // The first lock stays held, so a wait for it in its database would fail.
+            const releaseFirst = await acquire(redis, name);
+            await select(redis as never);
+            const releaseSecond = await acquire(redis, name);
+            assert.ok(await isIn(4, `mutex:${name}`));
+            await Promise.all([releaseFirst(), releaseSecond()]);
+        }
+    });
+
+    test(`${kind} does not follow a select() that the server has refused`, async (t) => {
+        const redis = await open(t);
+        await assert.rejects(redis.select(99));
+        const release = await acquire(redis, name);
+        assert.ok(await isIn(0, `mutex:${name}`));
+        await release();
+    });
+
     test(`${kind} follows a selected database although an ACL forbids the probe`, async (t) => {
         const username = `exact-${name}`;
         await server.command(`ACL SETUSER ${username} on >secret ~mutex:${name} ~{mutex:${name}* &* +@all`);
@@ -179,6 +214,92 @@ test("an ordinary client pays one command, also for simultaneous locks", async (
         assert.equal(spy.mock.callCount(), 1);
         spy.mock.restore();
     }
+});
+
+test("the late answer of a busy client serves the next lock", async (t) => {
+    const messages: string[] = [];
+    setLog(({ message }) => messages.push(message));
+    t.after(() => setLog(() => undefined));
+    const redis = await open(t);
+    await redis.call("SELECT", 3);
+    const redlock = new Redlock([redis], ONCE);
+    for (const database of [0, 3]) {
+        const popped = redis.blpop("busy", 0);
+        const lock = await redlock.acquire(["late"], LONG_TTL);
+        assert.ok(await isIn(database, "late"));
+        await lock.release();
+        await (await open(t, { db: 3 })).lpush("busy", "job");
+        await popped;
+        await eventually(() => messages.some((message) => /too busy/.test(message)), "the warning");
+    }
+});
+
+test("the check stays out of an open transaction", async (t) => {
+    const redis = await open(t);
+    const redlock = new Redlock([redis], ONCE);
+    await redis.multi({ pipeline: false });
+    await redis.ping();
+    await (await redlock.acquire(["transaction"], LONG_TTL)).release();
+    assert.deepEqual(await redis.exec(), [[null, "PONG"]]);
+});
+
+test("a wrapped client is checked again after a raw SELECT", async (t) => {
+    const redis = await open(t);
+    const evalsha = redis.evalsha.bind(redis);
+    const redlock = new Redlock([Object.assign(redis, { evalsha })], ONCE);
+    await (await redlock.acquire(["wrapped"], LONG_TTL)).release();
+    await redis.call("SELECT", 4);
+    await assert.rejects(redlock.acquire(["wrapped"], LONG_TTL), InvalidArgumentError);
+});
+
+test("a move keeps the timeout of its acquire", async (t) => {
+    const [redis, holder] = [await open(t), await open(t)];
+    await holder.set("moved", "old");
+    await redis.call("SELECT", 4);
+    const spy = t.mock.method(OwnLock.prototype, "acquire");
+    const waiting = new Redlock([redis], { retryCount: LONG_WAIT, retryDelay: 100 }).acquire(["moved"], LONG_TTL);
+    await eventually(() => isIn(0, "{moved}:fl:q"), "the wait");
+    await holder.del("moved");
+    await (await waiting).release();
+    const [first = 0, second = first] = spy.mock.calls.map((call) => call.arguments[0]?.timeout);
+    assert.ok(second < first);
+});
+
+test("a client that keeps moving gets no lock", async (t) => {
+    const redis = await open(t);
+    const { acquire } = OwnLock.prototype;
+    let database = 0;
+    t.mock.method(OwnLock.prototype, "acquire", async function (this: OwnLock, options: object) {
+        await redis.call("SELECT", ++database);
+        return await acquire.call(this, options);
+    });
+    await assert.rejects(new Redlock([redis], ONCE).acquire(["restless"], LONG_TTL), /keeps changing its database/);
+    assert.equal(await isIn(database - 1, "restless"), false);
+});
+
+test("the clients of former databases are closed", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const { code } = await run(
+        own.url,
+        `import { setTimeout } from "node:timers/promises";
+        import { setFlagsFromString } from "node:v8";
+        import { runInNewContext } from "node:vm";
+        import { Redis } from "ioredis";
+        import Redlock from "fencelock/redlock";
+        setFlagsFromString("--expose-gc");
+        const redis = new Redis(process.env.FENCELOCK_URL);
+        for (let database = 0; database < 16; database++) {
+            await redis.select(database);
+            await new Redlock([redis]).using(["a"], ${LONG_TTL}, async () => undefined);
+        }
+        while (new Set((await redis.client("LIST")).match(/ db=\\d+/g)).size > 6) {
+            runInNewContext("gc")();
+            await setTimeout(10);
+        }
+        redis.disconnect();`,
+    );
+    assert.equal(code, 0);
 });
 
 test("a difference that can't be proven gets a warning", async (t) => {

@@ -6,27 +6,49 @@ import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
 import { type ConnectOptions, checkText } from "./options.js";
 
-const fixedLoginClients = new Map<string, Client>();
+/** How many clients outlast their Redis clients, for programs that make a Redis client for each request. */
+const MAX_RECENT_CLIENTS = 4;
+
+const fixedLoginClients = new Map<string, WeakRef<Client>>();
+/** Keeps the clients of URLs, which last as long as their map. Any other client closes once it is unused, and not recent. */
+const permanentClients = new WeakMap<WeakRef<Client>, Client>();
+const recentClients: Client[] = [];
+const collected = new FinalizationRegistry((key: string) => {
+    if (fixedLoginClients.get(key)?.deref() === undefined) {
+        fixedLoginClients.delete(key);
+    }
+});
 /** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */
-const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, Client>>();
+const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, WeakRef<Client>>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, { summary: unknown[]; database: unknown; client: Client }>();
 
 /** Returns the shared client for this URL and these options. @internal */
-export function clientFor(url: string, options?: ConnectOptions): Client {
+export function clientFor(url: string, options?: ConnectOptions, isPermanent = true): Client {
     checkText(url, "the URL");
     const key = options === undefined ? url : `${url} ${JSON.stringify(options)}`;
     const clients = clientsWith(options?.credentials);
-    const client = clients.get(key) ?? Client.lazy(url, options ?? {});
-    clients.set(key, client);
+    let entry = clients.get(key);
+    let client = entry?.deref();
+    if (entry === undefined || client === undefined) {
+        client = Client.lazy(url, options ?? {});
+        entry = new WeakRef(client);
+        clients.set(key, entry);
+        collected.register(client, key);
+    }
+    if (isPermanent || clients !== fixedLoginClients) {
+        permanentClients.set(entry, client);
+    } else if (!recentClients.includes(client) && recentClients.push(client) > MAX_RECENT_CLIENTS) {
+        recentClients.shift();
+    }
     return client;
 }
 
-function clientsWith(credentials: CredentialsFunction | undefined): Map<string, Client> {
+function clientsWith(credentials: CredentialsFunction | undefined): Map<string, WeakRef<Client>> {
     if (credentials === undefined) {
         return fixedLoginClients;
     }
-    const clients = clientsByCredentials.get(credentials) ?? new Map<string, Client>();
+    const clients = clientsByCredentials.get(credentials) ?? new Map<string, WeakRef<Client>>();
     clientsByCredentials.set(credentials, clients);
     return clients;
 }
@@ -63,5 +85,5 @@ function areEqual(some: unknown[], others: unknown[]): boolean {
 /** Returns the shared client for the server of a Redis client, and for this database or the client's own. @internal */
 export function clientInDatabase(given: RedisClient, database: number | undefined): Client {
     const settings = readRedisClient(given);
-    return clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}));
+    return clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}), false);
 }

@@ -3,17 +3,17 @@
  * selected database, a patched library or a proxy can lead the client elsewhere. Old and migrated processes would then hold a lock
  * together. So the first lock is read back through the client. Only if that fails does a probe look for the client's real place.
  *
- * A selected database belongs to one connection, and the client may leave it without a sign. So a client that has been found in one
- * is checked at each acquire from then on.
+ * A selected database belongs to one connection, and the client may leave it without a sign. So after a `SELECT`, a client is
+ * checked at each acquire.
  */
 
 import type { Client } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { clientInDatabase, clientOf } from "../api/shared-clients.js";
-import { InvalidArgumentError } from "../base/error.js";
+import { InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
-import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
+import { kindOf, type RedisClient, selectedDatabase, type UntypedFields } from "../redis/clients.js";
 import {
     askForDatabase,
     inTime,
@@ -24,31 +24,38 @@ import {
     replyTimeoutOf,
     writeProbe,
 } from "../redis/probes.js";
+import { type Session, sessionOf } from "../redis/sessions.js";
 import { releaseAll } from "./common.js";
 
 /** How many checks may end without a result before a client's settings are trusted. */
 const MAX_FAILED_CHECKS = 3;
-/** How many grants one acquire may give up after a probe. */
-const MAX_RECHECKS = 3;
+/** How often one acquire follows its client: into a selected database, and out of it again. */
+const MAX_MOVES = 2;
 /** The beginning of a key's value while the lock has several holders. */
 const SHARED_MARKER = "fl1-=:";
+/** The reply to a command that has joined a transaction from before the client's watch. */
+const QUEUED = "QUEUED";
+const ADVICE = "the locks are taken there, so make sure that the old library's locks are there, too";
 
-/** A running comparison of the Redis client's keys with those of `taker`. */
-interface Comparison {
+/** Acquires locks by a client. `waited` is how many ms of the caller's timeout a wait in another place has used. @internal */
+export type Acquire = (client: Client, waited: number) => Promise<Lease[]>;
+
+/** Passes on a reply of the Redis client. If that takes more than `timeout` ms, the check's callers go on without it. */
+type AwaitReply = <T>(reply: Promise<T>, timeout?: number) => Promise<T>;
+
+/** A lock that has just been taken, to be read through the Redis client. */
+interface Taken {
+    readonly lease: Lease;
     readonly taker: Client;
-    /** Whether the locks that were taken until the reply may be kept. */
-    readonly verdict: Promise<boolean>;
-    isOverdue: boolean;
 }
 
 /** Where the drop-ins lock for one Redis client. @internal */
 export class Place {
     /** The shared client that takes the locks. */
     client: Client;
-    /** Whether no further check is needed. */
-    isSettled = false;
 
-    readonly #redis: RedisClient;
+    readonly #redis: RedisClient & UntypedFields;
+    readonly #session: Session;
     /** The database that the program's lock options give in place of the client's. */
     readonly #database: number | undefined;
     /** The clients for the place that the settings name, and for the one before their change. */
@@ -57,13 +64,15 @@ export class Place {
     /** The database that the client has selected, if its settings don't show it. */
     #selected: number | undefined;
     #hasSelected = false;
-    #comparison: Comparison | undefined;
-    /** A probe that the next search writes again, so that its key is deleted. */
-    #unfoundProbe: Probe | undefined;
-    #search: Promise<boolean> | undefined;
+    /** The session's count of selections at the last search; -1 if a search is due for another reason. */
+    #searchedSelections = 0;
+    #isProven = false;
+    /** Whether the last probe was written to an unknown place. */
+    #isUnknown = false;
+    /** The running check, which simultaneous callers share. It resolves early, to `true`, if the Redis client is busy. */
+    #check: Promise<boolean> | undefined;
+    #isOverdue = false;
     #failedChecks = 0;
-    /** Whether the Redis client did not see the last lock that it read. */
-    #hasMissedLock = false;
     #hasWarned = false;
 
     constructor(redis: RedisClient, database: number | undefined) {
@@ -71,16 +80,13 @@ export class Place {
         this.#database = database;
         this.#named = clientOf(redis, database);
         this.client = this.#named;
-        if (kindOf(redis) === "node-redis") {
-            onSelect(redis, () => this.#unsettle());
-        }
+        this.#session = sessionOf(redis);
+        this.#doubtRecordedDatabase();
     }
 
-    #unsettle(): void {
-        this.isSettled = false;
-        this.#failedChecks = 0;
-        this.#former = undefined;
-        this.#comparison = undefined;
+    /** Whether no further check is needed. */
+    get isSettled(): boolean {
+        return this.#isProven && !this.#dependsOnConnection;
     }
 
     /** Follows a change of the address, the database or the login in the client's settings. */
@@ -90,10 +96,13 @@ export class Place {
             return this;
         }
         if (!named.hasKeysOf(this.#named)) {
-            this.#unsettle();
+            this.#isProven = false;
+            this.#isUnknown = false;
+            this.#failedChecks = 0;
             this.#former = this.client;
             this.#selected = undefined;
             this.client = named;
+            this.#doubtRecordedDatabase();
         } else if (this.#selected !== undefined) {
             this.client = clientInDatabase(this.#redis, this.#selected);
         } else if (this.client === this.#named) {
@@ -103,9 +112,25 @@ export class Place {
         return this;
     }
 
+    /** ioredis records the argument of `select()` even if the server refuses it, so a search has to precede the next lock. */
+    #doubtRecordedDatabase(): void {
+        const recorded = kindOf(this.#redis) === "ioredis" ? selectedDatabase(this.#redis) : undefined;
+        if (
+            this.#database === undefined &&
+            Number(recorded) > 0 &&
+            Number(recorded) !== Number(this.#redis.options.db)
+        ) {
+            this.#searchedSelections = -1;
+        }
+    }
+
     /** Whether the client may have selected a database that only a check can find. */
     get mayHideDatabase(): boolean {
-        return this.#hasSelected || (!this.isSettled && kindOf(this.#redis) === "node-redis");
+        return this.#hasSelection || (!this.isSettled && kindOf(this.#redis) === "node-redis");
+    }
+
+    get #hasSelection(): boolean {
+        return this.#hasSelected || (this.#session.selections > 0 && this.#database === undefined);
     }
 
     /**
@@ -113,12 +138,15 @@ export class Place {
      * connection from before a change of its settings.
      */
     get #dependsOnConnection(): boolean {
-        return this.#hasSelected || !this.client.hasKeysOf(this.#named);
+        return this.#hasSelection || !this.client.hasKeysOf(this.#named);
     }
 
-    /** A client of node-redis that is not open refuses all commands. */
+    /** A client of node-redis that is not open refuses all commands, and a transaction would take the check's as its own. */
     get #canCheck(): boolean {
-        return !this.isSettled && !this.#comparison?.isOverdue && (this.#redis as UntypedFields).isOpen !== false;
+        const { isOpen, stream } = this.#redis;
+        return (
+            !this.isSettled && isOpen !== false && (stream === undefined || this.#session.transactionSocket !== stream)
+        );
     }
 
     /**
@@ -127,144 +155,141 @@ export class Place {
      * @param hasChosenToken Whether the program has chosen the key's value. The old library may hold the lock elsewhere with the
      *   same value, so a read would prove nothing.
      * @throws {InvalidArgumentError} The client's keys are in an unknown place.
+     * @throws {UnavailableError} The client does not stay in one place.
      */
-    async acquire(
-        name: string,
-        hasChosenToken: boolean,
-        acquire: (client: Client) => Promise<Lease[]>,
-    ): Promise<Lease[]> {
-        // The check follows the acquire, as later calls would overtake an acquire that waits for it.
-        let taker = this.client;
-        let leases = await acquire(taker);
-        const [first] = leases;
-        if (first === undefined || ((await this.#confirm(first, taker, hasChosenToken)) && first.isHeld())) {
-            return leases;
+    async acquire(name: string, hasChosenToken: boolean, acquire: Acquire): Promise<Lease[]> {
+        // Otherwise the check follows the acquire, as later calls would overtake an acquire that waits for it.
+        if (this.#searchedSelections !== this.#session.selections) {
+            await this.locate(name);
         }
-        // The second acquire also gives the caller the time back that a slow check has taken.
-        await releaseAll(leases).catch(() => undefined);
-        taker = await this.#requireClient(name);
-        leases = await acquire(taker);
-        // The Redis client may have lost its connection, and with it the place, while that acquire waited.
-        for (let rechecks = 0; rechecks < MAX_RECHECKS && this.#dependsOnConnection; rechecks++) {
-            const client = await this.#requireClient(name).catch(async (error: unknown) => {
-                await releaseAll(leases).catch(() => undefined);
-                throw error;
-            });
-            if (client.hasKeysOf(taker) && leases.every((lease) => lease.isHeld())) {
-                break;
+        let waited = 0;
+        for (let moves = 0; moves <= MAX_MOVES; moves++) {
+            const taker = this.client;
+            const leases = await acquire(taker, waited);
+            const [lease] = leases;
+            if (lease === undefined || (this.isSettled && taker === this.client)) {
+                return leases;
             }
+            const needsCheck = taker.hasKeysOf(this.followSettings().client);
+            const wasDelayed = needsCheck && (await this.#run(name, hasChosenToken ? undefined : { lease, taker }));
+            // A new lease gives the caller the time back that the check has taken. A lock too short for any check is not refused.
+            const hasLostTime = (wasDelayed && moves === 0) || (!lease.isHeld() && moves < MAX_MOVES);
+            if (!this.#isUnknown && taker.hasKeysOf(this.client) && !hasLostTime) {
+                return leases;
+            }
+            waited += leases.reduce((longest, one) => Math.max(longest, one.waited), 0);
             await releaseAll(leases).catch(() => undefined);
-            taker = client;
-            leases = await acquire(taker);
-        }
-        return leases;
-    }
-
-    /** Returns the client for the place that a probe finds, and throws for an unknown one. */
-    async #requireClient(name: string): Promise<Client> {
-        if (!(await this.followSettings().locate(name))) {
-            throw new InvalidArgumentError(
-                `lock ${quoted(name)}: the Redis client does not write its keys to ${this.#named.server}, which its settings ` +
-                    "name; give `await connect(url, { prefix })` instead, with the right server, database and prefix",
-                { lock: name },
-            );
-        }
-        return this.client;
-    }
-
-    /** Returns whether the caller may keep a new lease. Simultaneous callers share one comparison. */
-    #confirm(lease: Lease, taker: Client, hasChosenToken: boolean): Promise<boolean> | boolean {
-        if (!this.#canCheck || !taker.hasKeysOf(this.client)) {
-            return taker.hasKeysOf(this.client);
-        }
-        if (this.#comparison?.taker !== taker) {
-            // If the place is in doubt, a hurry would risk two holders.
-            const isInDoubt = this.#hasMissedLock || this.#dependsOnConnection;
-            const timeout = isInDoubt ? undefined : replyTimeoutOf(this.#redis, lease.remaining());
-            const isSame = hasChosenToken ? this.#compareByProbe(lease, taker) : this.#compareByRead(lease);
-            this.#comparison = this.#judge(isSame, taker, timeout);
-        }
-        return this.#comparison.verdict;
-    }
-
-    /** Whether the Redis client sees a lease's lock; `undefined` if it fails. */
-    async #compareByRead(lease: Lease): Promise<boolean | undefined> {
-        const { name, ownerToken } = lease;
-        const value = await readKey(this.#redis, name, this.#database);
-        const isSame = value === undefined ? undefined : value === ownerToken || value.startsWith(SHARED_MARKER);
-        this.#hasMissedLock = isSame === false && lease.isHeld();
-        return isSame;
-    }
-
-    /** Whether `taker` sees a key that the Redis client writes; `undefined` if one of them fails. */
-    async #compareByProbe({ name }: Lease, taker: Client): Promise<boolean | undefined> {
-        const probe = probeBeside(name);
-        const isWritten = await writeProbe(this.#redis, probe, this.#database);
-        if (isWritten === undefined && (await this.#followReportedDatabase())) {
-            return false;
-        }
-        const isFound = isWritten ? await taker.deleteProbe(probe).catch(() => undefined) : undefined;
-        this.#unfoundProbe = isFound === false ? probe : undefined;
-        return isFound;
-    }
-
-    #judge(reply: Promise<boolean | undefined>, taker: Client, timeout?: number): Comparison {
-        const verdict = inTime(reply, timeout).then((isSame) => {
-            if (isSame === OVERDUE || isSame === undefined) {
-                comparison.isOverdue = isSame === OVERDUE;
-                this.#countFailedCheck();
-                // A failed read may have cost the client the connection that led to this place.
-                return !comparison.isOverdue && !this.#dependsOnConnection;
-            }
-            if (isSame && taker.hasKeysOf(this.client)) {
-                this.#settleAt(this.client);
-            }
-            return isSame;
-        });
-        const comparison: Comparison = { taker, verdict, isOverdue: false };
-        void reply.then(() => {
-            this.#comparison = this.#comparison === comparison ? undefined : this.#comparison;
-        });
-        return comparison;
-    }
-
-    /** Finds the place by a probe, and moves there. Returns `false` if it is an unknown one. */
-    async locate(name: string): Promise<boolean> {
-        if (!this.#canCheck) {
-            return true;
-        }
-        this.#search ??= this.#searchFor(this.#unfoundProbe ?? probeBeside(name)).finally(() => {
-            this.#search = undefined;
-        });
-        return await this.#search;
-    }
-
-    async #searchFor(probe: Probe): Promise<boolean> {
-        this.#unfoundProbe = undefined;
-        const isWritten = await inTime(writeProbe(this.#redis, probe, this.#database));
-        if (isWritten === undefined) {
-            if (await this.#followReportedDatabase()) {
-                return true;
-            }
-            if (this.#hasMissedLock) {
-                this.#warnOnce(
-                    `did not see a lock in ${this.client.server}, and could not write a key to find out why`,
+            if (this.#isUnknown) {
+                throw new InvalidArgumentError(
+                    `lock ${quoted(name)}: the Redis client does not write its keys to ${this.#named.server}, which its ` +
+                        "settings name; give `await connect(url, { prefix })` instead, with the right server, database and prefix",
+                    { lock: name },
                 );
             }
         }
-        const isFound = isWritten === true ? await this.#moveTo(probe).catch(() => undefined) : undefined;
-        if (isFound === undefined) {
-            // A reply that is not the script's comes from a mock, which needs no warning.
-            this.#countFailedCheck(isWritten !== false);
+        throw new UnavailableError(
+            `lock ${quoted(name)}: the Redis client keeps changing its database or server; set the database in its settings`,
+            { lock: name, retryable: true },
+        );
+    }
+
+    /** Finds the place by a probe, and moves there. */
+    async locate(name: string): Promise<void> {
+        await this.#run(name);
+    }
+
+    /**
+     * Begins a check, or joins the running one, and returns whether a busy Redis client has kept this caller waiting in vain. The
+     * check then goes on, and its result serves later locks.
+     */
+    async #run(name: string, taken?: Taken): Promise<boolean> {
+        if (!this.#canCheck || this.#isOverdue) {
+            return false;
         }
-        return isFound !== false;
+        this.#check ??= new Promise((resolve, reject) => {
+            const awaitReply: AwaitReply = (reply, timeout) => {
+                void inTime(reply, timeout).then((outcome) => {
+                    if (outcome === OVERDUE) {
+                        this.#isOverdue = true;
+                        resolve(true);
+                    }
+                });
+                return reply;
+            };
+            this.#compare(name, taken, awaitReply)
+                .finally(() => {
+                    this.#check = undefined;
+                    this.#isOverdue = false;
+                })
+                .then(() => resolve(false), reject);
+        });
+        return await this.#check;
+    }
+
+    async #compare(name: string, taken: Taken | undefined, awaitReply: AwaitReply): Promise<void> {
+        // If the place is in doubt, a hurry would risk two holders.
+        const isInDoubt = this.#isUnknown || this.#dependsOnConnection;
+        const timeout = isInDoubt ? undefined : replyTimeoutOf(this.#redis, taken?.lease.remaining());
+        if (taken === undefined) {
+            return await this.#search(name, awaitReply, timeout, false);
+        }
+        const { lease, taker } = taken;
+        const token = lease.ownerToken;
+        const value = await awaitReply(readKey(this.#redis, lease.name, this.#database), timeout);
+        if (value === token || value?.startsWith(SHARED_MARKER)) {
+            if (taker.hasKeysOf(this.client)) {
+                this.#settleAt(this.client);
+            }
+        } else if (value === undefined && !isInDoubt) {
+            this.#countFailedCheck();
+        } else if (value !== QUEUED) {
+            // A failed read, too, may have cost the client the connection that led to this place.
+            await this.#search(name, awaitReply, undefined, value !== undefined && lease.isHeld());
+        }
+    }
+
+    /** @param hasMissedLock Whether the Redis client did not see a lock that was held. */
+    async #search(
+        name: string,
+        awaitReply: AwaitReply,
+        timeout: number | undefined,
+        hasMissedLock: boolean,
+    ): Promise<void> {
+        const selections = this.#session.selections;
+        const tried = this.client;
+        const probe = probeBeside(name);
+        const isWritten = await awaitReply(writeProbe(this.#redis, probe, this.#database), timeout);
+        if (isWritten) {
+            await this.#moveTo(probe, awaitReply);
+        } else if (isWritten === false) {
+            // A reply that is not the script's comes from a mock, which needs no warning.
+            this.#countFailedCheck(false);
+        } else if (!(await this.#followReportedDatabase(awaitReply))) {
+            if (hasMissedLock) {
+                this.#warnOnce(
+                    `did not see a lock in ${tried.server}, and could not write a key to find out why; ${ADVICE}`,
+                );
+            }
+            this.#countFailedCheck();
+        }
+        this.#searchedSelections = selections;
+        if (this.#isOverdue && !tried.hasKeysOf(this.client)) {
+            this.#warnOnce(
+                `was too busy for a check, so locks were taken in ${tried.server}, although it uses ${this.client.server}; ` +
+                    "set the database in the client's settings",
+            );
+        }
+    }
+
+    /** Returns the database that the server reports for the Redis client's connection, unless the lock options give one. */
+    async #reportedDatabase(awaitReply: AwaitReply): Promise<number | undefined> {
+        return this.#database === undefined ? await awaitReply(askForDatabase(this.#redis)) : undefined;
     }
 
     /** Moves to the database that the server reports, and returns whether it is another. It serves if an ACL forbids a probe. */
-    async #followReportedDatabase(): Promise<boolean> {
+    async #followReportedDatabase(awaitReply: AwaitReply): Promise<boolean> {
         // A database's number says nothing about a server from before a change of the settings.
-        const canAsk = this.#database === undefined && this.#former === undefined;
-        const database = canAsk ? await askForDatabase(this.#redis) : undefined;
+        const database = this.#former === undefined ? await this.#reportedDatabase(awaitReply) : undefined;
         if (database === undefined || clientInDatabase(this.#redis, database).hasKeysOf(this.client)) {
             return false;
         }
@@ -272,63 +297,58 @@ export class Place {
         return true;
     }
 
-    async #moveTo(probe: Probe): Promise<boolean> {
+    /** Moves to the place that has a probe. A place that fails proves no difference. */
+    async #moveTo(probe: Probe, awaitReply: AwaitReply): Promise<void> {
+        let hasFailed = false;
+        const hasProbe = (client: Client) =>
+            client.deleteProbe(probe).catch(() => {
+                hasFailed = true;
+            });
         for (const known of new Set([this.client, this.#named, this.#former])) {
-            if (await known?.deleteProbe(probe)) {
+            if (known !== undefined && (await hasProbe(known))) {
                 this.#selected = known === this.client ? this.#selected : undefined;
-                this.#settleAt(known as Client);
-                return true;
+                this.#settleAt(known);
+                return;
             }
         }
-        const database = this.#database === undefined ? await askForDatabase(this.#redis) : undefined;
-        if (database === undefined || !(await clientInDatabase(this.#redis, database).deleteProbe(probe))) {
-            return false;
+        const database = await this.#reportedDatabase(awaitReply);
+        if (database !== undefined && (await hasProbe(clientInDatabase(this.#redis, database)))) {
+            this.#select(database);
+        } else if (hasFailed || this.#isOverdue) {
+            // The probe may have expired while the client was busy.
+            this.#countFailedCheck();
+        } else {
+            this.#isUnknown = true;
         }
-        this.#select(database);
-        return true;
     }
 
     #select(database: number): void {
         this.#selected = database;
         this.#hasSelected = true;
-        this.#hasMissedLock = false;
         this.#former = undefined;
         this.#settleAt(clientInDatabase(this.#redis, database));
     }
 
     #settleAt(client: Client): void {
         this.client = client;
-        this.isSettled = !this.#dependsOnConnection;
+        this.#isProven = true;
+        this.#isUnknown = false;
         this.#former = this.isSettled ? undefined : this.#former;
     }
 
     #countFailedCheck(warns = true): void {
         this.#failedChecks += 1;
-        this.isSettled ||= this.#failedChecks >= MAX_FAILED_CHECKS && !this.#dependsOnConnection;
+        this.#isProven ||= this.#failedChecks >= MAX_FAILED_CHECKS && !this.#isUnknown;
         if (warns && this.#failedChecks >= MAX_FAILED_CHECKS) {
-            this.#warnOnce(`did not answer the check that it uses ${this.client.server}`);
+            this.#warnOnce(`did not answer the check that it uses ${this.client.server}; ${ADVICE}`);
         }
     }
 
     #warnOnce(what: string): void {
         if (!this.#hasWarned) {
             this.#hasWarned = true;
-            warn(
-                `the Redis client ${what}; the locks are taken there, so make sure that the old library's locks are there, too`,
-            );
+            warn(`the Redis client ${what}`);
         }
-    }
-}
-
-/** Calls back whenever the program selects a database, which node-redis keeps private from version 4 on. */
-function onSelect(client: UntypedFields, selected: () => void): void {
-    for (const name of ["select", "SELECT"]) {
-        const original = client[name];
-        function select(this: unknown, ...args: unknown[]): unknown {
-            selected();
-            return original.apply(this, args);
-        }
-        Reflect.defineProperty(client, name, { value: select, writable: true, configurable: true });
     }
 }
 

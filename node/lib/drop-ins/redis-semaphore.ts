@@ -324,9 +324,9 @@ export class Mutex implements AsyncDisposable {
         const wanted = { name: this._key, hasChosenToken: token !== undefined };
         let taker = client;
         try {
-            const leases = await acquireInPlace(this._client, REDIS_SEMAPHORE, client, wanted, (found) => {
+            const leases = await acquireInPlace(this._client, REDIS_SEMAPHORE, client, wanted, (found, waited) => {
                 taker = found;
-                return this.acquireLeases(found, options, this.#timeout, abortSignal);
+                return this.acquireLeases(found, options, Math.max(this.#timeout - waited, 0), abortSignal);
             });
             this.#addHolding(taker, leases, renews);
             return true;

@@ -321,9 +321,9 @@ export class Redlock5 extends EventEmitter {
         try {
             const names = namesOf(resources);
             const wanted = { name: names[0], hasChosenToken: value !== undefined, database: this.database };
-            leases = await acquireInPlace(given, REDLOCK_5, client, wanted, (found) => {
+            leases = await acquireInPlace(given, REDLOCK_5, client, wanted, (found, waited) => {
                 taker = found;
-                return acquireAll(found, names, options, timing, given, REDLOCK_5);
+                return acquireAll(found, names, options, timing, given, REDLOCK_5, waited);
             });
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
@@ -466,13 +466,13 @@ export class Redlock5 extends EventEmitter {
         try {
             const lock = await keeper.acquire(all, () => this.acquire(resources, duration, all));
             const timing = this.#timing(all);
-            const context = contextOf(lock, (leases) =>
+            const context = new Context(lock, (leases) =>
                 expirationOf(Date.now(), remainingOf(leases), duration, timing),
             );
             if (!renewing.has(lock?.value)) {
                 keeper.extend(context, duration, Math.min(timing.automaticExtensionThreshold, duration / 2));
             }
-            const release = () => keeper.stop().then(() => context.lock.release());
+            const release = () => keeper.stop().then(() => Context.release(context));
             let result: T;
             try {
                 result = await routine(controller.signal, context);
@@ -498,22 +498,39 @@ export class Redlock5 extends EventEmitter {
     }
 }
 
-/** Returns the context of a routine. The expiration of its lock follows the engine's renewals. */
-function contextOf(first: Lock, expiration: (leases: Lease[]) => number): { lock: Lock; extensions: number } {
-    let lock = first;
-    return {
-        get lock() {
-            const leases = renewing.get(lock?.value);
+/** The context of a routine. The expiration of its lock follows the engine's renewals. */
+class Context {
+    declare lock: Lock;
+    extensions = 0;
+    #lock: Lock;
+    readonly #expiration: (leases: Lease[]) => number;
+
+    /** `lock` is an own property, so that a spread copies it. All contexts share its accessors, and so one hidden class. */
+    static readonly #LOCK: PropertyDescriptor & ThisType<Context> = {
+        get() {
+            const leases = renewing.get(this.#lock?.value);
             if (leases) {
-                lock.expiration = expiration(leases);
+                this.#lock.expiration = this.#expiration(leases);
             }
-            return lock;
+            return this.#lock;
         },
-        set lock(next) {
-            lock = next;
+        set(next) {
+            this.#lock = next;
         },
-        extensions: 0,
+        enumerable: true,
+        configurable: true,
     };
+
+    constructor(lock: Lock, expiration: (leases: Lease[]) => number) {
+        this.#lock = lock;
+        this.#expiration = expiration;
+        Object.defineProperty(this, "lock", Context.#LOCK);
+    }
+
+    /** Releases the lock of a context, without asking the engine for its expiration. */
+    static release(context: Context): Promise<ExecutionResult> {
+        return context.#lock.release();
+    }
 }
 
 /** The drop-in for `@sesamecare-oss/redlock`. It is like the default export, but its setting `db` chooses the database. */

@@ -207,9 +207,9 @@ class Redlock extends EventEmitter {
         options.pollInterval = meanPauseOf(timing);
         const names = namesOf(resource);
         const wanted = { name: names[0], hasChosenToken: options.token !== undefined };
-        const leases = await acquireInPlace(given, REDLOCK_4, taker, wanted, (found) => {
+        const leases = await acquireInPlace(given, REDLOCK_4, taker, wanted, (found, waited) => {
             taker = found;
-            return acquireAll(found, names, options, timing, given, REDLOCK_4);
+            return acquireAll(found, names, options, timing, given, REDLOCK_4, waited);
         }).catch((error) => {
             throw this.#failure(error, exceededText(timing.retryCount, resource), attemptsOf(timing));
         });

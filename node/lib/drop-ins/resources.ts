@@ -78,7 +78,7 @@ export function chosenValue(redlock: object): string | undefined {
     return typeof _random === "function" ? String(_random.call(redlock)) : undefined;
 }
 
-/** Acquires all resources, and waits in their queues for as long as redlock would retry. @internal */
+/** Acquires all resources, and waits in their queues for as long as redlock would retry, less the ms that it has `waited`. @internal */
 export async function acquireAll(
     client: Client,
     names: string[],
@@ -86,6 +86,7 @@ export async function acquireAll(
     timing: Timing,
     given: AnyClient,
     caller: Caller,
+    waited: number,
 ): Promise<Lease[]> {
     const signal = closeSignalOf(given);
     const check = checkWrappers(given, caller, names[0], signal);
@@ -96,7 +97,7 @@ export async function acquireAll(
     const timeout =
         retryCount === -1
             ? UNLIMITED_WAIT_MS
-            : Math.min(Math.max(retryCount * meanPauseOf(timing), 0), UNLIMITED_WAIT_MS);
+            : Math.min(Math.max(retryCount * meanPauseOf(timing) - waited, 0), UNLIMITED_WAIT_MS);
     const locks = client.dropInLocks(names, options);
     if (locks.length > 1) {
         return await client.lockAll(locks).acquire({ timeout, signal });

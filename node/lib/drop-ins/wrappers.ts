@@ -10,10 +10,11 @@ import type { Lease } from "../api/lease.js";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
-import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
+import { isKnownRedisClient, kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
 import { callWithCallback, inTime, PROBE_TTL, probeBeside } from "../redis/probes.js";
+import { sessionOf, unwatchedSendCommand } from "../redis/sessions.js";
 import { type AnyClient, lockingClient, outageOf, unwrapClient } from "./clients.js";
-import { knownPlaceOf } from "./places.js";
+import { type Acquire, knownPlaceOf } from "./places.js";
 
 /** How a replaced library calls its client. A wrapper may rely on the form of the arguments. @internal */
 export interface Caller {
@@ -48,6 +49,8 @@ const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_T
 /** The checks that are running or have passed, and the client whose keys they compare with the wrapper's. */
 interface Checks {
     readonly locking: Client;
+    /** How many databases the real client had selected before the checks. */
+    readonly selections: number;
     readonly byCaller: Map<Caller, Promise<void> | "passed">;
 }
 
@@ -59,7 +62,11 @@ function checksOf(wrapper: AnyClient): Checks["byCaller"] {
     const client = unwrapClient(wrapper);
     const locking = lockingClient(client);
     const last = byClient.get(client);
-    const ofClient = last?.locking.hasKeysOf(locking) ? last : { locking, byCaller: new Map() };
+    const selections = isKnownRedisClient(client) ? sessionOf(client).selections : 0;
+    const ofClient =
+        last?.selections === selections && last.locking.hasKeysOf(locking)
+            ? last
+            : { locking, selections, byCaller: new Map() };
     checks.set(wrapper, byClient.set(client, ofClient));
     return ofClient.byCaller;
 }
@@ -84,11 +91,11 @@ export function acquireInPlace(
     caller: Caller,
     client: Client,
     { name, hasChosenToken, database }: Wanted,
-    acquire: (client: Client) => Promise<Lease[]>,
+    acquire: Acquire,
 ): Promise<Lease[]> {
     const place = knownPlaceOf(given, database);
     if (place === undefined || place.isSettled || name === undefined || findWrappedMethod(given, caller)) {
-        return acquire(client);
+        return acquire(client, 0);
     }
     return place.acquire(name, hasChosenToken, acquire);
 }
@@ -144,7 +151,7 @@ function findWrappedMethod(given: AnyClient, caller: Caller): string | undefined
     }
     const client: UntypedFields = given;
     const library = libraryOf(Object.getPrototypeOf(client) ?? client);
-    if (client.sendCommand !== library.sendCommand) {
+    if (unwatchedSendCommand(client) !== library.sendCommand) {
         return "sendCommand";
     }
     for (const name of caller.commands) {

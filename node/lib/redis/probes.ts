@@ -89,7 +89,7 @@ export async function askForDatabase(client: RedisClient & UntypedFields): Promi
         kind === "ioredis" ? client.call("CLIENT", "INFO") : modernOf(client).sendCommand(["CLIENT", "INFO"]);
     // A lazy client has selected nothing, and must not be connected.
     const canAsk = kind === "node-redis" || (kind === "ioredis" && client.status !== "wait");
-    const info = canAsk ? await inTime(textOf(ask())) : undefined;
+    const info = canAsk ? await textOf(ask()) : undefined;
     const found = typeof info === "string" ? /\bdb=(\d+)/.exec(info) : null;
     return found ? Number(found[1]) : undefined;
 }
