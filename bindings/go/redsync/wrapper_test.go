@@ -40,6 +40,21 @@ func TestAClientWithOtherKeysIsRefused(t *testing.T) {
 	}
 }
 
+func TestAClientThatHasMovedToAnotherDatabaseIsRefused(t *testing.T) {
+	client := redis.NewClient(&redis.Options{Addr: start(t).rdb.Options().Addr, PoolSize: 2})
+	defer client.Close()
+	locks := redsync.New(goredis.NewPool(client))
+	must(t, locks.NewMutex("a", redsync.WithExpiry(time.Hour)).TryLock())
+	// This takes the pool's connection, so the next command opens one with the new options.
+	taken := client.Conn()
+	defer taken.Close()
+	must(t, taken.Ping(context.Background()).Err())
+	client.Options().DB = 3
+	if err := locks.NewMutex("b").TryLock(); !errors.Is(err, fencelock.ErrInvalidArgument) {
+		t.Fatalf("got %v", err)
+	}
+}
+
 // blocked gets no reply to SetNX until its channel is closed.
 type blocked struct {
 	redis.UniversalClient

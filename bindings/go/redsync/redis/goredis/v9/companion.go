@@ -40,7 +40,8 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		if err != nil {
 			return nil, nil, err
 		}
-		c = &companion{delegate: delegate, client: client, keys: keyCheck{pinged: make(chan struct{})}}
+		c = &companion{delegate: delegate, client: client}
+		c.keys = keyCheck{pinged: make(chan struct{}), named: placeOf(delegate)}
 		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
 	}

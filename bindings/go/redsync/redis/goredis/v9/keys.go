@@ -30,12 +30,28 @@ const (
 // elsewhere than its options say, and old and migrated processes would then hold a lock together.
 type keyCheck struct {
 	// pinged is closed after the companion's ping. A probe beside it would open a second connection, without the SELECT.
-	pinged    chan struct{}
-	mutex     sync.Mutex
+	pinged chan struct{}
+	mutex  sync.Mutex
+	// named is the place that the options had when fencelock connected. It is never changed.
+	named     place
 	isSettled bool
 	failures  int
 	// running is nil unless a probe is under way.
 	running *probe
+}
+
+// place is the server and the database in a client's options.
+type place struct {
+	address  string
+	database int
+}
+
+// placeOf returns the zero value for a cluster, or a wrapper that hides its options.
+func placeOf(delegate redis.UniversalClient) place {
+	if single, ok := delegate.(interface{ Options() *redis.Options }); ok {
+		return place{single.Options().Addr, single.Options().DB}
+	}
+	return place{}
 }
 
 // probe is one run of the check.
@@ -65,7 +81,8 @@ func (k *keyCheck) await(ctx context.Context, delegate redis.UniversalClient, cl
 func (k *keyCheck) begin(delegate redis.UniversalClient, client *fencelock.Client, name string) *probe {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
-	if k.isSettled || k.running != nil {
+	// After a change of the options, each new connection of the pool may lead elsewhere.
+	if (k.isSettled && placeOf(delegate) == k.named) || k.running != nil {
 		return k.running
 	}
 	overdue, end := context.WithTimeout(context.Background(), checkTimeout)
@@ -81,8 +98,8 @@ func (k *keyCheck) begin(delegate redis.UniversalClient, client *fencelock.Clien
 			k.failures++
 		} else if !isSame {
 			run.refusal = dropin.Invalid(fmt.Sprintf("lock %q: the go-redis client does not write its keys where its options "+
-				"say, as with a hook that adds a prefix, or after SELECT; make the pool by redsync.NewPool, from a "+
-				"client of fencelock with the right database and prefix", name))
+				"said at first, as with a hook that adds a prefix, or after SELECT; make the pool by redsync.NewPool, "+
+				"from a client of fencelock with the right database and prefix", name))
 		}
 		k.isSettled = isSame || k.failures >= maxFailedChecks
 		k.running = nil
