@@ -38,7 +38,9 @@ import org.redisson.Redisson;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.springframework.dao.CannotAcquireLockException;
+import org.springframework.data.redis.connection.RedisConnection;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.redis.util.RedisLockRegistry;
@@ -84,6 +86,44 @@ class RolloutTest {
       excludes(ours.obtain("a"), Version.registry(factory).obtain("a"));
     }
     old.destroy();
+  }
+
+  private static LockConfiguration jobOfFiveMinutes() {
+    return new LockConfiguration(Instant.now(), "job", Duration.ofMinutes(5), Duration.ZERO);
+  }
+
+  /** Awaits a refusal, as a check that is overdue refuses nothing. */
+  private static void isRefused(Runnable lockAndUnlock) {
+    await().atMost(Redis.HANG_LIMIT).untilAsserted(() -> assertThatThrownBy(lockAndUnlock::run)
+        .hasMessageContaining("does not write its keys"));
+  }
+
+  @Test
+  void aTemplateThatSelectsADatabaseIsRefused() {
+    factory.setShareNativeConnection(false);
+    var provider = new FencelockLockProvider(new StringRedisTemplate(factory) {
+      @Override
+      protected RedisConnection preProcessConnection(RedisConnection connection, boolean isExisting) {
+        connection.select(3);
+        return super.preProcessConnection(connection, isExisting);
+      }
+    });
+    isRefused(() -> provider.lock(jobOfFiveMinutes()).orElseThrow().unlock());
+  }
+
+  @Test
+  void aFactoryThatHasChangedItsDatabaseIsRefused() {
+    Lock lock = Version.registry(factory).obtain("a");
+    var provider = new FencelockLockProvider(factory);
+    List<Runnable> uses = List.of(() -> {
+      lock.lock();
+      lock.unlock();
+    }, () -> provider.lock(jobOfFiveMinutes()).orElseThrow().unlock());
+    uses.forEach(Runnable::run);
+    factory.stop();
+    factory.getStandaloneConfiguration().setDatabase(3);
+    factory.start();
+    uses.forEach(RolloutTest::isRefused);
   }
 
   @Test

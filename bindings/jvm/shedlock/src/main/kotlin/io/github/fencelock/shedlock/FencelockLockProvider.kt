@@ -6,6 +6,7 @@ import io.github.fencelock.DeniedException
 import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
 import io.github.fencelock.InternalFencelockApi
+import io.github.fencelock.KeyCheck
 import io.github.fencelock.Lease
 import io.github.fencelock.Lock
 import io.github.fencelock.LockLostException
@@ -81,7 +82,7 @@ private const val AUX_GROUP = "lockAtLeastFor"
 public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration?,
-    private val client: Client,
+    redis: Any,
     private val allowsBareName: Boolean,
 ) : ExtensibleLockProvider,
     AutoCloseable {
@@ -109,11 +110,14 @@ public class FencelockLockProvider private constructor(
         environment: String = "default",
         keyPrefix: String = "job-lock",
         ttl: Duration? = null,
-    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis), allowsBareName = false)
+    ) : this("$keyPrefix:$environment:", ttl, redis, allowsBareName = false)
 
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
     }
+
+    private val client = Fencelock.shared(redis)
+    private val keyCheck = KeyCheck(redis, client)
 
     private val isOnRedis = client.lock(prefix).canShortenExpiry()
 
@@ -137,6 +141,7 @@ public class FencelockLockProvider private constructor(
                 "give more time than the job takes"
         }
         checkKeepsLockAtLeastFor(configuration)
+        keyCheck.beforeAcquire(prefix + configuration.name)
         val current = startNow(configuration)
         Optional.ofNullable(if (ttl == null) acquireFixed(current) else acquire(current, ttl))
     } catch (_: InterruptedException) {

@@ -5,6 +5,7 @@ import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.Hold;
 import io.github.fencelock.Holds;
+import io.github.fencelock.KeyCheck;
 import io.github.fencelock.LockLostException;
 import io.github.fencelock.NotHeldException;
 import io.github.fencelock.ThreadLock;
@@ -39,6 +40,7 @@ public abstract class AbstractFencelockLockRegistry {
   private volatile boolean hasScheduler;
 
   final LocalLocks localLocks = new LocalLocks();
+  final KeyCheck keyCheck;
 
   /** The registry's expiry for locks; null if locks are renewed, unless a call passes its own time. */
   private final Duration expireAfter;
@@ -55,6 +57,7 @@ public abstract class AbstractFencelockLockRegistry {
     Assert.notNull(registryKey, "the registryKey is null; give the text before each lock's key");
     this.expireAfter = expireAfter;
     this.client = Fencelock.shared(redis);
+    this.keyCheck = new KeyCheck(redis, client);
     this.registryKey = registryKey;
   }
 

@@ -135,7 +135,7 @@ class RegistryLock implements Lock {
       if (hasMutex && local.hold() != null) {
         reenter(local, ttl);
         hasEntered = true;
-      } else if (hasMutex && attempt.on(remote)) {
+      } else if (hasMutex && acquireRemote(remote, attempt)) {
         local.depth = local.mutex.getHoldCount();
         local.setHold(remote.getHold());
         hasEntered = true;
@@ -151,6 +151,11 @@ class RegistryLock implements Lock {
         registry.localLocks.release(name);
       }
     }
+  }
+
+  private <E extends Exception> boolean acquireRemote(ThreadLock remote, Attempt<E> attempt) throws E {
+    registry.keyCheck.beforeAcquire(name);
+    return attempt.on(remote);
   }
 
   /** Renews the hold, and throws if it was lost. A new grant would hide the gap from a leader that checks this way. */
