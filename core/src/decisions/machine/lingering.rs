@@ -392,7 +392,11 @@ impl Machine {
                     self.lingering.outer_to_request.push_back(lock_id);
                 }
                 LingerEffect::CancelAcquire => {
-                    entry.outer_to_request = None;
+                    // An earlier effect may have brought a new caller, who needs its request: a
+                    // set that times out hands its earlier locks to the next set.
+                    if entry.table.is_idle() {
+                        entry.outer_to_request = None;
+                    }
                     self.give_up_attempt(Caller::Outer(lock_id));
                 }
                 LingerEffect::RefreshFences => {

@@ -264,3 +264,48 @@ fn a_late_message_of_its_grant_does_not_free_the_lock_of_a_detached_lease() {
         assert_eq!(matches!(sent[..], [Request::Withdraw { .. }]), is_cancelled, "{sent:?}");
     }
 }
+
+#[test]
+fn a_set_gets_a_lingering_lock_whose_last_waiter_has_just_timed_out() {
+    let config =
+        MachineConfig { lets_linger: true, ..MachineConfig::plain(TTL, ExpirySupport::Stored) };
+    let mut machine = Machine::new(config, Tokens::draw(), START);
+    let options = LockOptions { ttl: TTL, linger: Some(TTL / 3), ..LockOptions::default() };
+    let lock = |name: &str| Lock::single(name.into(), options.clone());
+    let set = Arc::new(lock("a").and(vec![Arc::new(lock("b"))], vec![0, 1]));
+    let timeout = TTL / 30;
+    machine.acquire(
+        CallId(1),
+        &set,
+        AcquireParams::new(WaitLimit::For(timeout), false, START),
+        START,
+    );
+    machine.acquire(CallId(2), &set, AcquireParams::new(WaitLimit::Forever, false, START), START);
+    let fence = std::cell::Cell::new(0);
+    // Another client holds "b" until the first call times out, which hands "a" to the second call.
+    for now in [START, START + timeout] {
+        serve(&mut machine, now, |request| {
+            fence.set(fence.get() + 100);
+            Ok(match request {
+                Request::Attempt { claim, .. } if &*claim.name == "b" && now == START => {
+                    Response::Attempt(Answer::Busy { retry_at: START + TTL })
+                }
+                Request::Attempt { .. } => Response::Attempt(Answer::Granted {
+                    grant: Granted::alone(fence.get()),
+                    valid_until: now + TTL,
+                }),
+                Request::FenceRefresh { .. } => {
+                    let refresh = crate::protocol::FenceRefresh {
+                        fence: fence.get(),
+                        wanted: false,
+                        connection: 1,
+                    };
+                    Response::FenceRefresh(Some(refresh))
+                }
+                _ => Response::Done,
+            })
+        });
+    }
+    let is_acquired = |event: &Event| matches!(event, Event::Acquired { call: CallId(2), .. });
+    assert!(machine.events.iter().any(is_acquired), "{:?}", machine.events);
+}
