@@ -16,8 +16,8 @@ IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:n
 BACKENDS = re.compile(
     r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|kubernetes|memory)\b"
 )
-# Flow control gets descriptions and returns decisions. It uses nothing of the client but the helpers
-# for its invariants. `pub(in crate::client)` is no use.
+# Flow control gets descriptions and returns decisions. It uses nothing of the client but the
+# helpers for its invariants. The pattern does not match the visibility `pub(in crate::client)`.
 CLIENT = re.compile(r"\bClient\b|\bsuper::super\b|\bcrate::client::(?!invariants\b)")
 
 
