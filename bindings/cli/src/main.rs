@@ -24,6 +24,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error};
@@ -171,10 +172,22 @@ impl Server {
     }
 }
 
+/// Replaces clap's tip to put an unknown option behind `--`. For `run`, the option would then become
+/// the lock's name, and its value the program to run.
+fn correct_tip(error: &mut clap::Error) {
+    let is_run = std::env::args_os().nth(1).is_some_and(|command| command == "run");
+    if is_run && error.kind() == clap::error::ErrorKind::UnknownArgument {
+        let tip = "--wait limits the wait for the lock (0 does not wait), and --ttl sets its expiry; \
+                   the options of your program go after '--' and its name";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+}
+
 fn main() -> ExitCode {
     let program = match Program::try_parse() {
         Ok(program) => program,
-        Err(error) => {
+        Err(mut error) => {
+            correct_tip(&mut error);
             let code = if error.use_stderr() { exit::USAGE } else { 0 };
             // If printing fails, there is nowhere to report that.
             let _ = error.print();

@@ -80,6 +80,14 @@ def test_advice_names_a_range_that_is_accepted(
         assert done.returncode in (0, 76), done.stderr
 
 
+@pytest.mark.parametrize("words", [["--timeout", "5"], ["--no-wait"], ["--ttl", "-1"]])
+def test_an_unknown_option_of_run_gets_a_tip_that_can_be_followed(words: list[str]) -> None:
+    done = fencelock("run", *words, "x", "--", "true")
+    assert done.returncode == 64
+    assert "--wait" in done.stderr
+    assert "as a value" not in done.stderr
+
+
 def test_the_help_names_the_range_of_the_ttl() -> None:
     assert "50ms to 1h" in " ".join(fencelock("run", "--help").stdout.split())
 
